@@ -87,6 +87,32 @@ def keys_between(list keys not None, Py_ssize_t first, bytes start not None, byt
     return found
 
 
+def keys_bounds(list keys not None, Py_ssize_t first, Py_ssize_t size):
+    """Return the least and the greatest of each full group of `size` keys from index `first` on."""
+    cdef list bounds = []
+    cdef Py_ssize_t number, count = PyList_GET_SIZE(keys)
+    cdef bytes key, least, greatest
+    if first < 0 or size < 1:
+        raise ValueError("first must not be negative, and size must be positive")
+    while size <= count - first:
+        least = greatest = None
+        for number in range(first, first + size):
+            if number + DICT_PROBES < count:
+                hint_object(PyList_GET_ITEM(keys, number + DICT_PROBES))
+            key = keys[number]
+            if key is None:
+                raise TypeError("row key must be bytes")
+            if least is None:
+                least = greatest = key
+            elif text_order(block_text(key), block_text(greatest)) > 0:
+                greatest = key
+            elif text_order(block_text(key), block_text(least)) < 0:
+                least = key
+        bounds.append((least, greatest))
+        first, count = first + size, PyList_GET_SIZE(keys)
+    return bounds
+
+
 cdef struct Place:
     # A parsed row key.
     int kind  # the kind that its row must have

@@ -65,6 +65,8 @@ cdef class _NameIndex:
                 raise MemoryError
             self.previous, self.previous_room = previous, 2 * count
         while self.indexed < count:
+            if self.indexed + DICT_PROBES < count:
+                hint_object(PyList_GET_ITEM(self.keys, self.indexed + DICT_PROBES))
             rowkey = <bytes?>self.keys[self.indexed]
             size = name_size(rowkey)
             if slot == NULL or not self.is_named(slot, text_of(rowkey), size):  # a record's rows are adjacent

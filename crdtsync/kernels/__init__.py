@@ -92,7 +92,15 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.feed import PrefixFilter
     from crdtsync.kernels.pure.handles import Handles, Places, fast_handle, fast_set
     from crdtsync.kernels.pure.joins import row_conflict, row_join, row_repair, rows_join
-    from crdtsync.kernels.pure.keys import keys_between, keys_named, keys_pack, keys_remap, keys_unpack, name_prefix
+    from crdtsync.kernels.pure.keys import (
+        keys_between,
+        keys_bounds,
+        keys_named,
+        keys_pack,
+        keys_remap,
+        keys_unpack,
+        name_prefix,
+    )
     from crdtsync.kernels.pure.memtable import layer_find, layer_last, layer_log, layer_put, layer_rows
     from crdtsync.kernels.pure.objects import ObjectCache, SetSize
     from crdtsync.kernels.pure.operations import (
@@ -185,6 +193,7 @@ else:
         images_of,
         items_read,
         keys_between,
+        keys_bounds,
         keys_named,
         keys_pack,
         keys_remap,
@@ -334,6 +343,7 @@ __all__ = [
     "images_of",
     "items_read",
     "keys_between",
+    "keys_bounds",
     "keys_named",
     "keys_pack",
     "keys_remap",

@@ -17,6 +17,7 @@ from crdtsync.kernels import (
     ObjectCache,
     Sorter,
     keys_between,
+    keys_bounds,
     layer_last,
     layer_log,
     layer_put,
@@ -199,9 +200,7 @@ class Memtable(LayerState):
     def _overlapping(self, first: int, start: bytes, stop: bytes) -> list[int]:
         """Return the zones from number `first` on that may have keys of a range. In a load, few do."""
         bounds = self._zones
-        for zone in range(len(bounds), len(self._fresh) // ZONE):
-            keys = self._fresh[zone * ZONE : (zone + 1) * ZONE]
-            bounds.append((min(keys), max(keys)))
+        bounds += keys_bounds(self._fresh, len(bounds) * ZONE, ZONE)
         full = range(first, len(bounds))
         self._searched += ZONE_COST * len(full)
         return [*(zone for zone in full if bounds[zone][0] < stop and bounds[zone][1] >= start), len(bounds)]

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from crdtsync.kernels.pure.keys import keys_between
+from crdtsync.kernels.pure.keys import keys_between, keys_bounds
 from crdtsync.kernels.pure.memtable import layer_find, layer_last, layer_log, layer_put, layer_rows
 from crdtsync.kernels.pure.state import LayerState
 from crdtsync.storage import memtable
@@ -119,6 +119,16 @@ def test_keys_between_agrees_with_its_reference(which: str) -> None:
     for _ in range(300):
         arguments = keys, rng.randrange(-2, 103), rng.choice(keys), rng.choice(keys), rng.choice((0, 3, 200))
         assert kernel(*arguments) == keys_between(*arguments)
+
+
+@pytest.mark.parametrize("which", implementations())
+def test_keys_bounds_agrees_with_its_reference(which: str) -> None:
+    rng, kernel = random.Random(2), keys_bounds if which == "pure" else load(which).keys_bounds
+    keys = [bytes(rng.choices(b"\0a\xff", k=rng.randrange(4))) for _ in range(100)]
+    assert kernel([b"x", b"c", b"a", b"b", b"d", b"e"], 1, 2) == [(b"a", b"c"), (b"b", b"d")]
+    for _ in range(300):
+        arguments = keys, rng.randrange(103), rng.choice((1, 3, 50, 100, 200))
+        assert kernel(*arguments) == keys_bounds(*arguments)
 
 
 def test_a_narrow_range_of_a_growing_memtable_is_listed_without_sorting_it() -> None:

@@ -18,6 +18,7 @@ from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.copies import Copies
 from crdtsync.hub.merge.ledgers import add_entries
 from crdtsync.hub.merge.posts import write_posts
+from crdtsync.hub.records.recent_rows import RecentRows
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import compiled, state
 from crdtsync.hub.store.pieces import ids_in
@@ -43,8 +44,7 @@ class Committer:
         self.map_followers: dict[str, MapFollower] = {}  # by entity
         self.flow_followers: dict[str, dict[str, FlowFollower]] = defaultdict(dict)  # by entity and flow
         self.link_followers: dict[str, Consumer] = {}  # by entity; they look for the edits that other nodes have read
-        # By entity, flow and key, the rows from which creations were planned.  A record is removed when it is written.
-        self.planned_rows: dict[str, dict[str, dict[str, bytes]]] = defaultdict(dict)
+        self.recent_rows = RecentRows()
         self._noted: dict[int, set[str]] = {}  # see `noting_references`
 
     @contextmanager
@@ -103,20 +103,21 @@ class Committer:
                 ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)] + merged_for
                 copied = [self._copied(work, batch)] if is_copied else []
                 bystanders = self._bystanders(work, batch)
-                self._forget_planned_rows(batch)
+                for part in batch:
+                    self.recent_rows.discard(part.entity, part.keys)
                 self._write([*batch, self._logged_changes(work, batch, step), *copied], ignored_by + bystanders)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
+            self._keep_created_rows(work)
         finally:
             concerned |= {flow for flow in flows if flow.handed}
             for follower in followers:
                 if follower.is_idle or follower in concerned:
                     follower.news.set()
 
-    def _forget_planned_rows(self, parts: list[Part]) -> None:
-        for part in parts:
-            for rows in list(self.planned_rows[part.entity].values()):
-                for key in rows.keys() & part.keys:
-                    del rows[key]
+    def _keep_created_rows(self, work: Work) -> None:
+        for entity, records in work.entities.items():
+            if records.settled is not None and records.shared_links is not None and records.shared_links.has_begun:
+                self.recent_rows.add_created(entity, {key: records.rows[key] for key in records.settled.changed})
 
     def _erase_copies(self, work: Work) -> None:
         """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""

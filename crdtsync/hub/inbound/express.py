@@ -80,6 +80,7 @@ class Express:
         for way, lane in used:
             records = work.entity(way.flow.entity)
             records.load(lane.keys, is_first_copy=origin.baseline and origin.flow in origin.filling)
+            work.recent_rows.discard(way.flow.entity, lane.keys)  # mostly for their echoes, which are their last use
             records.load_maps(lane.edited_keys)
             lane.reader, lane.may_overtake = way.reader.settled.reader(work), way.reader.may_be_overtaken(work)
         left = express.take(events, f"{page_id}-")

@@ -73,7 +73,7 @@ def _is_one_batch(events: list[Event]) -> bool:
 
 def _whole_part(events: list[Event]) -> int:
     """The number of events before the last transaction."""
-    count = len(events)
+    count = len(events) if events and events[0].transaction != events[-1].transaction else 0
     while count and events[count - 1].transaction == events[-1].transaction:
         count -= 1
     return count

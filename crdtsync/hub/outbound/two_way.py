@@ -38,7 +38,6 @@ class TwoWay:
         self._ledgers = route.mapper.fields.ledgers
         self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
         self._forms = StoredForms(pipeline.config, route)
-        self._planned_rows = pipeline.committer.planned_rows[route.flow.entity]
         self._dependents = Dependents.of(pipeline.state, route)
         self.levels = route.extension.level_planner(route)
         self.failures = Failures(pipeline.config, pipeline.state, route)
@@ -71,8 +70,8 @@ class TwoWay:
                     plan.items.append(item)
             self._prepare_creations(work, [item.write for item in plan.items if _creates(item)])
             self._spell(work, plan.items)
-            if creations.rows and records.layout.alone:
-                self._planned_rows.setdefault(self._flow.name, {}).update(creations.rows)
+            if records.layout.alone:  # the commit takes out those that have changed
+                work.recent_rows.add_planned(self._flow.entity, creations.rows)
             self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
         return plan
 
@@ -208,9 +207,7 @@ class TwoWay:
         now = self._pipeline.clock.time()
         with self._pipeline.work() as work:
             self._learn_spellings(work, items, results)
-            records, unchanged = work.entity(self._flow.entity), self._planned_rows.pop(self._flow.name, {})
-            if records.layout.alone:  # so no other node has written them either
-                records.rows.update(unchanged)
+            records = work.entity(self._flow.entity)
             records.load([item.write.key for item in items])
             for item in items if self._mapper.stamped_fields else [item for item in items if item.renamed_to]:
                 records.record(item.write.key)  # which keeps the compiled routine from that key's record

@@ -11,6 +11,7 @@ from msgspec import Struct
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.change_log import Change, PackedChange
 from crdtsync.hub.records import stored
+from crdtsync.hub.records.recent_rows import RecentRows
 from crdtsync.hub.records.record import PostedMovement, Record
 from crdtsync.hub.records.settled import MARK, SETTLED_BYTES_MAX
 from crdtsync.hub.records.shared_links import SharedLinks
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from crdtsync.hub._native import SettledRows
 
 LOOKUPS_PER_LISTING = 100  # that cost as much as finding out that a prefix has no rows
+NO_ROWS: Mapping[str, bytes] = {}
 
 
 class Layout(Struct, frozen=True):
@@ -57,8 +59,19 @@ class Post(Struct):
 class EntityWork:
     """The records of one entity in a unit of work."""
 
-    def __init__(self, store: State, entity: str, layout: Layout, *, untouched: bool = False) -> None:
-        """`untouched`: every write by a service to one of the entity's maps has been merged."""
+    def __init__(
+        self,
+        store: State,
+        entity: str,
+        layout: Layout,
+        *,
+        untouched: bool = False,
+        recent: Mapping[str, bytes] = NO_ROWS,
+    ) -> None:
+        """`untouched`: every write by a service to one of the entity's maps has been merged.
+
+        `recent` are rows that need not be read; see `recent_rows.py`.
+        """
         self.entity, self.layout, self.prefix = entity, layout, state.merged_prefix(entity)
         self.clock = store.clock
         self.expanded: dict[str, Record] = {}
@@ -69,7 +82,7 @@ class EntityWork:
         # By key, the movements of records that are not expanded.  `merge/moved_rows.py` changes their `rows`.
         self.moved: dict[str, list[PostedMovement]] = {}
         self.merged_in_rows: list[str] = []
-        self._store = store
+        self._store, self._recent = store, recent
         self.rows: dict[str, bytes | None] = {}  # by key, the records' own rows as far as they were read
         self._link_rows: dict[str, dict[str, bytes]] = {}  # by key and prefix; only keys that have any
         self.maps: dict[str, dict[str, Any]] | None = None if untouched else {}  # by key; see `load_maps`
@@ -95,6 +108,9 @@ class EntityWork:
         """
         rows = self._store.rows
         new = list(filterfalse(self.rows.__contains__, dict.fromkeys(keys)))
+        if known := list(filter(self._recent.__contains__, new)) if self._recent else []:
+            self.rows.update(zip(known, map(self._recent.__getitem__, known), strict=True))
+            new = list(filterfalse(self._recent.__contains__, new)) if len(known) < len(new) else []
         found = rows.packed(self.prefix, new)
         self.rows.update(zip(new, found, strict=True))
         if self.layout.alone and any(found):
@@ -187,10 +203,11 @@ class Work:
         layouts: Mapping[str, Layout] | None = None,
         is_untouched: Callable[[str], bool] = lambda entity: False,
         finish: Callable[[Work], None] | None = None,
+        recent_rows: RecentRows | None = None,
     ) -> None:
         """`finish` merges and commits."""
         self.state, self._layouts, self._is_untouched = store, layouts or {}, is_untouched
-        self.clock, self._finish = store.clock, finish
+        self.clock, self._finish, self.recent_rows = store.clock, finish, recent_rows or RecentRows()
         self.flushes = 0
         self._begin()
 
@@ -217,7 +234,8 @@ class Work:
         found = self.entities.get(name)
         if found is None:
             layout = self._layouts.get(name) or _layout_for_reading(self.state.links(name))
-            found = self.entities[name] = EntityWork(self.state, name, layout, untouched=self._is_untouched(name))
+            untouched, recent = self._is_untouched(name), self.recent_rows.of(name)
+            found = self.entities[name] = EntityWork(self.state, name, layout, untouched=untouched, recent=recent)
         return found
 
     def record(self, entity: str, key: str) -> Record:

@@ -171,5 +171,13 @@ def keys_between(keys: list[bytes], first: int, start: bytes, stop: bytes, most:
     return [key for key in keys[max(first, 0) :] if start <= key < stop][: max(most, 0)]
 
 
+def keys_bounds(keys: list[bytes], first: int, size: int) -> list[tuple[bytes, bytes]]:
+    """Return the least and the greatest of each full group of `size` keys from index `first` on."""
+    if first < 0 or size < 1:
+        raise ValueError("first must not be negative, and size must be positive")
+    groups = (keys[start : start + size] for start in range(first, len(keys) - size + 1, size))
+    return [(min(group), max(group)) for group in groups]
+
+
 def _remap_key(key: bytes, positions: Positions) -> bytes:
     return with_tail(key, position(positions, cell_tail(key))) if check_key(key) == CELL else key

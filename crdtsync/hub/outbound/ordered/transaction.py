@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
+from operator import attrgetter
 from typing import Protocol
 
 from crdtsync.hub.connector import BrokenReference, Connector, TransactionRefused, Unavailable
@@ -352,5 +353,7 @@ def _deferring(connector: Connector, *, in_transaction: bool) -> Iterator[None]:
 
 def _refused(part: Part) -> list[Item]:
     """The items that another write may cure."""
+    if not any(map(attrgetter("curable"), part.results.values())):
+        return []
     keys = {key for key, result in part.results.items() if result.curable}
-    return [item for item in part.items if item.write.key in keys] if keys else []
+    return [item for item in part.items if item.write.key in keys]
