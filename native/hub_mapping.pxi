@@ -99,18 +99,20 @@ cdef class ColumnReader:
     cdef object key_of_packed(self, bytes packed):
         """`key_of`, which decodes at most the key's columns."""
         cdef Span value
+        cdef bint is_composite = len(self.key_columns) > 1
+        if not is_composite and find_value(packed, self.packed_key_columns[0], &value):
+            key = self.key_part(value)
+            if key is not None and len(<str>key) <= KEY_BYTES_MAX:
+                return key
         cdef list parts = []
         cdef dict data = {}
-        cdef bint is_composite = len(self.key_columns) > 1
-        for name in self.packed_key_columns:
+        for name in self.packed_key_columns if is_composite else ():
             part = self.key_part(value) if find_value(packed, name, &value) else None
-            if part is None or (is_composite and ("/" in <str>part or "%" in <str>part)):
+            if part is None or "/" in <str>part or "%" in <str>part:
                 break
             parts.append(part)
-        else:
-            key = "/".join(parts) if is_composite else parts[0]
-            if len(<str>key) <= KEY_BYTES_MAX:
-                return key
+        if len(parts) == len(self.key_columns) and len(key := "/".join(parts)) <= KEY_BYTES_MAX:
+            return key
         for column, name in zip(self.key_columns, self.packed_key_columns):
             if find_value(packed, name, &value):
                 data[column] = self.unpack(bytes_of(value))
@@ -128,7 +130,7 @@ cdef class ColumnReader:
             if code != self.uuid_code and code != self.date_code:
                 return None
         else:
-            return str(number) if take_integer(&value, &number) else None
+            return f"{number}" if take_integer(&value, &number) else None
         for index in range(text.size):
             if not c" " <= text.data[index] <= c"~":
                 return None

@@ -11,7 +11,10 @@ cdef object DATETIME_PARSER = Datetime.fromisoformat, DATE_PARSER = _datetime.da
 
 
 def packed_events(resource, list columns not None, rows, version, event_type):
-    """`read_events` for a scan. `event_type` is `PackedEvent`; a row that cannot be packed is an ordinary event."""
+    """`read_events` for a scan, whose rows may have further columns at their end.
+
+    `event_type` is `PackedEvent`; a row that cannot be packed is an ordinary event.
+    """
     cdef Maker packed = maker_of(event_type), decoded = maker_of(dataclass_of(event_type))
     cdef Codec codec = event_type.compiled_codec
     cdef list events = [], parsers = [parser for _, parser in columns]
@@ -19,7 +22,8 @@ def packed_events(resource, list columns not None, rows, version, event_type):
     for texts in rows:
         data = packed_texts(codec, names, parsers, tuple(texts))
         if data is None:
-            events.append(decoded.make((resource, parse_row(columns, texts), False, "", None, version, True)))
+            parsed = parse_row(columns, texts[: len(columns)])
+            events.append(decoded.make((resource, parsed, False, "", None, version, True)))
         else:
             events.append(packed.make((resource, data, False, "", None, version, True)))
     return events
@@ -30,12 +34,12 @@ cdef bytes packed_texts(Codec codec, list packed_names, list parsers, tuple text
     cdef Buffer out
     cdef Span text
     cdef Py_ssize_t index
-    if len(texts) != len(parsers):
+    if len(texts) < len(parsers):
         return None
     open_buffer(&out)
     try:
-        put_container(&out, MAP, len(texts))
-        for index in range(len(texts)):
+        put_container(&out, MAP, len(parsers))
+        for index in range(len(parsers)):
             put_span(&out, span_of(packed_names[index]))
             if texts[index] is None:
                 put_span(&out, NIL_SPAN)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from itertools import filterfalse
+from itertools import compress, filterfalse
+from operator import not_
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
@@ -106,11 +107,11 @@ class EntityWork:
 
         A first copy usually has no link rows, which one listing shows.  Later that would pass over every removed row.
         """
-        rows = self._store.rows
-        new = list(filterfalse(self.rows.__contains__, dict.fromkeys(keys)))
-        if known := list(filter(self._recent.__contains__, new)) if self._recent else []:
-            self.rows.update(zip(known, map(self._recent.__getitem__, known), strict=True))
-            new = list(filterfalse(self._recent.__contains__, new)) if len(known) < len(new) else []
+        rows, new = self._store.rows, list(filterfalse(self.rows.__contains__, keys) if self.rows else keys)
+        if self._recent and any(known := list(map(self._recent.get, new))):
+            self.rows.update(compress(zip(new, known, strict=True), known))
+            new = list(compress(new, map(not_, known)))
+        new = list(dict.fromkeys(new))
         found = rows.packed(self.prefix, new)
         self.rows.update(zip(new, found, strict=True))
         if self.layout.alone and any(found):

@@ -85,7 +85,7 @@ def _fill(db: Database, source: Source, events: list[Event]) -> int:
     except errors.InsufficientPrivilege:
         return len(events)  # the other tables go on, and the scans of this one report it
     parsers = [(name, parser) for name, parser in table.parsers if name in names]
-    for number, *texts in rows:
+    for number, *texts, _ in rows:
         event = events[int(number)]
         event.data = values.parse_row(parsers, texts) | event.data
     return int(rows[-1][0]) + 1 if is_full else len(events)

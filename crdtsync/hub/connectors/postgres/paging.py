@@ -41,9 +41,12 @@ def page_sql(values: Sequence[str], size: str, rest: str, order: str, limit: int
 
 
 def read_page(db: Database, columns: str, page: str, limit: int) -> tuple[list[Any], bool]:
-    """Some columns, as text, of the rows of `page_sql` that fit.  Also whether the page is full, so more may follow."""
+    """Some columns, as text, of the rows of `page_sql` that fit.  Also whether the page is full, so more may follow.
+
+    Each row ends with the column `through`.
+    """
     rows = db.texts(f"SELECT {columns}, through FROM {page} WHERE through - size < {PAGE_BYTES}")
-    return [row[:-1] for row in rows], len(rows) == limit or bool(rows and int(rows[-1][-1]) >= PAGE_BYTES)
+    return rows, len(rows) == limit or bool(rows and int(rows[-1][-1]) >= PAGE_BYTES)
 
 
 def read_by_cursor(

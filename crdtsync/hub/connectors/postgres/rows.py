@@ -83,9 +83,9 @@ class Source(TableSource):
         return super().complete(event)
 
     def scanned(self, rows: Iterable[Sequence[Any]], version: int) -> list[Event]:
-        """`read`, for rows that may reach the store without being decoded."""
+        """`read`, for rows that may reach the store without being decoded.  Further columns are left out."""
         if not (compiled.AVAILABLE and self.plain):
-            return self.read(rows, version)
+            return self.read([row[: len(self.table.parsers)] for row in rows], version)
         return compiled.native.packed_events(self.resource, self.table.parsers, rows, version, PackedEvent)
 
     def read(self, rows: Iterable[Sequence[Any]], version: int, *, own: bool = False) -> list[Event]:

@@ -121,8 +121,8 @@ class Snapshot:
         page = self._page(first, last, RANGE_ROWS)
         rows, is_full = paging.read_page(self._db, f"{self._columns}, {self._hash}", page, RANGE_ROWS)
         end = self._key(rows[-1]) if is_full else last
-        checksum = self._checksum(len(rows), sum(int(row[-1]) for row in rows))
-        return Range(end and [self._layout(self._order), end], checksum, self._events([row[:-1] for row in rows]))
+        checksum = self._checksum(len(rows), sum(int(row[-2]) for row in rows))
+        return Range(end and [self._layout(self._order), end], checksum, self._events([row[:-2] for row in rows]))
 
     def _layout(self, names: Sequence[str]) -> int:
         return zlib.crc32(ascii([(name, self.table.columns[name].type) for name in names]).encode())
