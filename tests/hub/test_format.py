@@ -1,7 +1,7 @@
 """Hub state that a release has stored keeps working.
 
-`python -m tests.hub.test_format FILE` writes a backup with the present format.  Add one for each new format, and never
-replace an old one.
+`python -m tests.hub.test_format FILE` writes a backup with the present format, and with a second argument `shared` one of
+format 3.  Add one for each new format, and never replace an old one.
 """
 
 import base64
@@ -20,6 +20,7 @@ from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.store import state
 from tests.hub import fakes
 from tests.hub.helpers import events, flow, ready, rows, settle, system, until
+from tests.hub.test_shared_links import KEYS, Hub
 
 GOLDEN = Path(__file__).parent.parent / "golden"
 FILE = f"""
@@ -84,5 +85,27 @@ def test_a_hub_goes_on_from_stored_state(backup, hub, systems, tmp_path):
     assert erp.writes[-1].data == expected
 
 
+def write_backup_with_shared_links(path):
+    """Ten records each are echoed, answered and not sent yet."""
+    with tempfile.TemporaryDirectory() as folder, crdtsync.open(folder, name="golden") as node:
+        hub = Hub(node)
+        hub.read("a", 1, KEYS, 1)
+        hub.deliver(KEYS[:20])
+        hub.read("b", 7, KEYS[:10], 1, own=True)
+        node.backup(path)
+
+
+def test_a_hub_goes_on_from_stored_shared_links(tmp_path):
+    crdtsync.backup.restore([GOLDEN / "hub-shared-v3.backup"], tmp_path / "node", name="golden", new_cluster=True)
+    with crdtsync.open(tmp_path / "node") as node:
+        hub = Hub(node)
+        states = [(link.exists, bool(link.pending), link.version == 7) for link in hub.links()]
+        assert states == [(True, False, True)] * 10 + [(True, True, False)] * 10 + [(False, False, False)] * 10
+        hub.read("b", 8, KEYS[10:20], 1, own=True)
+        hub.read("a", 2, ["1"], 2)
+        hub.read("a", 3, ["11"], None)
+        assert hub.deliver(KEYS) == {"1": {"x": 2}, "11": None} | {key: {"x": 1} for key in KEYS[20:]}
+
+
 if __name__ == "__main__":
-    write_backup(sys.argv[1])
+    (write_backup_with_shared_links if sys.argv[2:] == ["shared"] else write_backup)(sys.argv[1])
