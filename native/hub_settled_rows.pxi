@@ -43,7 +43,7 @@ cdef class SettledRows:
             return True
         if self.row.link_count - (self.row.find_link(self.store_name) >= 0) < self.links_ever:
             return self.shared.add_to(self.row)
-        self.shared.number = -1
+        self.shared.number = -1  # a row that has every link needs no lookup
         return True
 
     cdef bint store_link(self, key, int link, Span shared_version, planned_by) except -1:

@@ -111,6 +111,14 @@ def test_a_record_keeps_its_link_if_it_changes_while_the_flow_is_a_dry_run(hub):
     assert all(link.exists for link in hub.links())
 
 
+@pytest.mark.parametrize("key", ["dry_run = true", "creates = false"])
+def test_a_flow_that_creates_nothing_leaves_the_format_as_it_is(key):
+    with crdtsync.open(None) as node:
+        hub = Hub(node, FILE + key)
+        hub.read("a", 1, KEYS, 1)
+        assert (list(node.keys(SHARED)), hub.pipeline.state.rows.get(state.FORMAT_KEY)) == ([], None)
+
+
 def test_the_state_gets_a_format_that_earlier_releases_refuse(hub):
     assert hub.pipeline.state.rows.get(state.FORMAT_KEY) == 3
     assert hub.pipeline.state.check_format()

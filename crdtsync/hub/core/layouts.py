@@ -72,6 +72,7 @@ class Layouts(dict[str, Layout]):
     def _layout_of(self, entity: str) -> Layout:
         standing, links = self.standing, merged_links(self.links[entity])
         writers = [route.flow for route in self._routes[entity] if route.two_way and route.flow.outbound]
+        merged = {link.name for link in links.values()}
         may_settle = standing.format >= 2 and standing.merging and self._fits_settled_form(entity, links)
         return Layout(
             links,
@@ -82,6 +83,7 @@ class Layouts(dict[str, Layout]):
             copies=standing.format >= 2 and standing.merging and bool(links) and not standing.alone,
             format=standing.format,
             links_ever=len(self.links[entity]),
+            creators=frozenset(flow.link for flow in writers if flow.creates and not flow.dry_run) & merged,
         )
 
     def _runs_all(self, entity: str) -> bool:

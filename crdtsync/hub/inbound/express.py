@@ -21,6 +21,7 @@ from crdtsync.hub.extension import Reader
 from crdtsync.hub.inbound.arrivals import CLOCK_AHEAD_MAX
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.mapping.stage import FlowMapping
+from crdtsync.hub.records import shared_links
 from crdtsync.hub.records.shared_links import Page
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow
@@ -108,5 +109,5 @@ def _share_links(work: Work, flow: Flow, page: Page, created: bytearray) -> None
     layout, shared = records.layout, records.shared_links
     if shared is None or not layout.alone:
         return
-    if shared.begin(page, created, layout.writers - {flow.link}) and layout.format < state.FORMAT_MAX:
-        work.early[state.FORMAT_KEY] = state.FORMAT_MAX
+    if shared.begin(page, created, layout.creators - {flow.link}) and layout.format < shared_links.FORMAT:
+        work.early[state.FORMAT_KEY] = shared_links.FORMAT

@@ -54,7 +54,7 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival])
     copied = [_side_of(records, rival) for rival in rivals]
     sides = _of_one_record(shown, copied)
     latest = max(sides, key=lambda side: side.rank)
-    record.merged, record.merged_changed = stored.read_merged(latest.row), True
+    record.merged, record.merged_changed = stored.read_merged(records.with_shared_links(latest.row)), True
     _choose_links(records, record, sides, latest)
     present = records.map_of(record.key)
     stale = _written_by_hubs(comparable(present, record.merged.values), shown, copied, latest.merged)
@@ -76,15 +76,16 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival])
 
 def _side_of(records: EntityWork, rival: Rival) -> _Side:
     row = rival.rows.get(records.prefix)
-    merged, links = stored.read_merged(row), _links_in(records.entity, row)
+    merged, links = stored.read_merged(row), _links_in(records, row)
     for prefix in records.layout.links:
         if (link_row := rival.rows.get(prefix)) is not None:
             links[prefix] = stored.read_link(link_row, merged)
     return _Side(row, merged, links, rival)
 
 
-def _links_in(entity: str, row: bytes | None) -> dict[str, Link]:
-    return {state.link_prefix(entity, name): link for name, link in stored.read_record(row)[1].items()}
+def _links_in(records: EntityWork, row: bytes | None) -> dict[str, Link]:
+    _, links = stored.read_record(records.with_shared_links(row))
+    return {state.link_prefix(records.entity, name): link for name, link in links.items()}
 
 
 def _of_one_record(shown: _Side, copied: list[_Side]) -> list[_Side]:
@@ -104,7 +105,7 @@ def _has_no_copy(shown: _Side, copied: Sequence[_Side]) -> bool:
 
 def _choose_links(records: EntityWork, record: Record, sides: Sequence[_Side], latest: _Side) -> None:
     """A link that is stored as it is stays untouched, since another node may run its system."""
-    record.inherited = _links_in(record.entity, latest.row)
+    record.inherited = _links_in(records, latest.row)
     for prefix, present in list(record.links.items()):
         link = _joined([side.links.get(prefix, NO_LINK) for side in sides])
         if record.merged.erased and link != NO_LINK:

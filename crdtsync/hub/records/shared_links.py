@@ -26,6 +26,7 @@ from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import Rows
 
 SHARED = state.ROOT + "shared/"  # + entity/digest of a `Page`: its `SharedLink`s, by the name of the link
+FORMAT = 3  # of the hub's state, from its first such row on
 RECORDS_MIN = 20  # for fewer, the shared row costs more than it saves
 STATES_MAX = 60  # of one link.  A record whose link would need another gets it in its own row
 CORRELATION = re.compile(r"(.*)-([0-9]{1,5})", re.DOTALL)  # the id of a page, and the number of an event
@@ -75,7 +76,7 @@ class SharedLinks:
         self._rows, self._prefix = rows, f"{SHARED}{entity}/"
         self._pages: dict[Page, dict[str, SharedLink]] = {}
         self._changed: dict[Page, None] = {}
-        self.has_begun = False  # a page
+        self.has_begun = False  # whether `begin` has added a page
 
     def of(self, version: int, page_id: str) -> dict[str, SharedLink]:
         page = Page(version, page_id)

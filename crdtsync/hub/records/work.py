@@ -36,7 +36,8 @@ class Layout(Struct, frozen=True):
     renames: bool = False  # it writes all rows that a rename changes
     copies: bool = False  # the rows that it writes are copied; see `logs/copies.py`
     format: int = 1  # that all hubs can read
-    links_ever: int = 0  # the number of all that it has had, merged or not
+    links_ever: int = 0  # how many links the entity has ever had, merged or not
+    creators: frozenset[str] = frozenset()  # those of the `writers` whose flows create records in their systems
 
     @property
     def withdraws(self) -> bool:
@@ -136,6 +137,9 @@ class EntityWork:
             self.load([key])
         return self.rows[key]
 
+    def with_shared_links(self, row: bytes | None) -> bytes | None:
+        return row if self.shared_links is None else self.shared_links.completed(row)
+
     def link_rows(self, key: str) -> Collection[str]:
         """The prefixes under which a record that was loaded has a link in the store."""
         return self._link_rows.get(key, ())
@@ -158,10 +162,7 @@ class EntityWork:
         """Expand the record if it is settled.  One that the hub does not have is empty."""
         record = self.expanded.get(key)
         if record is None:
-            row = self.row(key)
-            if self.shared_links is not None:
-                row = self.shared_links.completed(row)
-            merged, links = stored.read_record(row)
+            merged, links = stored.read_record(self.with_shared_links(self.row(key)))
             inherited = {state.link_prefix(self.entity, name): link for name, link in links.items()}
             record = self.expanded[key] = Record(self.entity, key, merged, self.clock, inherited)
             if inherited and key in self._link_rows:
