@@ -53,6 +53,7 @@ class Shop(Server):
         self.poll_lag = 0  # whole seconds until a change shows in the lists by time, as when it is saved slowly
         self.compares_and_sets = True  # False: the shop can change between the connector's read and its write
         self.open_comparisons = 0  # the writes that are at that point now
+        self.open_shipments = 0  # the writes of shipments that are under way
 
     def clear_faults(self) -> None:
         super().clear_faults()

@@ -37,10 +37,12 @@ class ShopConnector(MemoryConnector[Shop], WooCommerce):
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         shop, self.is_comparing = self.server, flow.resource in COMPARED
         shop.open_comparisons += self.is_comparing
+        shop.open_shipments += flow.resource == "shipments"
         try:
             return super().write(flow, writes)
         finally:
             shop.open_comparisons -= self.is_comparing
+            shop.open_shipments -= flow.resource == "shipments"
             self.is_comparing = False
 
 

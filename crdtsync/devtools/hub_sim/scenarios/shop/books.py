@@ -33,10 +33,11 @@ def order_key(order: Row, lines: list[Row]) -> OrderKey:
 
 class Books:
     def __init__(self, erp: Database, shops: Mapping[str, Shop]) -> None:
-        self._erp, self._sites = erp, {name: shop.site for name, shop in shops.items()}
+        self._erp, self._shops, self._sites = erp, shops, {name: shop.site for name, shop in shops.items()}
         self.placed: dict[OrderKey, Lines] = {}  # as they were at first
         self.changed: set[OrderKey] = set()  # by a shop's staff
         self._removed: dict[str, tuple[OrderKey, str]] = {}  # lines by their keys in the hub, with order and SKU
+        self._removed_in_a_write: dict[OrderKey, str] = {}  # the SKUs of those that went during a write of shipments
         self.cancelled: set[OrderKey] = set()  # in the ERP
         self.shipments: dict[str, Shipment] = {}  # by carrier, of which each has its own
         self.notes: dict[OrderKey, list[str]] = defaultdict(list)
@@ -49,6 +50,8 @@ class Books:
         order = self._sites[key[0]].shop.posts["order"][key[1]]
         (line,) = (each for each in order.lines if each.product.sku == sku)
         self._removed[f"{key[0]}-{line.id}"] = key, sku
+        if self._shops[key[0]].open_shipments:
+            self._removed_in_a_write[key] = sku
 
     def note_shipment(self, key: OrderKey, carrier: str, lines: Lines) -> None:
         self.shipments[carrier] = Shipment(key, lines, carrier)
@@ -140,7 +143,10 @@ class Books:
             for each in site.shipments():
                 if each["carrier"] in arrived:
                     raise Violation(f"doubled: {name} has the shipment {each} twice")
-                arrived[each["carrier"]] = Shipment((name, each["order"]), each["lines"], each["tracking_number"])
+                # "A line that staff remove between the hub's read of the order and its write stays in the shipment."
+                removed = self._removed_in_a_write.get((name, each["order"]), "")
+                lines = {sku or removed: units for sku, units in each["lines"].items()}
+                arrived[each["carrier"]] = Shipment((name, each["order"]), lines, each["tracking_number"])
         refused = {letter["payload"].get("carrier"): letter for letter in letters if letter["entity"] == "shipment"}
         for carrier, shipment in self.shipments.items():
             found = arrived.get(carrier)
