@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import logging
+import math
 import socket
 import ssl
 import time
@@ -20,6 +21,8 @@ from crdtsync.hub.tracing.context import batch_headers
 
 RESPONSE_BYTES_MAX = 64 << 20
 RETRY_AFTER_MAX = 3600
+BYTES_PER_SECOND_MIN = 1000
+TIMEOUT_ADVICE = ". Raise `timeout`, or ask for smaller pages."
 
 
 class NotSent(Unavailable):
@@ -79,11 +82,14 @@ def _for_own_authority() -> ssl.SSLContext:
 
 
 class _TimedReader(io.RawIOBase):
-    """Applies a socket's timeout to all reads together, since a response that trickles never lets one read time out."""
+    """Ends a response that trickles, which never lets one read time out.
+
+    The deadline is set by the first byte.  Each byte puts it off, up to the socket's timeout from now.
+    """
 
     def __init__(self, raw: Any, connection: socket.socket) -> None:
         self._raw, self._connection = raw, connection
-        self._deadline = time.monotonic() + (connection.gettimeout() or 0)
+        self._timeout, self._deadline = connection.gettimeout() or 0, math.inf
 
     def readable(self) -> bool:
         return True
@@ -91,8 +97,10 @@ class _TimedReader(io.RawIOBase):
     def readinto(self, buffer: Any) -> Any:
         if (seconds := self._deadline - time.monotonic()) <= 0:
             raise TimeoutError("timed out")
-        self._connection.settimeout(seconds)
-        return self._raw.readinto(buffer)
+        self._connection.settimeout(min(seconds, self._timeout))
+        count = self._raw.readinto(buffer)
+        self._deadline = min(self._deadline + count / BYTES_PER_SECOND_MIN, time.monotonic() + self._timeout)
+        return count
 
     def close(self) -> None:
         super().close()
@@ -113,13 +121,17 @@ def _timed_pool(pool: Any) -> Any:
 
 
 class HttpClient:
-    """Keeps connections alive, and never retries: the hub does that.  `timeout` limits the whole of each response."""
+    """Keeps connections alive, and never retries: the hub does that.  `timeout` limits a silence or a trickle."""
 
-    def __init__(self, *, timeout: float = 30, ca_file: str = "", cert_file: str = "", key_file: str = "") -> None:
+    def __init__(
+        self, *, timeout: float = 30, ca_file: str = "", cert_file: str = "", key_file: str = "", advises: bool = True
+    ) -> None:
+        """Pass `advises=False` if the hub file has no `timeout` for this client, so that no error names it."""
         import urllib3  # not with the module, which a hub between databases loads too
 
         self._failure = urllib3.exceptions.HTTPError
         self._no_connection = urllib3.exceptions.ConnectTimeoutError  # a refusal and an unknown name are among these
+        self._too_slow, self._advice = urllib3.exceptions.ReadTimeoutError, TIMEOUT_ADVICE * advises
         limits = urllib3.Timeout(connect=min(timeout, 10), read=timeout)
         self.pool = urllib3.PoolManager(
             ssl_context=_for_own_authority() if ca_file else None,
@@ -149,7 +161,8 @@ class HttpClient:
             reason = str(error.__cause__ or error).replace(urlsplit(url).query or "\0", "...")
             is_untrusted = any(isinstance(cause, ssl.SSLCertVerificationError) for cause in error.args)
             kind = NotSent if is_untrusted or isinstance(error, self._no_connection) else Unavailable
-            raise kind(f"{method} {without_secrets(url)} failed: {reason}") from None
+            advice = self._advice if isinstance(error, self._too_slow) else ""
+            raise kind(f"{method} {without_secrets(url)} failed: {reason}{advice}") from None
         if len(content) > RESPONSE_BYTES_MAX:
             response.close()
             raise Unavailable(

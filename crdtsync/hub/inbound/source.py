@@ -217,5 +217,7 @@ class Source:
         with self.slow_reads.reading():
             is_idle = waiting or not (yield from self._backfills.advance(worker, self.has_read_until))
         if is_idle:
+            if self._backfills.blocked and worker.failures:  # the flow that failed now has a status of its own
+                worker.succeeded()
             worker.disconnect()
             yield WAKE / 4 if waiting else WAKE

@@ -36,7 +36,7 @@ class Api:
         self._if_not_found = if_not_found
         self._product, self._urls = product, [url.rstrip("/") for url in urls_of(settings)]
         self._files = {key: str(folder / name) for key in TLS_FILES if (name := getattr(settings, key))}
-        self._client = HttpClient(timeout=timeout, **self._files)
+        self._client = HttpClient(timeout=timeout, advises=False, **self._files)
 
     def request(self, method: str, path: str, body: object = None, authorization: str = "") -> Answer:
         """Raises Unavailable if no URL answers, or only with an error of the server."""

@@ -273,7 +273,7 @@ def _inbound(store: State, flow: FlowInfo, beat: Row, inbox: int, oldest: float 
     if backlog_inside := stream.get("backlog"):
         row["source_backlog"] = backlog_inside
         ages.append(backlog_inside["seconds"] or 0 if backlog_inside["size"] else 0)
-    if (reason := stream.get("blocked", {}).get(flow.name)) and row["state"] == "running":
+    if (reason := (reader or {}).get("blocked", {}).get(flow.name)) and row["state"] == "running":
         row |= {"state": "retrying", "error": reason}
     return row | {"lag": inbox, "freshness": round(max(0, *ages), 3) if workers["inbox"] else None}
 

@@ -56,7 +56,7 @@ class Escalator:
         self._levels = [Level(number, spec) for number, spec in enumerate(config.hub.escalation, 1)]
 
     def run(self, worker: Worker) -> Steps[None]:
-        with closing(HttpClient(timeout=TIMEOUT)) as client:
+        with closing(HttpClient(timeout=TIMEOUT, advises=False)) as client:
             while not worker.stopping:
                 began, now = self._clock.processor_time(), self._clock.time()
                 rows = [row for _, row in self._rows.items(state.OPEN_CONFLICTS)]

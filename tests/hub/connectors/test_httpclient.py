@@ -68,21 +68,31 @@ def test_an_old_clusters_authority_is_accepted_from_python_3_13_on_and_still_ver
         status_from_server(tmp_path, tmp_path / "ca.crt")
 
 
-@pytest.mark.parametrize(
-    "start",
-    [b"x-header: ", b"content-length: 1000\r\n\r\n", b"transfer-encoding: chunked\r\n\r\n1;", b"\r\n"],
-    ids=["a header", "a body", "the size of a chunk", "a body without a length"],
-)
-def test_a_response_that_trickles_ends_at_the_timeout(start):
-    def trickle():
+def get_slowly(start, piece, count):
+    """The server sends `start`, and then a piece every 10 ms."""
+
+    def serve():
         with server.accept()[0] as connection, suppress(OSError):
             connection.recv(4096)
             connection.sendall(b"HTTP/1.1 200 OK\r\n" + start)
-            for _ in range(100):
-                connection.sendall(b"x")
+            for _ in range(count):
+                connection.sendall(piece)
                 time.sleep(0.01)
 
     with socket.create_server(("127.0.0.1", 0)) as server, closing(HttpClient(timeout=0.25)) as client:
-        threading.Thread(target=trickle, daemon=True).start()
-        with pytest.raises(Unavailable, match="timed out"):
-            client.request("GET", f"http://127.0.0.1:{server.getsockname()[1]}/")
+        threading.Thread(target=serve, daemon=True).start()
+        return client.request("GET", f"http://127.0.0.1:{server.getsockname()[1]}/")
+
+
+@pytest.mark.parametrize(
+    "start",
+    [b"x-header: ", b"content-length: 1000\r\n\r\n", b"transfer-encoding: chunked\r\n\r\n1;", b"\r\n" + b"x" * 50_000],
+    ids=["a header", "a body", "the size of a chunk", "a body without a length, after a burst"],
+)
+def test_a_response_that_trickles_ends_at_the_timeout(start):
+    with pytest.raises(Unavailable, match=r"timed out\. Raise `timeout`, or ask for smaller pages"):
+        get_slowly(start, b"x", 100)
+
+
+def test_a_steady_download_may_take_longer_than_the_timeout():
+    assert len(get_slowly(b"content-length: 50000\r\n\r\n", b"x" * 1000, 50).body) == 50_000

@@ -1,14 +1,16 @@
 """A REST API beside a database, as the guide describes it: existing records, `hub plan`, types and schedules."""
 
 import sqlite3
-from contextlib import closing
+from contextlib import closing, nullcontext
 
 import pytest
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
-from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.connectors.http.rest.hints import HINT
 from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.operations.status import status
 from crdtsync.hub.store import state
 from tests.hub.connectors.messaging import RETRY_SOON, connect  # noqa: F401
 from tests.hub.connectors.rest_api import rest  # noqa: F401
@@ -118,6 +120,89 @@ def test_an_api_that_is_really_empty_starts_once_the_file_says_so(shop):
     shop.rest.items.clear()
     assert "shares_records = false" in errors(shop.plan(shop.file(MATCH)))
     assert creations(shop.plan(shop.file(MATCH, "shares_records = false"))) == {"shop": 0, "crm": 2}
+
+
+def with_deals(rest, direction="both", entity='match = "sku"', options=""):
+    """A file whose first flow has deals with local ids, and whose second has items with a shared key."""
+    deals = file(rest, options, LOCAL + entity, direction, path="deals").replace("item", "deal")
+    return deals + "[entities.item]\n[[flows]]" + file(rest).partition("[[flows]]")[2]
+
+
+def connect_with_records(connect, text):
+    connector = connect(text)
+    connector.existing_records = lambda flow: [("ours", {"sku": "D"})]
+    return connector
+
+
+@pytest.mark.parametrize("entity", ['match = "sku"', ""])
+def test_an_empty_listing_is_believed_if_another_shows_a_record(rest, connect, entity):
+    rest.add(sku="A")
+    assert scan(connect_with_records(connect, with_deals(rest, entity=entity))) == []
+    assert [each.path for each in rest.requests[-2:]] == ["/api/deals", "/api/items"]
+
+
+def test_many_empty_resources_do_not_each_ask_all_others(rest, connect):
+    text = file(rest, "", LOCAL + 'match = "sku"')
+    flow = "[[flows]]" + text.partition("[[flows]]")[2]
+    text += "".join(f'[entities.e{n}]\n{LOCAL}match = "sku"\n' + flow.replace("item", f"e{n}") for n in range(9))
+    assert sum("first start waits" in each.message for each in connect(text).check()) == 10
+    assert len(rest.requests) <= 30
+
+
+def test_a_resource_that_waits_keeps_its_cursor_and_holds_up_no_other(rest, connect):
+    connector = connect_with_records(connect, with_deals(rest))
+    item, deal = rest.add(sku="A"), rest.add("deals", title="It has no sku")
+    hints = [Event(name, {}, ref=str(each["id"]), type=HINT) for name, each in (("deals", deal), ("items", item))]
+    assert [event.data for event in connector.complete_webhooks(hints)] == [item]
+    *pages, last = connector.poll({"deals": 1, "items": 1})
+    assert [event.data for page in pages for event in page.events] == [item]
+    assert (last.position["deals"], list(last.blocked)) == (1, [connector.flows[0].name])
+    rest.edit(deal["id"], "deals", sku="D")
+    first, *_, last = connector.poll(last.position)
+    assert ([event.data["id"] for event in first.events], last.blocked) == (["ours"], {})
+
+
+@pytest.mark.long
+def test_the_status_names_only_the_flow_that_waits(hub, shop):
+    shop.run("CREATE TABLE deals (id INTEGER PRIMARY KEY, email TEXT, name TEXT)")
+    shop.run("INSERT INTO deals VALUES (1, 'd@x', 'Deal')")
+    deal = shop.rest.add("deals", name="It has no mail")
+    deals = f"[entities.deal]\n{LOCAL}{MATCH}\n{shop.api_flow('deal', 'deals')}{shop.flow('deal')}"
+    running = hub(deals + shop.file(MATCH).replace('"50ms"', '"500ms"'))
+
+    def failing():
+        flows = status(running.pipeline.state)["flows"]
+        return [(each["entity"], "no record with `mail`" in each["error"]) for each in flows if each["error"]]
+
+    until(lambda: "Cy" in shop.names()[0], SECONDS)
+    shop.rest.add(mail="di@x", name="Di")
+    until(lambda: "Di" in shop.names()[0] and set(failing()) == {("deal", True)}, SECONDS)
+    shop.rest.edit(deal["id"], "deals", mail="d@x", name="Edited")
+    until(lambda: shop.run("SELECT id, name FROM deals") == [(1, "Edited")] and not failing(), SECONDS)
+    shop.run("UPDATE deals SET name = 'Won'")
+    until(lambda: [each["name"] for each in shop.rest.tables["deals"].copy().values()] == ["Won"], SECONDS)
+
+
+@pytest.mark.parametrize(
+    ("direction", "entity", "options", "compares"),
+    [
+        ("both", "", "", True),
+        ("both", "", "backfill = false", False),
+        ("both", 'match = "sku"', "shares_records = false", False),
+        ("in", "", "", False),
+        ("in", "", 'unique = "sku"', True),
+        ("out", "", 'unique = "sku"', False),
+        ("out", 'match = "sku"', "", True),
+    ],
+)
+@pytest.mark.parametrize("has_items", [False, True])
+def test_check_says_whether_the_start_will_wait(rest, connect, direction, entity, options, compares, has_items):
+    if has_items:
+        rest.add(sku="A")
+    text, waits = with_deals(rest, direction, entity, options), compares and not has_items
+    assert any("set shares_records = false" in each.message for each in connect(text).check()) == waits
+    with pytest.raises(Unavailable, match="shares_records = false") if waits else nullcontext():
+        scan(connect_with_records(connect, text))
 
 
 def test_match_needs_a_field_that_the_flow_has(shop):

@@ -21,7 +21,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
+from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Unavailable, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.http import checks
 from crdtsync.hub.connectors.http.api import Api
@@ -82,6 +82,11 @@ class Http(Connector):
         """One flow for each resource that is polled."""
         return {flow.resource: flow for flow in self.flows if flow.inbound and flow.options.path}
 
+    @cached_property
+    def _listed(self) -> dict[str, Flow]:
+        """Like `polled`, with the REST resources that are only written."""
+        return {flow.resource: flow for flow in self.flows if flow.options.is_rest} | self.polled
+
     def can(self, method: str) -> bool:
         if method == "receive":
             return self.receiver.gate.configured
@@ -116,9 +121,8 @@ class Http(Connector):
 
     def check(self) -> list[Problem]:
         found = []
-        written = {flow.resource: flow for flow in self.flows if flow.options.is_rest}
-        for flow in (written | self.polled).values():
-            problems, description = checks.first_page(self._poller(flow), flow)
+        for flow in self._listed.values():
+            problems, description = checks.first_page(self._poller(flow), flow, self._existing(flow))
             # An API that is only written need not have a listing.
             found += [each if flow.inbound else replace(each, warning=True) for each in problems]
             self._pages_seen += [(flow, description)] * bool(description)
@@ -140,20 +144,34 @@ class Http(Connector):
         return self.receiver.receive(request)
 
     def complete_webhooks(self, events: list[Event]) -> list[Event]:
-        readers = {name: self._reader(flow) for name, flow in self.polled.items() if flow.options.is_rest}
+        """A resource that waits needs no hints, since its backfill and its polls are still to come."""
+        named = {event.resource for event in events}
+        flows = [flow for name, flow in self.polled.items() if name in named and flow.options.is_rest]
+        readers = {flow.resource: self._reader(flow) for flow in flows if self._wait_of(flow) is None}
         return hints.completed(events, readers)
 
     def poll(self, position: Any) -> Iterator[Page]:
-        """The position has a cursor for each resource.  It advances at the end, because pages come in any order."""
-        stored = dict(position or {})
+        """The position has a cursor for each resource.  It advances at the end, because pages come in any order.
+
+        A resource that waits keeps its cursor, so it has no gap.  If all wait, the poll fails and is repeated soon.
+        """
+        stored, waits = dict(position or {}), dict[str, Unavailable]()
         for flow in self.polled.values():
             cursor = cursor_of(self._poller(flow), flow, stored)
             for page in cursor.pages():
+                if wait := self._wait_of(flow):
+                    waits[flow.resource] = wait
+                    break
                 events = self._events(flow, page)
                 cursor.note(page, events)
                 yield Page(events)
-            stored[cursor.name] = cursor.position()
-        yield Page([], stored)
+            else:
+                stored[cursor.name] = cursor.position()
+        if waits and len(waits) == len(self.polled):
+            raise next(iter(waits.values()))
+        waiting = [flow for flow in self.flows if flow.inbound and flow.resource in waits]
+        blocked = {flow.name: str(waits[flow.resource]) for flow in waiting}
+        yield Page([], stored, blocked=blocked)
 
     def page_pause(self) -> float:
         """Verification takes at most half of the budget.  Without one, the API can slow it down with 429."""
@@ -200,10 +218,25 @@ class Http(Connector):
         """Raises Unavailable until the existing records are paired, since reading would give them new keys."""
         if flow.name not in self._readers:
             for each in shape.with_ancestors(flow, self.flows):
-                if self.existing_records and each.has_local_ids and shape.has_generated_key(each):
-                    ExistingRecords(self._new_reader(each), self.flows, self.stored_notes, self.existing_records).pair()
+                if self.existing_records and (existing := self._existing(each)):
+                    existing.pair(self.existing_records)
             self._readers[flow.name] = self._new_reader(flow)
         return self._readers[flow.name]
+
+    def _wait_of(self, flow: Flow) -> Unavailable | None:
+        """Why the flow cannot be read yet, if it cannot."""
+        try:
+            if flow.options.is_rest:
+                self._reader(flow)
+        except Unavailable as error:
+            return error
+        return None
+
+    def _existing(self, flow: Flow) -> ExistingRecords | None:
+        if not (flow.has_local_ids and shape.has_generated_key(flow)):
+            return None
+        others = [self._poller(each) for name, each in self._listed.items() if name != flow.resource]
+        return ExistingRecords(self._new_reader(flow), self.flows, self.stored_notes, others)
 
     def _new_reader(self, flow: Flow) -> Reader:
         return Reader(Resource(self.client, self._poller(flow), flow), self.flows, self.stored_notes)

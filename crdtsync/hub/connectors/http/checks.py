@@ -1,4 +1,4 @@
-"""The one read that `hub check` makes of a resource, and what it shows."""
+"""The read that `hub check` makes of a resource, and what it shows."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from crdtsync.hub.connectors.http.paging import Listed
 from crdtsync.hub.connectors.http.poller import PAGING_ADVICE, Poller
 from crdtsync.hub.connectors.http.records import search
 from crdtsync.hub.connectors.http.rest import shape
+from crdtsync.hub.connectors.http.rest.existing import ExistingRecords
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
@@ -18,7 +19,7 @@ from crdtsync.hub.spec import Flow
 NAMES_SHOWN = 30
 
 
-def first_page(poller: Poller, flow: Flow) -> tuple[list[Problem], str]:
+def first_page(poller: Poller, flow: Flow, existing: ExistingRecords | None) -> tuple[list[Problem], str]:
     """The problems, and a description of the page.  That has no values, which may be personal data."""
     try:
         page, following = next(poller.pages(poller.url, warns=False))
@@ -32,8 +33,7 @@ def first_page(poller: Poller, flow: Flow) -> tuple[list[Problem], str]:
     if doubt and not following:
         found.append(Problem(str(poller.failure(f"{doubt}. {PAGING_ADVICE}")), flow, "paging", warning=True))
     if not page.records:
-        message = "lists no records. If it has some, check the credentials: some APIs answer a bad token like this"
-        found += [Problem(str(poller.failure(message)), flow, "path", warning=True)] * flow.inbound
+        found += _without_records(poller, flow, existing)
     elif flow.inbound and flow.outbound and _cannot_pair(flow):
         message = (
             "If other systems have records too, the first start waits, since those that both have would be doubled. "
@@ -41,6 +41,16 @@ def first_page(poller: Poller, flow: Flow) -> tuple[list[Problem], str]:
         )
         found.append(Problem(message, flow, "key", warning=True))
     return [*found, *_missing_fields(flow, records)], _description(page, bool(following), records)
+
+
+def _without_records(poller: Poller, flow: Flow, existing: ExistingRecords | None) -> list[Problem]:
+    try:
+        if existing is not None:
+            existing.has_records_to_compare()  # as the first start will
+    except Unavailable as error:
+        return [Problem(str(error), flow, "path", warning=True)]
+    message = "lists no records. If it has some, check the credentials: some APIs answer a bad token like this"
+    return [Problem(str(poller.failure(message)), flow, "path", warning=True)] * flow.inbound
 
 
 def _cannot_pair(flow: Flow) -> bool:

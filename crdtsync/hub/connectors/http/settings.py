@@ -27,7 +27,9 @@ class HttpSettings(AccessSettings, kw_only=True):
     headers: Annotated[dict[str, str], about('More request headers, such as `{ X-Api-Key = "${KEY}" }`.')] = {}
     ca_file: Annotated[str, about("Verifies the server.", default="the system's authorities")] = ""
     insecure: Annotated[bool, about("Allows `http://` beyond loopback.")] = False
-    timeout: Annotated[Seconds, about("The limit for each response.")] = Seconds(20)
+    timeout: Annotated[Seconds, about("The limit for a response that is silent, or slower than 1 kB a second.")] = (
+        Seconds(20)
+    )
     dapr_pubsub: Annotated[str, about("The name of a Dapr pub/sub component.")] = ""
     dapr_bulk: Annotated[bool, about("Ask Dapr for bulk deliveries.")] = False
 
