@@ -117,7 +117,8 @@ class Committer:
     def _keep_created_rows(self, work: Work) -> None:
         for entity, records in work.entities.items():
             if records.settled is not None and records.shared_links is not None and records.shared_links.has_begun:
-                self.recent_rows.add_created(entity, {key: records.rows[key] for key in records.settled.changed})
+                rows = {key: row for key in records.settled.changed if (row := records.rows[key])}
+                self.recent_rows.add_created(entity, rows)
 
     def _erase_copies(self, work: Work) -> None:
         """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""

@@ -170,7 +170,7 @@ class CopyMeter:
         }
         if totals["out"].is_finished and self._waits_for_report():
             totals["out"] = totals["out"]._replace(is_finished=False)
-        stages = [row for way, each in totals.items() if (row := self._stages[way].observe(each, now))]
+        stages = [stage for way, each in totals.items() if (stage := self._stages[way].observe(each, now))]
         done = {name: each.done for name, each in written.items()}
         row: dict[str, Any] = {"estimates": dict(self._estimates), "written": done, "stages": stages}
         row["is_read"] = totals["in"].is_finished

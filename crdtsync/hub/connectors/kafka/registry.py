@@ -54,7 +54,7 @@ class Registry:
         self._url = settings.registry_url.rstrip("/")
         files = {"ca_file": settings.registry_ca_file, "cert_file": settings.cert_file, "key_file": settings.key_file}
         located = {name: str(folder / path) for name, path in files.items() if path}
-        self._http = HttpClient(timeout=settings.timeout, **located)
+        self._http = HttpClient(timeout=settings.timeout, advises=True, **located)
         self._headers = {"accept": f"{CONTENT_TYPE}, application/json", "content-type": CONTENT_TYPE}
         if settings.registry_token:
             self._headers["authorization"] = f"Bearer {settings.registry_token}"
