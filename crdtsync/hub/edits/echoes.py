@@ -84,6 +84,21 @@ def note_forgotten_writes(link: Link, others: list[Link], record: Record, values
     return list(values)
 
 
+def remembered_writes(echo: Snapshot, link: Link, gap: OpenGap) -> dict[str, Edit]:
+    """The edits that replace forgotten writes once the echo of a pending one follows.  Ask before the link takes it.
+
+    A link knows only the last write of a field, so the unread echo of an earlier one has passed for a forgotten write.
+    The last write keeps the time of the edit that it comes from, and so loses to those that the hub had yet to deliver.
+    """
+    edits = {}
+    for name in link.pending.keys() & link.written.keys() & link.edits.keys() & echo.keys():
+        edit, written = link.edits[name], link.written[name]
+        is_outdated_echo = edit.time == BLANK and edit.value is not None
+        if echo[name] == link.pending[name] == written.stored and (_is_forgotten_write(edit, gap) or is_outdated_echo):
+            edits[name] = Edit(written.time, written.value, None, NEVER)
+    return edits
+
+
 def _shows_first_value(link: Link, name: str, gap: OpenGap) -> bool:
     """As from a backfill that has run before the hub learned of its restore.  The row is newer than any echo."""
     return link.synced > gap.state_time and name in link.edits and link.edits[name].time == INITIAL

@@ -212,6 +212,7 @@ class RecordReader:
             echoes.claim_amounts(snapshot, link, record, self._written_amounts)
         is_forgotten = gap and gap.state_time and event.own and arrival.version >= link.version
         forgotten = echoes.forgotten_writes(route, snapshot, link) if is_forgotten else {}
+        remembered = echoes.remembered_writes(snapshot, link, gap) if gap and is_forgotten else {}
         if gap and event.own:
             snapshot = echoes.certain_part(snapshot, link, record, gap)
             # Until verification has judged the other fields, the hub must not write its values to them again.
@@ -235,6 +236,9 @@ class RecordReader:
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
         if edited and has_returned:
             self._date_after_deletion(record, link, edited)
+        if remembered:
+            link.edits |= remembered
+            edited = list({*(edited or ()), *remembered})
         if gap and forgotten:
             others = [work.link(record, prefix) for prefix in self._other_links]
             edited = list({*(edited or ()), *echoes.note_forgotten_writes(link, others, record, forgotten, gap)})

@@ -5,6 +5,7 @@ import pytest
 from crdtsync.hub import Unavailable
 from crdtsync.hub.inbound.streams import PageReader
 from tests.hub.losses.site import execute, flow, rows
+from tests.lengths import first_few
 
 LAMP = ("1", "Lamp", 10)
 
@@ -201,3 +202,28 @@ def test_the_second_of_two_edits_that_a_restored_hub_reads_again_is_no_echo(site
     erp.come_up()
     site.wait(20)
     assert rows(erp) == rows(branch) == [("1", "Torch", 11)]
+
+
+@pytest.mark.parametrize("undelivered", first_few(["Beacon", None]))
+def test_the_first_of_two_echoes_that_a_restored_hub_has_yet_to_read_is_no_edit(site, pair, undelivered):
+    """Nor does the second win against an edit that has followed it."""
+    erp, branch = pair
+    slot = branch.lineage.slots["branch"]
+    site.time.may_step = lambda task: not task.name.startswith("stream/branch")
+    for name in ("Light", "Torch"):
+        execute(erp, f"UPDATE items SET name = '{name}'")
+        site.until(lambda: rows(branch) == rows(erp))
+    if undelivered:
+        site.network.before_call = lambda call: refuse_writes(call, branch)
+        execute(erp, f"UPDATE items SET name = '{undelivered}'")
+    site.wait(3)
+    backup = site.cluster.backup("a")
+    execute(erp, "INSERT INTO items VALUES ('2', 'Desk', 90)")  # so that the log is ahead of the backup
+    site.wait(3)
+    site.kill("a")
+    assert branch.lineage.slots["branch"] == slot
+    site.time.may_step, site.network.before_call = lambda task: True, lambda call: None
+    site.cluster.restore("a", backup)
+    site.start(flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0"))
+    site.wait(10)
+    assert rows(erp) == rows(branch) == [("1", undelivered or "Torch", 10), ("2", "Desk", 90)]
