@@ -88,8 +88,23 @@ class Repairs:
             with self._pipeline.work() as work:
                 work.atomic, places = True, Places(work, route)
                 for key, move in moves.items():
-                    if places.get(key).move == move:
-                        places.finish_move(key, move.to)
+                    if places.get(key).move != move:
+                        continue
+                    if not move.to and route.exact:
+                        self._note_deletion(work, places.records_at(key))
+                    places.finish_move(key, move.to)
+
+    def _note_deletion(self, work: Work, keys: list[str]) -> None:
+        """Do what the echo of the hub's deletion of a row would have done to its records' links.
+
+        A new record with such a key inherits the link, and would be deleted if that still claimed the row.
+        """
+        route = self._side.route
+        for record in work.records(route.flow.entity, keys):
+            link = work.link(record, route.link_prefix)
+            link.take_echo(EXISTS, True)  # that of the creation may be lost too
+            link.observe(route.rules, {EXISTS: False}, link.version, work.clock.time(), own=True)
+            record.dirty[route.link_prefix] = route.rules
 
     def _rewind(self, mismatches: list[Mismatch]) -> None:
         side, route = self._side, self._side.route
