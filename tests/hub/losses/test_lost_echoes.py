@@ -98,6 +98,54 @@ def test_a_missed_edit_of_a_row_whose_move_was_not_answered_is_kept(site, pair):
     site.until(lambda: rows(erp) == rows(branch) == [("3", "Lamp", 12)] and not site.status())
 
 
+@pytest.mark.parametrize("is_answered", [True, False])
+def test_a_row_that_was_deleted_under_its_old_key_is_not_missed_for_the_next_record(site, pair, is_answered):
+    erp, branch = pair
+    kept, desk = ("5", "Rug", 30), ("2", "Desk", 90)
+    execute(erp, f"INSERT INTO items VALUES {kept}")
+    site.wait(2)
+
+    def lose_the_deletion(call):
+        if call.server is branch and call.commits and rows(branch) == [kept]:
+            site.network.after_call = lambda call: None
+            execute(erp, f"INSERT INTO items VALUES {desk}")
+            branch.lose_log()
+            if not is_answered:
+                raise Unavailable("The connection was lost.")
+
+    branch.go_down()
+    site.wait(1)
+    execute(erp, "UPDATE items SET id = '2' WHERE id = '1'")
+    execute(erp, "DELETE FROM items WHERE id = '2'")
+    site.wait(1)
+    site.network.after_call = lose_the_deletion
+    branch.come_up()
+    site.until(lambda: rows(erp) == rows(branch) == [desk, kept] and not site.status())
+
+
+@pytest.mark.long
+def test_nobody_is_asked_about_such_a_row_if_the_echo_of_its_creation_is_lost_too(site, pair):
+    erp, branch = pair
+    erp.idle_seconds, branch.idle_seconds = 0.01, 3
+    site.wait(1)
+
+    def rename_and_delete(call):
+        if call.server is branch and call.commits and len(rows(branch)) == 2:
+            site.network.after_call = lose_the_deletion
+            execute(erp, "UPDATE items SET id = '2' WHERE id = '3'")
+            execute(erp, "DELETE FROM items WHERE id = '2'")
+
+    def lose_the_deletion(call):
+        if call.server is branch and call.commits and rows(branch) == [LAMP]:
+            site.network.after_call = lambda call: None
+            execute(erp, "INSERT INTO items VALUES ('2', 'Desk', 90)")
+            branch.lose_log()
+
+    site.network.after_call = rename_and_delete
+    execute(erp, "INSERT INTO items VALUES ('3', 'Rug', 30)")
+    site.until(lambda: rows(erp) == rows(branch) == [LAMP, ("2", "Desk", 90)] and not site.status())
+
+
 def test_a_page_that_arrives_late_does_not_vouch_for_the_time_that_it_took(site, monkeypatch):
     """Otherwise a move passes for one without an echo, and the echo then moves the next record under that key."""
     readers, read = [], PageReader.read
