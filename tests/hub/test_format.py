@@ -1,7 +1,7 @@
 """Hub state that a release has stored keeps working.
 
-`python -m tests.hub.test_format FILE` writes a backup with the present format, and with a second argument `shared` one of
-format 3.  Add one for each new format, and never replace an old one.
+`python -m tests.hub.test_format FILE` writes a backup with the present format, and with a second argument `shared`
+one of format 3.  Add one for each new format, and never replace an old one.
 """
 
 import base64
