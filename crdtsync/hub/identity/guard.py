@@ -38,9 +38,20 @@ class InDoubt(Unavailable):
 class Guard:
     """For one term of a system's role.  All its tasks share it."""
 
-    def __init__(self, pipeline: Pipeline, witnesses: Witnesses, system: str, note_move: Callable[[], None]) -> None:
-        """`note_move` is called when the system has moved, and has brought the hub's latest mark."""
+    def __init__(
+        self,
+        pipeline: Pipeline,
+        witnesses: Witnesses,
+        system: str,
+        note_move: Callable[[], None],
+        note_restart: Callable[[], None],
+    ) -> None:
+        """`note_move` is called when the system has moved, and has brought the hub's latest mark.
+
+        `note_restart` is called when its server has restarted, or another one has taken over.
+        """
         self._pipeline, self._store, self._system, self._note_move = pipeline, pipeline.state, system, note_move
+        self._note_restart = note_restart
         self._witnesses, self._flows = witnesses, pipeline.config.flows_of(system)
         self._question = Question(self._store, pipeline.config, system)
         self._lock = threading.Lock()  # for whatever changes `Known` or the mark
@@ -105,6 +116,8 @@ class Guard:
         # The consequences are stored first, so that a crash in between only repeats them.
         self._note_consequences(before or Known.new(self._pipeline.clock.random), found, verdict)
         after = (before or Known.new(self._pipeline.clock.random)).updated(found)
+        if before is not None and (after.instance, after.history) != (before.instance, before.history):
+            self._note_restart()
         if after != before:
             known.save(self._store, self._system, after)
         self._question.withdraw(f"The known {self._system} answers again.")

@@ -12,6 +12,7 @@
 | `express`    | a compiled shortcut through them, for a database's rows and changes |
 | `gaps`       | notes what a log has missed, and holds back a burst of deletions    |
 | `log_waits`  | lets a task wait until other databases' logs have been read         |
+| `restarts`   | knows of a restart of the server that the stream has yet to meet    |
 | `brakes`     | tells such a burst from ordinary deletions                          |
 | `quarantine` | sets aside the events that cannot be applied                        |
 | `reporting`  | the event log's entries and the statistics of a page                |

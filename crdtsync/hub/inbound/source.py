@@ -10,7 +10,7 @@ from functools import partial
 
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Event
+from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.backfills import Backfills
@@ -61,6 +61,7 @@ class Source:
         self._backfills = Backfills(pipeline.state, pipeline.lock, self._intake, can_scan="scan" in methods)
         passed_on = partitioned_readers(pipeline.config, system)
         self._pages = self._page_reader(system, methods - {"scan"}, exchange, passed_on)
+        self.restarts = self._pages.restarts
         scheduled = [route for route in self._intake.routes if route.flow.schedule]
         self.runs = {each.flow.name: Runs(pipeline.state, each.flow, "in", each.fingerprint) for each in scheduled}
         self._poller = Poller(self._pages, pipeline.config.systems[system].poll_interval, list(self.runs.values()))
@@ -109,9 +110,21 @@ class Source:
         if not self.has_baseline(flow):
             return False
         reader = self._reader_of(flow)
-        if not reader.exact or reader.flow.name not in self.verified:
+        if not self._can_find_missed_edits(reader):
             return True
         return not (self._may_have_unseen_gap(reader) or self.gaps.holds_writes(reader))
+
+    def require_no_unread_restart(self, flow: Flow) -> None:
+        """Call it for a two-way write once that has its connection, which may be newer than `may_write`'s answer.
+
+        Raises Unavailable, as a connection from before the restart would.
+        """
+        is_guarded = "stream" in self.workers and self._can_find_missed_edits(self._reader_of(flow))
+        if is_guarded and self.restarts.is_unread(self._pages.read_until):
+            raise Unavailable(f"{flow.system} has restarted or failed over. Writes go on once its log has been read.")
+
+    def _can_find_missed_edits(self, reader: Route) -> bool:
+        return reader.exact and reader.flow.name in self.verified
 
     def _may_have_unseen_gap(self, reader: Route) -> bool:
         """A write that was applied before a crash or a failure is repeated, although somebody may have edited it."""

@@ -15,6 +15,7 @@ from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.rereads import read_again
+from crdtsync.hub.inbound.restarts import Restarts
 from crdtsync.hub.inbound.transactions import WholeTransactions
 from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.logs.runs import Runs
@@ -54,6 +55,7 @@ class PageReader:
         self._unsynced: set[Method] = set()  # those whose last page may not be on disk
         self._is_unreplicated = False  # the stream has brought events since a standby last confirmed
         self.read_until = 0.0  # every change that the system made before this time has come through the stream
+        self.restarts = Restarts(pipeline.clock)
         self.reports_backlog = collect is not None  # so an empty page without one does not mean that it has caught up
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
         # the page is stored, since every attempt would take and return messages until the system drops them.
@@ -83,7 +85,7 @@ class PageReader:
             self._unstored = None
         position = self._begin(method, worker)
         pages = self._collect(position, worker) if self._collect else getattr(worker.connector, method)(position)
-        asked = self._pipeline.clock.time()
+        asked, restarts = self._pipeline.clock.time(), self.restarts.count
         try:
             for page in pages:
                 if worker.stopping:
@@ -103,6 +105,7 @@ class PageReader:
                     self._note_blocked(worker, page.blocked)
                 if method == "stream":
                     self._note_progress(worker, page, until)
+                    self.restarts.note_streamed(restarts)
                 # A poll without a new position starts again after a failure, and may fail at the same later page.
                 if method == "stream" or page.position is not None or not worker.failures:
                     worker.succeeded()

@@ -114,7 +114,7 @@ class Delivery:
         self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
         self._parts, self._pipeline, self._planner = parts, pipeline, parts.planner
         gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
-        self.writer = Writer(route, gate, self.failures, self.worker)
+        self.writer = Writer(route, gate, self.failures, self.worker, parts.source)
         self._mover: Mover | None = None
         if route.moves_rows and isinstance(parts.planner, OneWay | TwoWay):
             self._mover = Mover(pipeline, route, parts.planner, parts.worker, parts.source)

@@ -53,7 +53,7 @@ class Mover:
     ) -> None:
         self._pipeline, self._route, self._flow, self._planner = pipeline, route, route.flow, planner
         self.failures, self._worker, self._source, self._clock = planner.failures, worker, source, worker.clock
-        self._writer = Writer(route, Gate(pipeline, worker.context.witnesses, route), planner.failures, worker)
+        self._writer = Writer(route, Gate(pipeline, worker.context.witnesses, route), planner.failures, worker, source)
         self._size = min(KEYS_AT_ONCE, route.flow.batch_size)
         self._agenda: dict[str, None] = {}  # the keys whose places to look at
         self._review: Iterator[str] | None = None

@@ -9,6 +9,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.core.pages import Item
 from crdtsync.hub.gate.gate import Gate
+from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.kit.connector_faults import check_results, describe
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.kit.terms import require_current_term
@@ -33,9 +34,10 @@ def _as_erasure(write: Write) -> Write:
 
 
 class Writer:
-    def __init__(self, route: Route, gate: Gate, failures: Failures, worker: Worker) -> None:
+    def __init__(self, route: Route, gate: Gate, failures: Failures, worker: Worker, source: Source) -> None:
         self._flow, self._mapper, self._gate = route.flow, route.mapper, gate
         self._failures, self._worker, self._clock = failures, worker, worker.clock
+        self._source = source if route.two_way else None
         self._may_have_json_null = copies_json_null(worker.context.config, route.flow)
         # A system that keeps past versions loses those of a withheld record too.
         kind, mode = worker.context.config.systems[route.flow.system].type, getattr(route.flow.options, "mode", "")
@@ -76,6 +78,8 @@ class Writer:
             writes = list(map(_without_json_null, writes))
         if (screen := self._erasing_screen) is not None:
             writes = [_as_erasure(w) if w.deleted and screen.present_verdict(w.key).hides else w for w in writes]
+        if self._source is not None:
+            self._source.require_no_unread_restart(self._flow)
         require_current_term()  # the node may have stood still since it planned
         try:
             results = connector.write(self._flow, writes)

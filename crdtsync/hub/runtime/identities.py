@@ -52,7 +52,9 @@ def with_guard(
                 cheap[name] = connector.scans_cheaply
     if not cheap or not workers:
         return workers
-    guard = Guard(pipeline, context.witnesses, system, source.gaps.note_move) if system in cheap else None
+    guard = None
+    if system in cheap:
+        guard = Guard(pipeline, context.witnesses, system, source.gaps.note_move, source.restarts.note)
     for worker in workers:
         worker.guard = guard
     watcher = Watcher(pipeline, context, system, guard, source.has_read_until, is_cheap=cheap.get(system, False))
