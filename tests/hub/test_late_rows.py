@@ -55,19 +55,20 @@ class Side:
         self.intakes = {name: Intake(self.pipeline, name) for name in SYSTEMS}
         self.writers = {name: TwoWay(self.pipeline, self.pipeline.routes[f"{name}.item"]) for name in DATABASES}
 
-    def read(self, name):
+    def read(self, name, follows_failure=False):
         """Takes one event, and returns whether there was one."""
         log, key = self.world.systems[name].log, state.POSITIONS + name
         position = 0 if name == QUEUE else self.pipeline.state.rows.get(key, 0)
         if position >= len(log):
             return False
         event = log.pop(0) if name == QUEUE else log[position]
-        self.apply(name, [event], {key: position + 1})
+        self.apply(name, [event], {key: position + 1}, follows_failure=follows_failure)
         return True
 
-    def apply(self, name, events, *positions):
+    def apply(self, name, events, *positions, follows_failure=False):
         next_millisecond()
-        self.intakes[name].apply(events, Origin("stream", self.world.clock.tick()), *positions)
+        origin = Origin("stream", self.world.clock.tick(), follows_failure=follows_failure)
+        self.intakes[name].apply(events, origin, *positions)
 
     def write(self, name):
         next_millisecond()
@@ -194,6 +195,57 @@ def test_a_stale_map_is_not_written_over_newer_data(world, in_order):
     world.finish(world.new)
     assert world.everywhere(world.new) == {"x": 0, "y": 2, "z": None}
     assert not [event for event in world.systems["a"].log if event.own]
+
+
+@pytest.mark.parametrize("writes", [1, 2])
+def test_the_echo_of_the_other_nodes_write_does_not_beat_a_later_edit(world, writes):
+    """Only the old node knows that the hub writes z, so its successor takes the echo for a trigger's edit."""
+    for number in range(writes):
+        world.edit(QUEUE, z=number)
+        world.old.read(QUEUE)
+        world.edit(QUEUE, z="last")
+        world.new.read(QUEUE)
+        world.old.write("a")
+    while world.new.read("a"):
+        pass
+    world.heal()
+    world.finish(world.new)
+    assert world.everywhere(world.new) == {"x": 0, "y": 0, "z": "last"}
+
+
+@pytest.mark.parametrize("follows_failure", [False, True], ids=["both run", "after a failure"])
+def test_the_echo_of_the_other_nodes_write_does_not_replace_the_edit_that_it_has_overwritten(world, follows_failure):
+    world.edit("b", y="earlier")
+    world.old.read("b")
+    world.edit("a", y="later")
+    world.old.write("a")
+    while world.new.read("a", follows_failure):
+        pass
+    world.heal()
+    world.finish(world.new)
+    assert world.everywhere(world.new) == {"x": 0, "y": "later", "z": None}
+
+
+def test_a_triggers_edit_survives_a_join(world):
+    world.edit("b", y=1)
+    world.old.read("b")
+    world.old.write("a")
+    world.systems["a"].change("K", {"x": "computed"}, own=True)
+    while world.new.read("a"):
+        pass
+    world.heal()
+    world.finish(world.new)
+    assert world.everywhere(world.new) == {"x": "computed", "y": 1, "z": None}
+
+
+def test_an_erasure_leaves_no_copy_of_an_edit_that_an_echo_has_replaced(world):
+    world.edit("a", y="Anna")
+    world.systems["a"].change("K", {"y": "computed"}, own=True)
+    world.new.catch_up()
+    kept = world.new.pipeline.committer.copies
+    assert "Anna" in repr([copy.echoed for copy in kept.read("node1", "")])
+    requests.erase(world.new.pipeline, "item", "K")
+    assert "Anna" not in repr(list(kept.read("node1", "")))
 
 
 def test_a_deleted_record_does_not_return(world, in_order):

@@ -8,6 +8,7 @@ from typing import Any
 from msgspec import Struct
 
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.links.edit import EchoedEdit
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.copies import Copy
 from crdtsync.hub.records.record import Record
@@ -36,6 +37,7 @@ class Part(Struct):
     ledgers: dict[str, list[dict[str, Any]]] = {}  # see `Record.ledgers`
     is_renamed: bool = False  # its record has come to its key or has left it
     has_only_moved: bool = False  # see `Record`
+    echoed: dict[str, list[EchoedEdit]] = {}  # by key; see `Record`
 
     def size(self) -> int:
         """An upper estimate.  The values in a record's rows may also go into its map and into the change log."""
@@ -49,7 +51,8 @@ class Part(Struct):
             prefixes = state.merged_prefix(self.entity), state.entity_prefix(self.entity) + "l/"
             rows = {key: row for key, row in rows.items() if key.startswith(prefixes)}
         fields = {key: list(values) for key, values in self.updates.items()}
-        return Copy(self.entity, rows, fields, self.keys if self.delete else [], self.keys if self.is_renamed else [])
+        deleted, renamed = self.keys if self.delete else [], self.keys if self.is_renamed else []
+        return Copy(self.entity, rows, fields, deleted, renamed, self.echoed)
 
 
 def parts_of(work: Work, *, owns_records: bool) -> Iterator[Part]:
@@ -106,6 +109,8 @@ def _expanded_part(records: EntityWork, record: Record, owns_records: bool) -> P
     by_key = {record.key: updates} if updates else {}
     part = Part(rows, records.entity, [record.key], by_key, record.delete, True, _ledgers(record), record.is_renamed)
     part.has_only_moved = record.has_only_moved
+    if record.echoed:
+        part.echoed = {record.key: list(record.echoed.values())}
     return part
 
 

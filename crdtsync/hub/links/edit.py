@@ -65,6 +65,15 @@ class Edit(Struct, array_like=True, gc=False):
     after: Time
 
 
+class EchoedEdit(Struct, array_like=True, gc=False):
+    """An edit that was found in an echo.  It is a trigger's, or a write that only another node knows of."""
+
+    link: str  # its prefix
+    field: str
+    time: Time
+    replaced: Edit | None  # the system's edit before it
+
+
 def time_of(edit: Edit | None) -> Time:
     return NEVER if edit is None else edit.time
 

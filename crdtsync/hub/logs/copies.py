@@ -18,6 +18,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.kit.batching import packed_to_fit
+from crdtsync.hub.links.edit import EchoedEdit
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 
@@ -38,6 +39,7 @@ class Copy(Struct, array_like=True, gc=False):
     fields: dict[str, list[str]] = {}  # by the key of a record, those that were written to its map
     deleted: list[str] = []  # the keys of the records whose maps were deleted
     renamed: list[str] = []  # the keys that a record has come to or has left
+    echoed: dict[str, list[EchoedEdit]] = {}  # by the key of a record.  A hub of release 0.3 passes over them
 
     def records(self) -> Iterator[tuple[str, str, bytes | None]]:
         """For each row its prefix, the key of its record, and the row."""
@@ -49,7 +51,8 @@ class Copy(Struct, array_like=True, gc=False):
     def without(self, keys: Collection[str]) -> Copy:
         rows = {prefix + key: row for prefix, key, row in self.records() if key not in keys}
         fields = {key: names for key, names in self.fields.items() if key not in keys}
-        return replace(self, rows=rows, fields=fields)
+        echoed = {key: edits for key, edits in self.echoed.items() if key not in keys}
+        return replace(self, rows=rows, fields=fields, echoed=echoed)
 
 
 class PageInfo(NamedTuple):
@@ -159,5 +162,7 @@ def _fitting(copies: Sequence[Copy]) -> Iterator[bytes]:
             yield compressed
         else:
             (copy,) = some
-            yield _compress([replace(copy, rows={})])
+            yield _compress([replace(copy, rows={}, echoed={})])
+            for key, edits in copy.echoed.items():
+                yield from (_compress([Copy(copy.entity, {}, echoed={key: [edit]})]) for edit in edits)
             yield from (_compress([Copy(copy.entity, {key: row})]) for key, row in copy.rows.items())

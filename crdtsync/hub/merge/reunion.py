@@ -2,7 +2,8 @@
 
 - The merged state is that with the latest version, with the services' edits, the decisions and the open
   conflicts of all sides.
-- Each link is that which has read furthest in its system, and knows the writes of all sides.
+- Each link is that which has read furthest in its system, and knows the writes of all sides.  What it has taken
+  for a trigger's edit is none if another side has written that field.
 - The map has, field by field, the last write of any side.  What a hub has written there is no service's edit.
 
 The record is then merged as usual.  A row that is not concurrent with the others, but older, changes nothing.
@@ -108,6 +109,7 @@ def _choose_links(records: EntityWork, record: Record, sides: Sequence[_Side], l
     record.inherited = _links_in(records, latest.row)
     for prefix, present in list(record.links.items()):
         link = _joined([side.links.get(prefix, NO_LINK) for side in sides])
+        _undo_echoed_edits(link, prefix, sides)
         if record.merged.erased and link != NO_LINK:
             link = link.erased()
         if prefix in records.link_rows(record.key):
@@ -128,6 +130,24 @@ def _joined(links: Sequence[Link]) -> Link:
             if name not in written or write.time > written[name].time:
                 written[name] = write
     return Link.unpack(replace(furthest, written=written).pack({}))  # a copy that shares nothing
+
+
+def _undo_echoed_edits(link: Link, prefix: str, sides: Sequence[_Side]) -> None:
+    """The echo of another side's write may also have come already, to a side that did not know of the write."""
+    echoed = {(one.field, one.time): one for side in sides for one in side.rival.echoed if one.link == prefix}
+    links = [side.links.get(prefix, NO_LINK) for side in sides]
+    for name in {name for name, _ in echoed} & link.edits.keys():
+        last = link.edits[name]
+        writers = [other for other in links if name in other.written and other.edits.get(name) != last]
+        while writers and (found := echoed.pop((name, time_of(link.edits.get(name))), None)):
+            if any(time_of(writer.edits.get(name)) == found.time for writer in writers):
+                break  # the writer has read it as an edit too, before its write
+            if found.replaced is None:
+                del link.edits[name]
+            else:
+                link.edits[name] = found.replaced
+            if name in link.known and name not in link.pending:
+                link.take_echo(name, link.known[name])
 
 
 def _add_edits(merged: Merged, other: Merged) -> None:

@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from crdtsync.hub.core.pages import Arrival
-from crdtsync.hub.links.edit import Rules
+from crdtsync.hub.links.edit import EchoedEdit, Rules
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.tracing.context import HISTORY_MAX
@@ -88,6 +88,7 @@ class Record(Struct):
     to_settle: bool = False  # if it can be, even though it has not changed
     edited: set[str] | None = msgspec.field(default_factory=set)  # the fields to merge; None for all
     inserted: set[str] = msgspec.field(default_factory=set)  # the links whose systems have just inserted its row
+    echoed: dict[tuple[str, str], EchoedEdit] = {}  # by prefix and field, the last ones; only if its rows are copied
     cause: Cause = msgspec.field(default_factory=Cause)
     # Set by the merge stage.
     merged_changed: bool = False

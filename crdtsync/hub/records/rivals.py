@@ -7,6 +7,7 @@ from collections import defaultdict
 from msgspec import Struct, field
 
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.links.edit import EchoedEdit
 from crdtsync.hub.logs.copies import Copies, Fork
 from crdtsync.hub.store.state import State
 
@@ -20,6 +21,7 @@ class Rival(Struct, gc=False):
     fields: set[str] = field(default_factory=set)  # of its map
     has_deleted_map: bool = False
     has_renamed: bool = False  # a record has come to the key, or has left it
+    echoed: list[EchoedEdit] = []
 
 
 Rivals = dict[str, list[Rival]]  # by the key of a record
@@ -39,6 +41,8 @@ def find(store: State, copies: Copies, fork: Fork) -> dict[str, Rivals]:
                 records[key][node].has_renamed = True
             for key, names in copy.fields.items():
                 records[key][node].fields.update(names)
+            for key, edits in copy.echoed.items():
+                records[key][node].echoed += edits
     return {
         entity: _disputed(store, {key: list(by_node.values()) for key, by_node in records.items()})
         for entity, records in written.items()
