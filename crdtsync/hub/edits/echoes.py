@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from itertools import chain
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.links.edit import BLANK, COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
+from crdtsync.hub.links.edit import BLANK, COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, EchoedEdit, Edit, Snapshot
 from crdtsync.hub.links.link import Link, Written
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.logs.change_log import ChangeLog, Span
@@ -45,6 +45,19 @@ def claim_amounts(echo: Snapshot, link: Link, record: Record, names: list[str]) 
     for name in echo.keys() & names - link.written.keys():
         if link.known.get(name, UNKNOWN) != echo[name] and (name in link.known or name in record.merged.values):
             link.written[name] = Written()
+
+
+def note_echoed_edits(record: Record, prefix: str, before: dict[str, Edit]) -> None:
+    """Note the edits that an echo has added to a link's edits `before`, so that `merge/reunion.py` can undo them."""
+    edits = record.links[prefix].edits
+    if edits.get(EXISTS) != before.get(EXISTS):
+        return  # a forgotten creation, which needs its values
+    for name, edit in edits.items():
+        replaced, noted = before.get(name), record.echoed.get((prefix, name))
+        if edit != replaced and edit.time > INITIAL:
+            if noted is not None and replaced is not None and noted.time == replaced.time:
+                replaced = noted.replaced
+            record.echoed[prefix, name] = EchoedEdit(prefix, name, edit.time, replaced)
 
 
 def certain_part(echo: Snapshot, link: Link, record: Record, gap: OpenGap) -> Snapshot:

@@ -18,6 +18,7 @@ from crdtsync.hub.edits.settled import SettledEdits
 from crdtsync.hub.links.edit import COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Rules, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import queues
+from crdtsync.hub.logs.verifications import OpenGap
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.mapping.validation import Validator
 from crdtsync.hub.privacy.screen import Screen
@@ -233,7 +234,10 @@ class RecordReader:
         if gap and time == gap.state_time and self._has_coarse_rival and not link.known:
             time = time // 1 - TICK  # it may be a forgotten insert, which a shop's edits of that second have followed
         rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
+        before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
+        if edited and before is not None:
+            echoes.note_echoed_edits(record, route.link_prefix, before)
         if edited and has_returned:
             self._date_after_deletion(record, link, edited)
         if remembered:
@@ -242,12 +246,8 @@ class RecordReader:
         if gap and forgotten:
             others = [work.link(record, prefix) for prefix in self._other_links]
             edited = list({*(edited or ()), *echoes.note_forgotten_writes(link, others, record, forgotten, gap)})
-        if edited and event.own and EXISTS in edited and route.two_way and not route.rules.history:
-            echoes.backdate_forgotten_creation(link, record)
-        elif edited and gap and gap.state_time and event.type == "update" and not event.previous and EXISTS in edited:
-            echoes.backdate_missed_creation(link, gap)
-        if edited and event.own and event.type == "insert" and self._has_coarse_rival and not link.written:
-            echoes.backdate_forgotten_insert(route, link, record, edited)
+        if edited:
+            self._backdate_creation(record, link, arrival, edited, gap)
         if edited is None and not echoed:
             return False
         record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
@@ -269,6 +269,18 @@ class RecordReader:
         elif not self._fields.ledgers <= record.merged.values.keys():
             record.touch(())  # the snapshot may have a ledger's opening level
         return bool(edited)
+
+    def _backdate_creation(
+        self, record: Record, link: Link, arrival: Arrival, edited: list[str], gap: OpenGap | None
+    ) -> None:
+        """If the event shows a row whose creation the hub has forgotten or missed."""
+        route, event = self._route, arrival.event
+        if event.own and EXISTS in edited and route.two_way and not route.rules.history:
+            echoes.backdate_forgotten_creation(link, record)
+        elif gap and gap.state_time and event.type == "update" and not event.previous and EXISTS in edited:
+            echoes.backdate_missed_creation(link, gap)
+        if event.own and event.type == "insert" and self._has_coarse_rival and not link.written:
+            echoes.backdate_forgotten_insert(route, link, record, edited)
 
     def _rules_for(self, work: Work, record: Record, link: Link, arrival: Arrival) -> Rules:
         """In a restricted system, a deletion or a blank is an edit only if it is certainly no removal of the hub's."""
