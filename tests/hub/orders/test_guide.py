@@ -5,6 +5,7 @@ from decimal import Decimal
 import pytest
 
 import crdtsync.hub
+from crdtsync.hub.logs.boundaries import OPEN
 from crdtsync.hub.operations.plan import plan
 from tests.cli.running import call
 from tests.hub.orders.cycle import OPENS_ACCOUNTS, eventually, hub_file, letters
@@ -49,6 +50,7 @@ def test_a_plan_counts_the_emails_of_what_was_entered_during_a_stop(start, erp, 
     erp.ship(orders[0], "sent", {"A": 1})
     eventually(lambda: erp.column(orders[0], "status"), "shipped")
     running.stop()
+    running.pipeline.state.rows.put(OPEN + "erp", [1.0, None])  # as if it had stopped inside a transaction of the ERP
     before = len(woo.emails())
     erp.ship(orders[1], "part", {"A": 1})
     erp(f"INSERT INTO order_notes (order_id, text, to_customer) VALUES ({orders[1]}, 'The rest follows', true)")

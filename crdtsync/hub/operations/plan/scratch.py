@@ -13,17 +13,17 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.kit.json_null import as_none
-from crdtsync.hub.logs import copies, cursors
+from crdtsync.hub.logs import boundaries, copies, cursors
 from crdtsync.hub.operations.description import FlowInfo, describe
 from crdtsync.hub.records.merged import VERSION_STEP, Published, next_version
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
-# Logs that a plan does not need, and what points into them.
+# Logs that a plan does not need, and what points into them.  It reads tables whole, so no transaction stays open.
 LEFT_OUT = (
     state.CHANGES, state.SEGMENTS, state.CURSORS, state.HEARTBEATS, state.CLOSED_CONFLICTS, state.DEAD_LETTERS,
-    copies.HEADS, copies.PAGES,
+    copies.HEADS, copies.PAGES, boundaries.OPEN,
 )  # fmt: skip
 BATCH_ROWS = 1000
 BATCH_BYTES = 1 << 20
