@@ -75,6 +75,9 @@ class Table:
         """As the hub's source of the system."""
         return self.read == len(self.log)
 
+    def require_no_unread_restart(self, flow):
+        """As the hub's source of a system that never restarts."""
+
     def contents(self, coloured=()):
         """A record that is created under the key of a deleted one may get its row, with the old colour."""
         return sorted(
