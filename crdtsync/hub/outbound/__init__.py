@@ -13,7 +13,6 @@
 | `one_way`    | plans and confirms for a system that is only written to: whole records    |
 | `two_way`    | plans and confirms for a system that is also read: the fields that differ |
 | `settled`    | a compiled shortcut for settled records                                   |
-| `creations`  | notes a two-way flow's bulk creations once for each batch                 |
 | `stored_forms` | whether a database has to return the rows that it gets                  |
 | `stamps`     | what only this system's triggers set in a written row becomes an edit     |
 | `items`      | builds a write in the system's shape                                      |

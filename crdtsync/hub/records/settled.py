@@ -5,7 +5,7 @@ the record.  A link whose system created the record has an edit of that value, a
 the hub has seen it.  Before a field changes, this is spelled out in each link.
 
 The structs are stored as lists of their fields.  native/hub_settled_row.pxi reads and writes the same row, and only it
-stores the states of a write in flight.
+stores the states of a write in flight.  A row may lack a link that it shares with others; see `shared_links.py`.
 """
 
 from __future__ import annotations

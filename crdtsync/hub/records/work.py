@@ -138,6 +138,7 @@ class EntityWork:
         return self.rows[key]
 
     def with_shared_links(self, row: bytes | None) -> bytes | None:
+        """A record's row with all its links.  Use it wherever links are read from a row."""
         return row if self.shared_links is None else self.shared_links.completed(row)
 
     def link_rows(self, key: str) -> Collection[str]:
