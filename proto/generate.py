@@ -31,7 +31,7 @@ def generator_python() -> Path:
     if not (python.exists() and stamp.exists() and stamp.read_text() == GENERATOR):
         venv.create(ENVIRONMENT, clear=True)
         pip = [sys.executable, "-m", "pip", "--python", str(python), "--disable-pip-version-check"]
-        subprocess.run([*pip, "install", "--quiet", "--no-compile", GENERATOR], check=True)
+        subprocess.run([*pip, "install", "--quiet", "--no-compile", "--no-deps", GENERATOR], check=True)
         stamp.write_text(GENERATOR)
     return python
 
