@@ -239,7 +239,7 @@ def _steps(entries: list[Any], minimum: int) -> Int64s:
 def _reject_first_step(bad: NDArray[np.bool_], steps: Array, minimum: int) -> None:
     """Raise the error of `check_step` for the first invalid step."""
     if bad.any():
-        number = int(bad.argmax())
+        number = int(np.flatnonzero(bad)[0])
         _check_entry(check_step, "amounts", number, int(steps[number]), minimum)
 
 

@@ -25,7 +25,9 @@ CASES = {
     "a negated rule": f'rules.a = "{"!" * DEEP}x"',
     "a long rule": f'rules.a = "{" || ".join("x" * DEEP)}"',
     "a literal": f'rules.a = "x == `{"[" * DEEP}{"]" * DEEP}`"',
+    "a literal that can be parsed": f'rules.a = "x == `{"[" * 500}{"]" * 500}`"',
     "a schema": 'schema = "deep.json"',
+    "a schema that can be parsed": 'schema = "less-deep.json"',
     "where": flow("erp", "in", f'where = "{"(" * DEEP}x{")" * DEEP}"', "a"),
     "when": flow("erp", "out", f'deliver = "changes"\nwhen = "{" && ".join(["new.x"] * DEEP)}"', "a"),
     "map": flow("erp", "in", f'map = {{ x = "{"[" * DEEP}x{"]" * DEEP}" }}', "a"),
@@ -37,7 +39,8 @@ CASES = {
 
 @pytest.mark.parametrize("case", CASES)
 def test_it_is_one_short_error_with_its_line(tmp_path, case):
-    (tmp_path / "deep.json").write_text('{"not": ' * DEEP + "{}" + "}" * DEEP)
+    for name, depth in {"deep.json": DEEP, "less-deep.json": 400}.items():
+        (tmp_path / name).write_text('{"not": ' * depth + "{}" + "}" * depth)
     (tmp_path / "hub.toml").write_text(START + CASES[case])
     (found,) = check(tmp_path / "hub.toml", connect=False)
     assert found["level"] == "error" and "nested" in found["message"] and len(found["message"]) < 400

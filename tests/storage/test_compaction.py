@@ -348,7 +348,7 @@ def test_a_stopped_store(store: Store, file: Path, end: Callable[[Store], None])
 @pytest.mark.parametrize("name", ["storage-v1.4", "storage-v1.5"])
 def test_a_stopped_store_keeps_its_earlier_format(tmp_path: Path, name: str) -> None:
     with tarfile.open(GOLDEN / name / "store.tar.gz") as archive:
-        archive.extractall(tmp_path)
+        archive.extractall(tmp_path, filter="data")
     (marker,) = tmp_path.rglob("CRDTSYNC")
     text, figures = marker.read_text(), check(marker.parent).figures
     compact_directory(marker.parent)

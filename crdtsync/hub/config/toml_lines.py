@@ -11,7 +11,7 @@ PART = r"""(?:[\w-]+|"[^"]*"|'[^']*')"""
 DOTTED = rf"{PART}(?:\s*\.\s*{PART})*"
 HEADER = re.compile(rf"\s*(\[\[?)\s*({DOTTED})\s*\]\]?\s*(?:#.*)?")
 ASSIGNMENT = re.compile(rf"\s*({DOTTED})\s*=")
-BRACKET_OR_TEXT = re.compile(r"""[\[\]{}]|#.*|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'""")
+TOKEN = re.compile(rf"""[\[\]{{}}]|#.*|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|(?P<key>{DOTTED})""")
 MULTI_LINE = re.compile(r"[^=\n]*=\s*(\"{3}|'{3})(\r?\n)?(.*?)\1", re.DOTALL)
 
 
@@ -57,10 +57,11 @@ def string_lines(text: str, keys: Keys, lines: dict[Keys, int]) -> dict[Keys, in
 
 
 def deepest_line(text: str) -> int:
-    """The line at which the most brackets are open, for a document that is nested too deeply to be parsed."""
-    depth, deepest, at = 0, 0, 0
-    for token in BRACKET_OR_TEXT.finditer(text):
-        depth += (token[0] in ("[", "{")) - (token[0] in ("]", "}"))
+    """The line at which brackets and dotted keys nest most, for a document that is too deep to be parsed."""
+    brackets, deepest, at = 0, 0, 0
+    for token in TOKEN.finditer(text):
+        brackets += (token[0] in ("[", "{")) - (token[0] in ("]", "}"))
+        depth = brackets + len(_parts(token["key"] or ""))
         if depth > deepest:
             deepest, at = depth, token.start()
     return text.count("\n", 0, at) + 1

@@ -37,8 +37,17 @@ def _compile(expression: str) -> Any:
 def _depth(tree: Any) -> int:
     depth, level = 0, [tree]
     while level:
-        depth, level = depth + 1, [child for node in level for child in node["children"] if isinstance(child, dict)]
+        depth, level = depth + 1, [child for node in level for child in _children(node)]
     return depth
+
+
+def _children(node: dict[str, Any]) -> list[dict[str, Any]]:
+    """The nodes below one of an expression's tree.  The lists and objects in a literal count as nodes too."""
+    if node["type"] != "literal":
+        return [child for child in node["children"] if isinstance(child, dict)]
+    value = node["value"]
+    items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else []
+    return [{"type": "literal", "value": item} for item in items]
 
 
 def _too_deep(expression: str) -> ValueError:

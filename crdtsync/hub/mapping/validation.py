@@ -25,9 +25,9 @@ def load_schema(path: Path) -> Any:
         return jsonschema_rs.validator_for(json.loads(path.read_bytes()), validate_formats=True, retriever=refuse)
     except OSError as error:
         raise ValueError(f"Cannot read the schema {path}: {error.strerror}.") from None
-    except RecursionError:
-        raise ValueError(f"{path.name} is nested too deeply. Put its inner parts under $defs.") from None
-    except (ValueError, jsonschema_rs.ReferencingError) as error:
+    except (RecursionError, ValueError, jsonschema_rs.ReferencingError) as error:
+        if isinstance(error, RecursionError) or str(error).startswith("Recursion limit"):  # the validator's own limit
+            raise ValueError(f"{path.name} is nested too deeply. Put its inner parts under $defs.") from None
         raise ValueError(f"{path.name} is not a valid JSON Schema: {str(error).splitlines()[0]}.") from None
 
 
