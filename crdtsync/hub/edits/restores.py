@@ -3,7 +3,7 @@
 A restore sets sequences back, so a new row can get the key of one that the restore has removed.
 
 An event shows the whole row, and so also the fields that the restore has reverted.  A field that goes back to a value
-which the row has had is left for verification, which asks about it.
+which the row has had is left for verification, which asks about it.  So is all of a row that had been deleted.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival, Invalid
-from crdtsync.hub.links.edit import EXISTS, UNKNOWN, Snapshot
+from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.logs.change_log import ChangeLog
@@ -63,7 +63,7 @@ class Restores:
             )
         if arrival.origin.kind == "scan" or not self._route.exact:
             return snapshot
-        if event.type == "update" and link.known.get(EXISTS) is False and not link.exists:
+        if event.type == "update" and _has_come_back(record, link):
             return None
         self._read_earlier_values(work, gap.since)
         return {name: value for name, value in snapshot.items() if not self._is_reverted(record, link, name, value)}
@@ -87,6 +87,13 @@ class Restores:
             return False
         is_unseen = link.synced <= self._earlier_since or name in link.versions or name in link.pending
         return is_unseen and _hash(record.key, name, value) in self._earlier
+
+
+def _has_come_back(record: Record, link: Link) -> bool:
+    """Whether the row was deleted.  The link lacks that if the restore has swallowed the echoes of the hub's writes."""
+    if not link.known:
+        return not record.merged.exists and record.merged.deleted_at > NEVER
+    return not link.exists
 
 
 def _hash(key: str, name: str, value: object) -> int:

@@ -5,12 +5,14 @@ Such a row is paired with a key of its own.  The lost record then has no id ther
 A table that was emptied may also be reloaded with the same records.  There a row is the old record if its `match`
 fields are unchanged, or without those, most of its values.
 
-If the log is gone too, no insert shows a new row.  It is then recognised in the same way, among the rows whose ids are
-above those of all that the restore has kept.  A value that the record has had earlier counts as unchanged.
+If the log is gone too, no insert shows a new row.  A row whose id is above those of all that the restore has kept is
+then new only if the record has never had its `match` fields, or without those, most of its values.  Any other row
+waits with the reverted ones for a person.
 """
 
 from __future__ import annotations
 
+from collections import ChainMap
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
@@ -97,16 +99,19 @@ def pair_unlogged_newcomers(
         is_unchanged = _likeness(config, flow, states[key], data)
         if all(is_unchanged.values()):
             break  # the restore has only reverted it, so it has kept the lower ids too
-        if not _is_same_row(config, flow, is_unchanged):
+        if _is_same_row(config, flow, is_unchanged) is False:
             found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
     pairs.add(found)
     return bool(found)
 
 
 def _likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dict[str, Any]) -> dict[str, bool]:
-    """By field, whether a row has its value in one of the states.  Encrypted and large values are not compared."""
+    """By field, whether a row has its value in one of the states, each of which may have only some fields.
+
+    Encrypted and large values are not compared.
+    """
     is_unchanged = {}
-    for name, value in fields_of(states[0]).items():
+    for name, value in fields_of(dict(ChainMap(*states))).items():
         column = column_of(path_of(config, flow, name) or "@")
         is_comparable = column in row and not (flow.transform or is_sealed(value) or Reference.parse(value))
         if is_comparable and (value is not None or row[column] is not None):
@@ -114,9 +119,10 @@ def _likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: di
     return is_unchanged
 
 
-def _is_same_row(config: HubConfig, flow: Flow, is_unchanged: dict[str, bool]) -> bool:
-    """Whether a row is the one that had its id before."""
+def _is_same_row(config: HubConfig, flow: Flow, is_unchanged: dict[str, bool]) -> bool | None:
+    """Whether a row is the one that had its id before.  None if as many values speak for that as against it."""
     natural_key = match_fields(config.entities[flow.entity])
     if natural_key and all(name in is_unchanged for name in natural_key):
         return all(is_unchanged[name] for name in natural_key)
-    return not is_unchanged or sum(is_unchanged.values()) > len(is_unchanged) / 2
+    lead = 2 * sum(is_unchanged.values()) - len(is_unchanged)
+    return None if is_unchanged and not lead else lead >= 0

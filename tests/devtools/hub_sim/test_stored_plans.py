@@ -1,0 +1,28 @@
+"""Plans that have failed. They are stored, so that they outlast changes of the generator."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from crdtsync.devtools.hub_sim.plan import Plan
+from crdtsync.devtools.hub_sim.runner import run
+from tests.lengths import first_few
+
+PLANS = Path(__file__).with_name("plans")
+
+
+def load(name):
+    return msgspec.json.decode((PLANS / f"{name}.json").read_bytes(), type=Plan)
+
+
+def assert_passes(plan):
+    verdict = run(plan)
+    assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
+
+
+@pytest.mark.parametrize("seed", first_few(range(1, 9), 2))
+def test_a_deleted_row_that_a_restore_brings_back_stays_deleted(seed):
+    """With local ids, the ERP deletes a customer. The branch is restored to before that, and edits the row."""
+    assert_passes(replace(load("deleted-row-returns-after-restore"), seed=seed))
