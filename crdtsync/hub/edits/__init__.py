@@ -11,8 +11,9 @@ The rules for one record in one system are in `links/`.  This package applies th
 | `filters`        | notes that a row has left the flow's `where`, or is back          |
 | `overlaps`       | tells apart the rows of a system that have one key for a while    |
 | `echoes`         | leaves out of an echo what may have happened in a gap of the log  |
+| `missed_edits`   | marks the edits that may have been made within a gap of the log   |
 | `slow_reads`     | leaves out of a poll what the hub has replaced since it began     |
-| `restores`       | refuses a new row under the key of one that a restore has removed |
+| `restores`       | leaves out what a restore has reverted, until a person decides    |
 | `settled`        | a compiled shortcut for settled records                           |
 | `aliases`        | finds records by a system's own ids, for events that carry no key |
 """

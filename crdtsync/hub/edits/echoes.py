@@ -94,20 +94,20 @@ def note_forgotten_writes(link: Link, others: list[Link], record: Record, values
         link.take_echo(name, value)
         is_outdated = any(_shows_first_value(other, name, gap) for other in others)
         link.edits[name] = Edit(BLANK if is_outdated else time, value, None, NEVER)
+        link.forgotten[name] = link.edits[name].time
     return list(values)
 
 
-def remembered_writes(echo: Snapshot, link: Link, gap: OpenGap) -> dict[str, Edit]:
+def remembered_writes(echo: Snapshot, link: Link) -> dict[str, Edit]:
     """The edits that replace forgotten writes once the echo of a pending one follows.  Ask before the link takes it.
 
     A link knows only the last write of a field, so the unread echo of an earlier one has passed for a forgotten write.
     The last write keeps the time of the edit that it comes from, and so loses to those that the hub had yet to deliver.
     """
     edits = {}
-    for name in link.pending.keys() & link.written.keys() & link.edits.keys() & echo.keys():
-        edit, written = link.edits[name], link.written[name]
-        is_outdated_echo = edit.time == BLANK and edit.value is not None
-        if echo[name] == link.pending[name] == written.stored and (_is_forgotten_write(edit, gap) or is_outdated_echo):
+    for name in link.pending.keys() & link.written.keys() & echo.keys():
+        written = link.written[name]
+        if echo[name] == link.pending[name] == written.stored and link.is_forgotten_write(name):
             edits[name] = Edit(written.time, written.value, None, NEVER)
     return edits
 
@@ -141,10 +141,6 @@ def backdate_forgotten_insert(route: Route, link: Link, record: Record, names: l
             link.edits[name] = Edit(INITIAL, link.edits[name].value, None, NEVER)
 
 
-def _is_forgotten_write(edit: Edit | None, gap: OpenGap) -> bool:
-    return edit is not None and edit.time == gap.state_time - TICK
-
-
 def _is_edited_since_restore(link: Link, name: str, gap: OpenGap) -> bool:
     """Then the log has shown the field after the gap.  Its next value is an edit, even if another system has it too."""
     edit = link.edits.get(name)
@@ -164,7 +160,7 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
         name: value
         for name, value in snapshot.items()
         if name in written and link.known.get(name, UNKNOWN) not in (value, merged.get(name))
-        if not _is_forgotten_write(link.edits.get(name), gap)  # the log has shown that, and so all that follows it
+        if not link.is_forgotten_write(name)  # the log has shown that, and so all that follows it
         if name in link.pending or not _is_edited_since_restore(link, name, gap)
     }
     ours = {name for name in unsure if unsure[name] in (merged.get(name, UNKNOWN), link.pending.get(name, UNKNOWN))}
@@ -234,9 +230,7 @@ def _can_doubt(work: Work, record: Record) -> bool:
 
 
 def _hides_writes(work: Work, route: Route, gap: OpenGap) -> bool:
-    """A gap stays open while a person has to decide about other records, but all its rows have been read by then."""
-    report = verifications.load_report(work.state, route.flow.name, route.fingerprint)
-    return gap.at_takeover and not (report and report.question and report.question.gap == gap.id)
+    return gap.at_takeover and not verifications.is_compared(work.state, route.flow.name, route.fingerprint, gap)
 
 
 def _values_from_elsewhere(work: Work, route: Route, record: Record, gap: OpenGap) -> Iterator[Snapshot]:

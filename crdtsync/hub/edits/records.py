@@ -8,7 +8,7 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival, Finding, Invalid, Outcome, Reading
-from crdtsync.hub.edits import echoes, slow_reads
+from crdtsync.hub.edits import echoes, missed_edits, slow_reads
 from crdtsync.hub.edits.filters import Filter
 from crdtsync.hub.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.edits.keys import KeyReader
@@ -18,7 +18,7 @@ from crdtsync.hub.edits.settled import SettledEdits
 from crdtsync.hub.links.edit import COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Rules, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import queues
-from crdtsync.hub.logs.verifications import OpenGap
+from crdtsync.hub.logs.verifications import CORRELATION, OpenGap
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.mapping.validation import Validator
 from crdtsync.hub.privacy.screen import Screen
@@ -213,7 +213,7 @@ class RecordReader:
             echoes.claim_amounts(snapshot, link, record, self._written_amounts)
         is_forgotten = gap and gap.state_time and event.own and arrival.version >= link.version
         forgotten = echoes.forgotten_writes(route, snapshot, link) if is_forgotten else {}
-        remembered = echoes.remembered_writes(snapshot, link, gap) if gap and is_forgotten else {}
+        remembered = echoes.remembered_writes(snapshot, link) if is_forgotten else {}
         if gap and event.own:
             snapshot = echoes.certain_part(snapshot, link, record, gap)
             # Until verification has judged the other fields, the hub must not write its values to them again.
@@ -231,7 +231,7 @@ class RecordReader:
         time = arrival.time
         if arrival.may_be_unknown_write and (record.merged.exists or not self._written_counts):
             time = COPIED  # it looks like a trigger's edit, so it counts, but as early as it can have been
-        if gap and time == gap.state_time and self._has_coarse_rival and not link.known:
+        if gap and gap.state_time and event.correlation == CORRELATION and self._has_coarse_rival and not link.known:
             time = time // 1 - TICK  # it may be a forgotten insert, which a shop's edits of that second have followed
         rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
         before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None
@@ -256,6 +256,10 @@ class RecordReader:
         if gap and edited:
             echoes.doubt_counts(work, route, record, [name for name in self._written_counts if name in edited], gap)
             echoes.doubt_first_values(work, route, record, edited, gap)
+        if edited and self._other_links and arrival.origin.kind == "stream" and event.type != "insert":
+            missed_edits.doubt_times(work, route, link, edited)
+        if gap is None:
+            link.forgotten = {}
         if event.ref is not None and arrival.version >= link.version:
             link.ref = event.ref
         if self._flow.dry_run:

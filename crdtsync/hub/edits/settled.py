@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Finding, Invalid
-from crdtsync.hub.edits import echoes, restores
+from crdtsync.hub.edits import echoes, missed_edits, restores
 from crdtsync.hub.links.edit import IGNORED
 from crdtsync.hub.logs.change_log import PackedChange
 from crdtsync.hub.mapping.validation import Validator
@@ -50,6 +50,8 @@ class SettledEdits:
         if records.settled is None or self._route.flow.dry_run:
             return None
         if echoes.open_gap(work, self._route) or restores.is_undecided(work, self._route):
+            return None
+        if len(records.layout.links) > 1 and missed_edits.may_be_hidden(work, self._route):
             return None
         for key in self._unusual_keys(work, records):
             records.record(key)  # the routine leaves expanded records alone

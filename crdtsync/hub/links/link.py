@@ -63,7 +63,8 @@ class Link(Struct, array_like=True):
     unmerged: str = ""  # identifies edits that were left to another node to merge; see `Merged.inputs`
     traces: list[str] = []  # the trace contexts of those edits, while tracing is on
     outside: Version = None  # in which the row did not match the flow's filter, unless it has matched since
-    doubted: dict[str, Time] = {}  # by field, the time of an edit that may be a write of the hub instead
+    doubted: dict[str, Time] = {}  # by field, the time of an edit that may be earlier, or a write of the hub
+    forgotten: dict[str, Time] = {}  # by field, the time of an edit that is a write which a restored hub has forgotten
 
     # -- what the system has
 
@@ -114,6 +115,10 @@ class Link(Struct, array_like=True):
     def has_never_seen(self, name: str) -> bool:
         """Whether the system has the record, and the hub has neither read nor written this field of it."""
         return self.exists and not (name in self.known or name in self.pending or name in self.written)
+
+    def is_forgotten_write(self, name: str) -> bool:
+        """Whether the field's edit stands for a write of the hub from the time that its restore has lost."""
+        return name in self.edits and self.forgotten.get(name) == self.edits[name].time
 
     def _seen(self, name: str) -> Time:
         """An edit that comes before the hub's write in the log was made without seeing the written value."""
@@ -368,9 +373,11 @@ class Link(Struct, array_like=True):
         return packed
 
     def _packed(self, format: int) -> bytes:
-        """A hub of format 1 refuses a row with the last two fields of `Link`, or the last of `Intent` or `OwnWrite`."""
+        """A hub of format 1 refuses a row with the last 3 fields of `Link`, or the last of `Intent` or `OwnWrite`."""
         stored = self if format >= 2 else self._in_format_1()
-        return codec.pack(stored if self.doubted else astuple(stored)[: -2 if self.outside is None else -1])
+        if self.forgotten and format >= 2:
+            return codec.pack(stored)
+        return codec.pack(astuple(stored)[: -1 if self.doubted else -3 if self.outside is None else -2])
 
     def _in_format_1(self) -> Link:
         intent, history = self.intent, self.history

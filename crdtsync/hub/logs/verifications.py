@@ -102,6 +102,12 @@ def load_report(store: State, flow: str, fingerprint: str) -> Report | None:
     return msgspec.convert(row, Report) if row is not None and row["fingerprint"] == fingerprint else None
 
 
+def is_compared(store: State, flow: str, fingerprint: str, gap: OpenGap) -> bool:
+    """Whether a pass has read all rows since the gap, which then stays open only because a person has to decide."""
+    report = load_report(store, flow, fingerprint)
+    return report is not None and report.question is not None and report.question.gap == gap.id
+
+
 def begin_report(store: State, flow: str, fingerprint: str) -> Report:
     """The flow's report.  A flow that is new or has changed gets an empty one."""
     if (report := load_report(store, flow, fingerprint)) is None:

@@ -4,6 +4,7 @@ A log shows a whole row, and not which columns were set.  A restored hub has for
 the copy was made.  It would take one for a part of the row's next update, and let it win against newer edits.
 
 An edit that verification finds in a database has no time.  It may be from any moment since the pass before.
+Neither has one that the log shows between a gap and that pass; see `edits/missed_edits.py`.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class UndatedEdits:
         return earlier.time > state_time or earlier.time == later.time == state_time
 
     def _may_be_older(self, record: Record, name: str, found: Candidate, rival: Candidate) -> bool:
-        """Whether verification has found an edit that may have been made before its rival."""
+        """Whether the hub has missed an edit, which may then have been made before its rival."""
         route = self._databases.get(found.link)
         if route is None:
             return False
