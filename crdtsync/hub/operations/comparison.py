@@ -141,7 +141,8 @@ class Comparison:
 
     def absent(self) -> Iterator[list[Mismatch]]:
         """The records that the system should have and has not listed, except those that changed meanwhile."""
-        if not (self._is_window or (self._all_skipped and self.listing.is_store_unchanged)):
+        is_unchanged = self.read and self._all_skipped and self.listing.is_store_unchanged  # an empty scan skips none
+        if not (self._is_window or is_unchanged):
             yield from self._absent()
         if self._all_agreed:
             self._known.agreed_at = self.listing.log_ends
