@@ -6,7 +6,8 @@ burst the brake counts the hub's records, and the rows that the system has left.
 
 from __future__ import annotations
 
-from collections import deque
+import math
+from collections import Counter, deque
 from contextlib import closing, suppress
 from typing import NamedTuple
 
@@ -22,7 +23,7 @@ from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import COPIES, HubConfig
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import BRAKES, State
 
 WINDOW_SECONDS = 60
 RECOUNT_SHARE = 0.1  # of the table.  After so many further deletions, the system's rows are counted again
@@ -51,13 +52,21 @@ class Brake:
         readers = [each for each in config.flows_about(flow.entity) if each.inbound]
         has_all_records = route.two_way or all(each.movements for each in readers if each.name != flow.name)
         self._rows_are_records = has_all_records and not (flow.where or flow.transform)
-        self.release()
-
-    def release(self) -> None:
-        """Start again, since all deletions so far have been dealt with."""
+        self._key = BRAKES + flow.name
         self._pages: deque[_Page] = deque()
         self._deletions = self._net = self._net_ever = 0  # the first two are of the window
         self._count: _Count | None = None
+        for second, deletions in store.rows.get(self._key, []) if flow.explicit_deletes_max else ():
+            self._pages.append(_Page(store.clock.monotonic() - max(store.clock.time() - second, 0), deletions, 0, True))
+            self._deletions += deletions
+
+    def release(self) -> None:
+        """Start again, since all deletions so far have been dealt with."""
+        self._pages.clear()
+        self._deletions = self._net = self._net_ever = 0
+        self._count = None
+        if self._store.rows.get(self._key) is not None:
+            self._store.rows.delete(self._key)
 
     @property
     def is_counting(self) -> bool:
@@ -100,7 +109,15 @@ class Brake:
             self._pages.append(_Page(now, deletions, net, not reason))
             self._deletions, self._net = self._deletions + deletions, self._net + net
             self._net_ever += net
+        if deletions and self.flow.explicit_deletes_max:
+            self._remember(deletions)
         return reason
+
+    def _remember(self, deletions: int) -> None:
+        """So that a restart or a failover does not let `explicit_deletes_max` further ones pass."""
+        second = math.ceil(self._store.clock.time())
+        counts = Counter(dict(self._store.rows.get(self._key, []))) + Counter({second: deletions})
+        self._store.rows.put(self._key, sorted(each for each in counts.items() if each[0] >= second - WINDOW_SECONDS))
 
     def _judge(self, deletions: int, net: int) -> str:
         flow, reported = self.flow, self._deletions + deletions

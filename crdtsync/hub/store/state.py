@@ -65,6 +65,7 @@ CHANGES = ROOT + "changes/"  # + entity/segment/number: a page of the change log
 SEGMENTS = ROOT + "segments/"  # + entity/segment: where a segment of the change log ends
 CURSORS = ROOT + "cursors/"  # + flow: how far a one-way flow has delivered the change log
 GAPS = ROOT + "gaps/"  # + flow: why it has to be verified at once
+BRAKES = ROOT + "brakes/"  # + flow: its deletions of the last minute by the second, if it has `explicit_deletes_max`
 VERIFY_REQUESTS = ROOT + "verify/"  # + flow: the id of an operator's last request to verify it
 CONVERTED = ROOT + "converted/"  # + entity: how far its records of format 1 have been converted
 TABLES = ROOT + "tables/"  # + digest of flow and resource: what the hub knows of a table that it follows
