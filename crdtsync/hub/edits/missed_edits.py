@@ -12,8 +12,6 @@ from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.records.work import Work
 
-HIDING_EDITS = frozenset(("lost", "failover", "restored"))  # the kinds of gap
-
 
 def may_be_hidden(work: Work, route: Route) -> bool:
     """Whether the flow's rows may have edits that neither its log nor a verification has shown.
@@ -21,7 +19,7 @@ def may_be_hidden(work: Work, route: Route) -> bool:
     A restored hub doubts the order of all edits; see `merge/undated.py`.
     """
     gap = verifications.open_gap(work.state, route.flow.name) if route.exact else None
-    if gap is None or gap.state_time or HIDING_EDITS.isdisjoint(gap.kinds):
+    if gap is None or gap.state_time or not gap.hides_edits:
         return False
     return not verifications.is_compared(work.state, route.flow.name, route.fingerprint, gap)
 

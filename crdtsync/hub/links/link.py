@@ -116,6 +116,11 @@ class Link(Struct, array_like=True):
         """Whether the system has the record, and the hub has neither read nor written this field of it."""
         return self.exists and not (name in self.known or name in self.pending or name in self.written)
 
+    @property
+    def is_absent(self) -> bool:
+        """Whether a verification has missed the row and asked a person, and the system has not shown it since."""
+        return EXISTS in self.doubted
+
     def is_forgotten_write(self, name: str) -> bool:
         """Whether the field's edit stands for a write of the hub from the time that its restore has lost."""
         return name in self.edits and self.forgotten.get(name) == self.edits[name].time
@@ -141,6 +146,8 @@ class Link(Struct, array_like=True):
 
         `current`: it was just read from the system.  `baseline`: a backfill found it.  `own`: the hub wrote it.
         """
+        if self.doubted and version >= self.version:
+            self.doubted.pop(EXISTS, None)
         if rules.history:
             is_new = self._history().add(version, time, snapshot, current=current, baseline=baseline)
             return self._recompute(rules) if is_new else None
@@ -243,6 +250,7 @@ class Link(Struct, array_like=True):
         # If the record returns, only the change of a sum or a union counts.
         totals = {name: value for name, value in self.known.items() if rules.policies.get(name) in ACCUMULATING}
         self.known, self.pending, self.versions, self.intent = totals | snapshot, {}, {}, None
+        self.doubted.pop(EXISTS, None)
         if rules.history:
             values = {name: [value] for name, value in self.known.items()}
             self.history = History(Summary(self.version, values, dict(self.edits)))

@@ -18,6 +18,7 @@ CORRELATION = "verification"  # of the edits that a pass has found
 
 # See `Gap`.  `held`: the hub has held deletions back.
 GapKind = Literal["lost", "failover", "emptied", "cascaded", "restored", "held"]
+HIDING_EDITS = frozenset(("lost", "failover", "restored"))  # the kinds after which any value may differ
 
 
 class OpenGap(Struct):
@@ -31,6 +32,10 @@ class OpenGap(Struct):
     is_reload: bool = False  # the table was emptied or replaced, and rows that it lacks may still come
     state_time: float = 0  # if the hub was restored: when its state was last current
     transaction: str = ""  # that has emptied and refilled the table, and so has deleted the rows that it lacks
+
+    @property
+    def hides_edits(self) -> bool:
+        return not HIDING_EDITS.isdisjoint(self.kinds)
 
 
 class Question(Struct):
@@ -62,6 +67,7 @@ class Report(Struct):
     request: str | None = None  # the last one of an operator that has been carried out
     epoch: str | None = None  # see `Connector.data_epoch`
     former: str = ""  # with `has_changed`, the fingerprint at that pass
+    recovered: float = 0  # when a pass last closed a gap that may have hidden edits
 
 
 def open_gap(store: State, flow: str) -> OpenGap | None:

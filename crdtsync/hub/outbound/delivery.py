@@ -154,7 +154,7 @@ class Delivery:
         self.news.clear()
         if self._old_files is not None:
             self._old_files.begin_turn()
-        self.dues.take_requests(due := Due())
+        self.dues.take_requests(due := Due(self._pipeline.clock.time()))
         return due
 
     def end_turn(self, due: Due, asked: float) -> None:

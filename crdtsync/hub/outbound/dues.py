@@ -31,6 +31,7 @@ Requests = list[tuple[str, dict[str, Any]]]  # entries of a flow's queue, with t
 
 @dataclass
 class Due:
+    began: float = 0  # the time of its turn
     keys: list[str] = field(default_factory=list)
     forced: list[str] = field(default_factory=list)  # that an operator or a verification has asked for
     is_all: bool = False  # nothing else was due

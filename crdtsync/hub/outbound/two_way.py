@@ -16,6 +16,7 @@ from crdtsync.hub.extension import Levels
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.intent import Creations, Intent
 from crdtsync.hub.links.link import Link
+from crdtsync.hub.logs import verifications
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import item_for_intent
 from crdtsync.hub.outbound.settled import SettledWrites, own_intent
@@ -152,11 +153,19 @@ class TwoWay:
         if not link.exists:
             may_return = flow.deletes or not link.known or (flow.restriction and link.was_deleted_by_hub)
             return {**values, EXISTS: True} if flow.creates and may_return else {}
+        if link.is_absent and self._has_open_question():
+            return {}
         if merged.former and link.created_at <= merged.deleted_at:  # the system has never got the deletion
             values |= self._mapper.select(dict.fromkeys(merged.dropped_fields))
         lacking = {name: value for name, value in values.items() if name not in levels and not link.has(name, value)}
         lacking |= {name: level for name, level in levels.items() if level is not None}
         return {name: value for name, value in lacking.items() if not merged.held_in(flow.link, name)}
+
+    def _has_open_question(self) -> bool:
+        """About the rows that the system lacks.  An update would insert one, and so take the decision."""
+        reader = self._pipeline.routes[self._route.reading.flow.name]
+        report = verifications.load_report(self._pipeline.state, reader.flow.name, reader.fingerprint)
+        return report is not None and report.question is not None
 
     def _newly_in_doubt(self, link: Link, intent: Intent, doubts: Snapshot) -> bool:
         """Whether a snapshot that came after the earlier plan disputes a field, which must be read before a write.

@@ -76,6 +76,18 @@ class Repairs:
                         link.synced = 0  # which tells it from a creation that was answered
                         record.dirty[route.link_prefix] = route.rules
 
+    def note_absence(self, keys: Iterable[str]) -> None:
+        """A person is asked about these missing rows.  A write would bring one back before the answer."""
+        route = self._side.route
+        for some in chunks(keys if route.two_way else (), RECORDS_AT_ONCE):
+            with self._pipeline.work() as work:
+                if work.entity(route.flow.entity).layout.format < 2:  # such a hub refuses a link with the mark
+                    return
+                for record in work.records(route.flow.entity, some):
+                    if (link := work.link(record, route.link_prefix)).exists and not link.is_absent:
+                        link.doubted[EXISTS] = work.clock.time()
+                        record.dirty[route.link_prefix] = route.rules
+
     def finish_moves(self, answered_before: float, lacks_row: Callable[[str], bool]) -> None:
         """Note that rows have the keys which the hub has given them, although no echo has said so.
 

@@ -236,6 +236,8 @@ class SourcePass(Pass):
         tally.records += len(vanished)
         if not answer:
             tally.different += len(vanished) + len(outside)
+            if not (self._job.gap and self._job.gap.is_reload):  # which is about to bring the rows back
+                self.repairs.note_absence(vanished)
             return
         self._take(self._left_filter)
         if vanished and not (flow.repair or self._questions.answer):

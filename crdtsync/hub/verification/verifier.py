@@ -264,6 +264,8 @@ class Verifier:
             error="",
             unlisted="",
         )
+        if gap is not None and gap.hides_edits and question is None:
+            report.recovered = self._clock.time()
         self._store_report(schedule, report)
         if question is None:
             self._close(flow, gap)

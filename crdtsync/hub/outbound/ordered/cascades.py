@@ -2,6 +2,9 @@
 
 A source has moved a row to another parent, and has deleted the old one.  Until the target has that move, its
 `ON DELETE CASCADE` would take the row and all below it, and a two-way flow would carry the loss back to the source.
+
+The move may be unwritten, because its flow is behind or the target has refused it.  Or a gap or a restore hides it
+from the hub until the child's table has been verified.
 """
 
 from __future__ import annotations
@@ -13,7 +16,10 @@ from functools import cached_property
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.core.pages import Invalid, Item
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.links.edit import fields_of
+from crdtsync.hub.logs import verifications
 from crdtsync.hub.outbound.batches import Part
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.ordered.tables import Reference, Tables, texts_of
@@ -44,6 +50,8 @@ class Cascades:
             results = parts[name].results if name in parts else {}
             if unwritten := [key for key in _unwritten(child, results) if key not in going]:
                 held |= self._referred_to(flow, deletions, child, reference, unwritten)
+        if deletions:
+            held |= self._in_doubt(flow, deletions, parts)
         newly_held = list(held)
         while newly_held:  # in a table that refers to itself, they keep their own parents
             deletions, found = [write for write in deletions if write.key not in held], dict[str, Result]()
@@ -51,6 +59,39 @@ class Cascades:
                 found |= self._referred_to(flow, deletions, self._deliveries[flow], reference, newly_held)
             held, newly_held = held | found, list(found)
         return held
+
+    def _in_doubt(self, flow: str, deletions: list[Write], parts: Parts) -> dict[str, Result]:
+        """The deletions that would still reach rows, although the target may lack moves of those."""
+        parent = self._deliveries[flow]
+        if unverified := next(filter(None, (self._unverified(each, parts) for each in self._reached(flow))), ""):
+            reached = f"rows that wait for the verification of {unverified}"
+        else:  # a write that is repeated sends the record as it is now, without the other changes since the turn began
+            reached = "rows whose changes have yet to be written"
+            deletions = [
+                each for each in deletions if parent.route.two_way and each.version / 1e6 > parts[flow].due.began
+            ]
+        rows = zip(deletions, _look_up(parent, deletions), strict=False)
+        return {write.key: _refusal(reached) for write, row in rows if row is not None and any(row.cascade.values())}
+
+    def _reached(self, flow: str) -> list[Delivery]:
+        """By the cascades of its deletions, at any depth."""
+        names = [flow]
+        for name in names:  # which grows
+            names += dict.fromkeys(child for child, _ in self._tables[name].cascades if child not in names)
+        is_own_child = any(child == flow for name in names for child, _ in self._tables[name].cascades)
+        return [self._deliveries[name] for name in names[0 if is_own_child else 1 :]]
+
+    def _unverified(self, child: Delivery, parts: Parts) -> str:
+        """A flow whose gap may hide changes of the child's rows, or has hidden some that are not written yet."""
+        pipeline, part = self._pipeline, parts.get(child.flow.name)
+        written_until = part.due.began if part is not None and part.due.is_all else child.delivered_until
+        for flow in pipeline.config.flows_about(child.flow.entity):
+            if (flow.inbound and not flow.dry_run) or flow.name == child.flow.name:
+                gap = verifications.open_gap(pipeline.state, flow.name)
+                report = verifications.load_report(pipeline.state, flow.name, pipeline.routes[flow.name].fingerprint)
+                if (gap is not None and gap.hides_edits) or (report is not None and report.recovered > written_until):
+                    return flow.name
+        return ""
 
     def _referred_to(
         self, flow: str, deletions: list[Write], child: Delivery, reference: Reference, keys: list[str]
@@ -77,9 +118,7 @@ def _is_behind(child: Delivery, parent: Delivery, *, takes_part: bool) -> bool:
 
 
 def _unwritten(child: Delivery, results: Mapping[str, Result]) -> list[str]:
-    """The records of a two-way flow whose last write has failed."""
-    if not child.route.two_way:
-        return []
+    """The records whose last write has failed."""
     failed = [key for key, result in results.items() if result.status != "ok"]
     return failed + [key for key in child.failures.lettered() if key not in results]
 
@@ -88,11 +127,24 @@ def _refusal(reached: str) -> Result:
     return Result("rejected", f"Through a foreign key, the deletion would change {reached}.", curable=True)
 
 
+def _look_up(delivery: Delivery, writes: list[Write]) -> list[WholeRow | None]:
+    """Empty if the connector cannot tell."""
+    with suppress(NotImplementedError):
+        return [row for some in chunks(writes) for row in delivery.worker.connector.look_up(delivery.flow, some)]
+    return []
+
+
 def _known_rows(pipeline: Pipeline, delivery: Delivery, keys: Sequence[str]) -> list[Write]:
-    """Those of the records that a two-way flow's table has, as it has them."""
+    """Those of the records that a flow's table has, as it has them.  Only a two-way flow remembers that."""
     mapper, rows = delivery.route.mapper, []
+    if not delivery.route.two_way:
+        for key in keys:
+            with suppress(Invalid):
+                rows.append(Write(key, mapper.key_data(key), {}, {}))
+        found = zip(rows, _look_up(delivery, rows), strict=False)
+        return [Write(write.key, write.key_data, row.data, {}) for write, row in found if row is not None]
     with pipeline.work() as work:
-        records = work.records(delivery.flow.entity, list(keys)) if delivery.route.two_way else []
+        records = work.records(delivery.flow.entity, list(keys))
         links = {record.key: work.link(record, delivery.route.link_prefix) for record in records}
         known = {key: fields_of(link.known | link.pending) for key, link in links.items() if link.exists}
     for key, values in known.items():
