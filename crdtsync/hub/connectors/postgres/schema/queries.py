@@ -26,9 +26,12 @@ def collation(oid: str, type_oid: str) -> str:
 
 
 def options(array: str, prefix: str = "") -> str:
-    """The text between the brackets of WITH or SET, or NULL."""
+    """The text between the brackets of WITH or SET, or NULL.
+
+    Some releases, such as 15.20, keep a version of their own among each column's options.  pg_dump omits it too.
+    """
     option = f"format('{prefix}%I = %L', option_name, option_value)"
-    return f"(SELECT string_agg({option}, ', ') FROM pg_options_to_table({array}))"
+    return f"(SELECT string_agg({option}, ', ') FROM pg_options_to_table({array}) WHERE option_name != 'pg_attver')"
 
 
 def _function(oid: str) -> str:
