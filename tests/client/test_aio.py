@@ -14,7 +14,7 @@ import pytest
 import crdtsync
 from crdtsync.client.aio import handles
 from crdtsync.client.aio.client import AsyncClient
-from crdtsync.client.aio.driver import on_grpc_loop
+from crdtsync.client.aio.driver import AsyncDriver, on_grpc_loop
 from crdtsync.client.aio.watcher import AsyncWatcher
 from crdtsync.clocks.tokens import make_token
 from crdtsync.datatypes.registry import BY_NAME
@@ -248,6 +248,27 @@ def test_cancelling_a_watching_task_releases_the_watcher(served: Served) -> None
                 await asyncio.gather(task, return_exceptions=True)
                 while served.node.status()["watchers"]:
                     await asyncio.sleep(0.01)
+
+    run(main())
+
+
+def test_a_watch_that_is_cancelled_while_its_stream_opens_is_ended(served: Served, monkeypatch) -> None:
+    calls, begin = [], AsyncDriver._begin
+
+    async def main() -> None:
+        async with connected(served) as client:
+            loop, watcher = asyncio.get_running_loop(), client.watch("k")
+
+            def begin_and_cancel(self, node, name, *arguments):
+                call = begin(self, node, name, *arguments)
+                if name == "Watch":
+                    calls.append(call)
+                    loop.call_soon_threadsafe(watcher.close)
+                return call
+
+            monkeypatch.setattr(AsyncDriver, "_begin", begin_and_cancel)
+            assert await watcher.next() is None
+            await asyncio.to_thread(until, calls[0].cancelled)
 
     run(main())
 

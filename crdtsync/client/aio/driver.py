@@ -117,11 +117,19 @@ class AsyncDriver:
 
     async def open(self, node: Node, name: str, kind: str, request: bytes | None) -> Stream:
         """Open a stream. For a stream of requests, pass None and write them to the result."""
+        stream: Stream | None = None
 
-        async def begin() -> Any:
-            return self._begin(node, name, kind, request)
+        async def begin() -> Stream:
+            nonlocal stream
+            stream = Stream(self._begin(node, name, kind, request))
+            return stream
 
-        return Stream(await on_grpc_loop(begin()))
+        try:
+            return await on_grpc_loop(begin())
+        except asyncio.CancelledError:
+            if stream is not None:  # the call has begun, and the caller will never get it
+                stream.cancel()
+            raise
 
     def _cancellation(self) -> BaseException:
         """Return the exception for a cancelled call: CallFailed if `close` ended it, else the task's cancellation."""
