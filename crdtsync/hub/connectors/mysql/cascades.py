@@ -141,7 +141,11 @@ class Cascades:
         """`apply` for whole rows that were inserted, or updated without a change of `columns_of`."""
         referrers = self._referrers.get(name)
         if referrers is not None and referrers.is_kept and (are_new or not self._is_exact(referrers)):
-            referrers.put(rows)
+            found = list(rows)  # of one event, so they have the same columns
+            if all(name in row for row in found[:1] for name in referrers.columns):
+                referrers.put(found)
+            else:  # they are from before a migration
+                referrers.forget()
 
     def _index(self, referrers: Referrers, before: Row | None, after: Row | None) -> Row | None:
         """Returns the row before the change, with the columns that a minimal image leaves out."""

@@ -78,6 +78,13 @@ def test_what_cannot_be_worked_out_is_a_gap(site, stream, monkeypatch):
     assert (stream.changes(), stream.take_gaps()) == ([], BOTH)
 
 
+def test_rows_from_before_a_new_foreign_key_do_not_stop_the_stream(site, stream):
+    stream.close()
+    site.run("INSERT INTO items VALUES (1, 2)")
+    site.run("ALTER TABLE items ADD gift int, ADD FOREIGN KEY (gift) REFERENCES orders (id) ON DELETE SET NULL")
+    assert site.follow(FLOWS, stream.position).changes() == [("insert", {"sale": 1, "line": 2})]
+
+
 def test_random_changes_leave_a_copy_equal(site, stream):
     chance, connector = random.Random(3), site.connector(FLOWS)
 
