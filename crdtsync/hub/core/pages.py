@@ -49,11 +49,15 @@ class Arrival(Struct, gc=False):
     correlation: str
     duplicate: bool = False  # an event with its id was applied before
     trace: str = ""  # the context of its span; see `tracing/context.py`
+    follows_move: bool = False  # the hub's change of another row's key has set it off; see `inbound/own_effects.py`
 
     @property
     def may_be_unknown_write(self) -> bool:
-        """Whether it is the echo of a write by a node that may have failed before its state had replicated."""
-        return self.origin.follows_failure and self.event.own
+        """Whether it may show a write of the hub that no link knows of.
+
+        That is the cascade of a move, or the echo of a node that may have failed before its state had replicated.
+        """
+        return self.follows_move or (self.origin.follows_failure and self.event.own)
 
 
 class Reading(Struct, gc=False):

@@ -18,6 +18,7 @@ from crdtsync.hub.edits.stage import find_edits, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.express import Express, Taken
 from crdtsync.hub.inbound.gaps import Gaps
+from crdtsync.hub.inbound.own_effects import AddedNulls, MoveEffects
 from crdtsync.hub.inbound.quarantine import Quarantine
 from crdtsync.hub.inbound.reporting import Reporter, summarise
 from crdtsync.hub.logs import queues
@@ -53,6 +54,10 @@ class Intake:
         self._reporter = Reporter(config, store, pipeline.stats, system, cipher)
         is_plain = self._reporter.logs_plainly and pipeline.spans is None
         self._express = Express(self._mappings, self._readers) if is_plain else None
+        self._move_effects, self._added_nulls = (
+            MoveEffects(self.routes),
+            AddedNulls(config, self.routes, pipeline.routes),
+        )
         self._is_quick: dict[str, bool] = {}  # by the kind of origin; see `is_quick`
 
     def is_quick(self, kind: str) -> bool:
@@ -88,15 +93,18 @@ class Intake:
         with pipeline.lock:  # for the event log too, so that an erasure cannot come before its entries
             origin = replace(origin, filling=frozenset(self.filling), replaced=self.slow_reads.replaced())
             with ExitStack() as spans, pipeline.work() as work:  # leaving the block merges and commits
-                taken = (
-                    self._express.take(work, events, origin, page_id) if self._express else Taken(range(len(events)))
-                )
+                has_moves = origin.kind == "stream" and self._move_effects.look_at(events)
+                express = None if has_moves else self._express
+                taken = express.take(work, events, origin, page_id) if express else Taken(range(len(events)))
                 rest = [events[number] for number in taken.left]
                 seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
                 arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.left)
+                if has_moves:
+                    self._move_effects.mark(arrivals)
                 tracing = None if origin.baseline else pipeline.spans  # its spans end once the page is stored
                 traced = spans.enter_context(tracing.page(self._system, arrivals)) if tracing else None
                 readings = map_page(arrivals, mappings)
+                self._added_nulls.leave_out(work, readings)
                 findings = self._page_reader.finish(work, arrivals, find_edits(readings, self._readers, work))
                 summaries = summarise(arrivals, findings)
                 self._quarantine.add(work, summaries)

@@ -118,6 +118,10 @@ class Batches:
             delivery.dues.take_changes(due, 0)
         return [delivery for delivery, due in dues.items() if delivery.notice_renames(due)], None
 
+    def before_moves(self, dues: Dues, renaming: Sequence[Delivery]) -> Iterator[Piece]:
+        """Take out of `dues` what has to be written before these flows move their rows."""
+        return iter(())
+
     def pieces(self, dues: Dues) -> Iterator[Piece]:
         for delivery, due in dues.items():
             for keys, is_forced in batches_of(delivery, due, probes=True):

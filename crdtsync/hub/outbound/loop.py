@@ -127,6 +127,8 @@ class DeliveryLoop:
             dues = {each: each.begin_turn() for each in flows}
             renaming, pieces = self._batches.find(dues, takes_changes=takes_changes)
         self._note_found(dues)
+        for piece in self._batches.before_moves(dues, renaming) if renaming else ():
+            yield from self._deliver(dues, piece)
         for delivery in renaming:
             yield from delivery.move_rows(dues[delivery])
         for delivery in reversed(renaming) if any(each.is_blocked for each in renaming) else ():

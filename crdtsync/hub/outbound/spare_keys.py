@@ -6,6 +6,8 @@ import re
 import uuid
 from random import Random
 
+from crdtsync.hub.kit.spelling import binary_key, key_text
+
 ATTEMPTS = 3  # with different kinds of key, since the hub does not know what the system's column takes
 
 _NUMBER = re.compile(r"-?[0-9]+")
@@ -30,5 +32,7 @@ def _like(part: str, attempt: int, random: Random) -> str:
         return str(uuid.UUID(int=random.getrandbits(128), version=4))
     if _DATE.match(part):
         return f"{random.randint(3000, 9000)}-01-01{part[10:]}"
+    if (data := binary_key(part)) is not None:  # a text would be stored as its bytes, and come back as another key
+        return key_text(random.randbytes(max(len(data), 8 if attempt == 0 else 1)))
     letters = "".join(random.choices("JQXZKVWY", k=12 if attempt == 0 else min(len(part), 12)))
     return f"MOVING-{letters}" if attempt == 0 else letters

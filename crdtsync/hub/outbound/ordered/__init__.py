@@ -1,17 +1,18 @@
 """One writer for all flows into a database: in the order of its foreign keys, and a source's transaction as one.
 
-| module        | job                                                                   |
-|---------------|-----------------------------------------------------------------------|
-| `grouping`    | which flows take part in a turn of the loop, and which have to wait   |
-| `finder`      | what is due in a turn, and how much of it fits into a transaction     |
-| `window`      | the next whole transactions in the change log                         |
-| `rewinding`   | the records as they were at the end of a window                       |
-| `tables`      | foreign keys and unique keys, and the order that follows from them    |
-| `transaction` | writes a set of records, and repeats what another write has cured     |
-| `cascades`    | holds back a deletion whose cascade would reach rows that are to stay |
-| `detours`     | the preliminary writes that break a cycle                             |
-| `cycles`      | the rows that need each other, and are written together               |
-| `retries`     | when to try the dead letters that a later write can cure              |
-| `joint`       | one transaction for all partitions, in the main hub                   |
-| `rounds`      | a partition's side of that                                            |
+| module           | job                                                                   |
+|------------------|-----------------------------------------------------------------------|
+| `grouping`       | which flows take part in a turn of the loop, and which have to wait   |
+| `finder`         | what is due in a turn, and how much of it fits into a transaction     |
+| `window`         | the next whole transactions in the change log                         |
+| `rewinding`      | the records as they were at the end of a window                       |
+| `tables`         | foreign keys and unique keys, and the order that follows from them    |
+| `transaction`    | writes a set of records, and repeats what another write has cured     |
+| `cascades`       | holds back a deletion whose cascade would reach rows that are to stay |
+| `moving_parents` | which rows go before a parent's change of key, and which after it     |
+| `detours`        | the preliminary writes that break a cycle                             |
+| `cycles`         | the rows that need each other, and are written together               |
+| `retries`        | when to try the dead letters that a later write can cure              |
+| `joint`          | one transaction for all partitions, in the main hub                   |
+| `rounds`         | a partition's side of that                                            |
 """

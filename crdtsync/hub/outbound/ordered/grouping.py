@@ -13,6 +13,7 @@ from crdtsync.hub.outbound.batches import Attempts, Batch, Batches, Dues, Piece
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.ordered.cascades import Cascades
 from crdtsync.hub.outbound.ordered.finder import Finder, pieces_of
+from crdtsync.hub.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.outbound.ordered.retries import Retries
 from crdtsync.hub.outbound.ordered.tables import Tables, first_copy_awaited_by
 from crdtsync.hub.outbound.ordered.transaction import Compounds, Transaction
@@ -159,12 +160,17 @@ class Grouping(Batches):
             elif part.due.rewinder is not None and flow in piece.keys:
                 part.due.rewinder.load(piece.keys[flow])
 
+    def before_moves(self, dues: Dues, renaming: Sequence[Delivery]) -> Iterator[Piece]:
+        piece = MovingParents(self._pipeline.state, self._read_tables(), self._system).take_deletions(dues, renaming)
+        return iter([piece] if piece.keys else [])
+
     def pieces(self, dues: Dues) -> Iterator[Piece]:
         return iter(pieces_of(self._rows, dues))
 
     def batch(self, dues: Dues, attempts: Attempts) -> Transaction:
         cascades = Cascades(self._pipeline, tables := self._read_tables(), self._system)
-        return Transaction(dues, attempts, tables, cascades, self._compounds, self._clock)
+        parents = MovingParents(self._pipeline.state, tables, self._system)
+        return Transaction(dues, attempts, tables, cascades, parents, self._compounds, self._clock)
 
     def note_written(self, batch: Batch) -> None:
         statuses = {result.status for part in batch.parts.values() for result in part.results.values()}

@@ -100,6 +100,15 @@ class Tables:
         """Itself, the flows that its rows need, and those that its deletions reach."""
         return {flow, *self[flow].ancestors, *(child for child, _ in self[flow].cascades)}
 
+    def followers_of(self, flows: Iterable[str]) -> set[str]:
+        """The flows whose rows a change of these flows' keys may reach, over any number of steps."""
+        found, pending = set[str](), list(flows)
+        while pending:
+            children = {child for child, _ in self[pending.pop()].followers} - found
+            found |= children
+            pending += children
+        return found
+
     def key_holders(self, flow: str) -> dict[str, list[tuple[int, ...]]]:
         """The other flows whose keys change with this one's, each with the positions at which they hold it."""
         reached = [(flow, self[flow].key)]

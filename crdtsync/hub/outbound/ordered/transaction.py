@@ -1,7 +1,8 @@
 """Writes the records of several flows in one transaction of the target.
 
 1. Rows are created and updated, parents first.  If one is refused, the rows that it refers to are added.
-   Rows that need each other are written together; see `cycles.py`.
+   Rows that need each other are written together; see `cycles.py`.  A row waits while another record's row has
+   its parent's key; see `moving_parents.py`.
 2. Rows are deleted, children first, unless their cascade would reach too far; see `cascades.py`.
 3. What was refused is repeated for as long as that helps.
 4. Rows that are still in each other's way take a detour; see `detours.py`.  If the real write of one fails after all,
@@ -23,6 +24,7 @@ from crdtsync.hub.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.ordered import cycles, detours
 from crdtsync.hub.outbound.ordered.cascades import Cascades
+from crdtsync.hub.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.outbound.ordered.tables import Tables
 from crdtsync.hub.outbound.ordered.window import RECORDS_MAX
 from crdtsync.support.clock import Clock
@@ -51,11 +53,19 @@ class Compounds(Protocol):
 
 class Transaction(Batch):
     def __init__(
-        self, dues: Dues, attempts: Attempts, tables: Tables, cascades: Cascades, compounds: Compounds, clock: Clock
+        self,
+        dues: Dues,
+        attempts: Attempts,
+        tables: Tables,
+        cascades: Cascades,
+        parents: MovingParents,
+        compounds: Compounds,
+        clock: Clock,
     ) -> None:
         """`dues` has the flows that may be written now, parents first."""
         super().__init__(dues, attempts)
         self._clock, self._tables, self._cascades, self._compounds = clock, tables, cascades, compounds
+        self._moving_parents = parents
         self._written = 0  # items
         # By flow, the keys of the rows that have got preliminary values, and of those that must not.
         self._detoured: dict[str, set[str]] = defaultdict(set)
@@ -202,7 +212,7 @@ class Transaction(Batch):
 
     def _send(self, part: Part, items: list[Item]) -> None:
         flow = part.delivery.flow.name
-        if held := self._cascades.held(flow, items, self.parts):
+        if held := self._cascades.held(flow, items, self.parts) | self._moving_parents.held(flow, items):
             part.results |= held
             items = [item for item in items if item.write.key not in held]
         for batch in part.delivery.calls(items):

@@ -1,0 +1,26 @@
+"""The source gets a column with a default while a two-way copy has new rows that the source still lacks."""
+
+import pytest
+
+from crdtsync.hub.outbound.delivery import Delivery
+from tests.hub.clock import clock
+from tests.hub.whole_databases.copying import TWO_WAYS, become_equal
+from tests.hub.whole_databases.databases import has
+
+
+@pytest.mark.parametrize("rule", ["NULL", "NOT NULL"])
+def test_a_row_from_before_the_column_gets_its_default(database, connect, monkeypatch, rule):
+    source, target = database("sqlite", "main"), database("sqlite")
+    source.run("CREATE TABLE item (sku text PRIMARY KEY, name text)", "INSERT INTO item VALUES ('a', 'old')")
+    connect(source, target, options=TWO_WAYS)
+    become_equal(source, target)
+    with monkeypatch.context() as backlog:
+        backlog.setattr(Delivery, "may_write", lambda _: False)
+        target.run("INSERT INTO item VALUES ('b', 'new')")
+        source.run(f"ALTER TABLE item ADD colour text {rule} DEFAULT 'red'")
+        has(target, "SELECT colour FROM item WHERE sku = 'b'", [(None,)])
+        clock.sleep(2)
+        target.run("UPDATE item SET name = 'newer' WHERE sku = 'b'")
+        clock.sleep(2)
+    for each in (source, target):
+        has(each, "SELECT * FROM item ORDER BY sku", [("a", "old", "red"), ("b", "newer", "red")])

@@ -1,0 +1,84 @@
+"""A parent gets a new key while the rows that refer to it change too, and the target's foreign keys act on the move."""
+
+from contextlib import suppress
+
+import pytest
+
+from crdtsync.hub.outbound.moves import Mover
+from crdtsync.hub.store import state
+from tests.hub.clock import clock
+from tests.hub.helpers import rows, until
+from tests.hub.whole_databases.copying import WAYS, become_equal
+from tests.hub.whole_databases.databases import status_of
+
+TABLES = (
+    "CREATE TABLE shelf (id {key} PRIMARY KEY, name text)",
+    "CREATE TABLE box (label text PRIMARY KEY, shelf {key} REFERENCES shelf ON UPDATE CASCADE)",
+    "CREATE TABLE note (shelf {key} REFERENCES shelf ON UPDATE CASCADE, words text)",
+)
+ROWS = (
+    "INSERT INTO shelf VALUES ({a}, 'first'), ({b}, 'second'), ({c}, 'third')",
+    "INSERT INTO box VALUES ('one', {a}), ('two', {b})",
+    "INSERT INTO note VALUES ({a}, 'old'), ({b}, 'other')",
+)
+RENAME = "UPDATE shelf SET id = {d} WHERE id = {a}"
+SWAP = (RENAME, "UPDATE shelf SET id = {a} WHERE id = {b}", "UPDATE shelf SET id = {b} WHERE id = {d}")
+STORIES = {
+    "a child has left before": ["UPDATE box SET shelf = {c} WHERE label = 'one'", RENAME],
+    "a child leaves afterwards": [RENAME, "UPDATE box SET shelf = {c} WHERE label = 'one'"],
+    "a child without a key changes": ["UPDATE note SET words = 'new' WHERE words = 'old'", RENAME],
+    "the keys are swapped": [*SWAP, "INSERT INTO box VALUES ('three', {a})", "INSERT INTO note VALUES ({b}, 'new')"],
+}
+TEXT_KEYS = {"key": "text"} | {name: f"'{name}'" for name in "abcd"}
+BINARY_KEYS = {"key": "blob"} | {name: f"x'0{name}'" for name in "abcd"}
+
+
+def rows_of(database):
+    return sorted((table, *row) for table in ("shelf", "box", "note") for row in database.run(f"SELECT * FROM {table}"))
+
+
+@pytest.fixture
+def play(database, connect, hub):
+    """`play(story, options, keys)` runs the statements while the hub is stopped, and checks both databases then."""
+
+    def run(story, options, keys=TEXT_KEYS):
+        source, target = database("sqlite", "main"), database("sqlite")
+        source.run(*(each.format(**keys) for each in (*TABLES, *ROWS)))
+        running = connect(source, target, options=options)
+        become_equal(source, target)
+        running.stop()
+        source.run(*(each.format(**keys) for each in story))
+        expected = rows_of(source)
+        clock.sleep(1)
+        running = hub(running.pipeline.config)
+        with suppress(AssertionError):  # the last line says more
+            until(lambda: rows_of(target) == expected, 30)
+        until(lambda: not rows(running, state.PLACES) and not rows(running, state.DEAD_LETTERS), 30)
+        clock.sleep(1)
+        assert status_of(running)["open_conflicts"] == 0
+        assert rows_of(source) == rows_of(target) == expected
+
+    return run
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("story", STORIES)
+def test_each_child_ends_with_its_own_parent(play, story, way):
+    play(STORIES[story], WAYS[way])
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_new_child_waits_until_a_slow_swap_has_freed_its_parents_key(play, monkeypatch, way):
+    advance = Mover.advance
+
+    def slowly(mover, below=()):
+        has_moved = yield from advance(mover, below)
+        yield 2 * has_moved
+        return has_moved
+
+    monkeypatch.setattr(Mover, "advance", slowly)
+    play(STORIES["the keys are swapped"], WAYS[way])
+
+
+def test_binary_keys_are_swapped(play):
+    play(SWAP, WAYS["two ways"], BINARY_KEYS)
