@@ -1,0 +1,68 @@
+"""A seed invents databases, writes, failures and migrations.  A real hub has to keep all databases like an oracle.
+
+The oracle is a further database of the source's kind, which has no hub and runs every statement.  The hub is a process
+of its own, with the unedited file of `hub init`.  At each *agreement*, and at the end, all of this has to come true:
+
+- Every database has the oracle's rows.  Rows are paired by their column `tag`, and a generated id stands for the tag
+  of its row.  What the oracle cannot know, such as the present time, equals the source's value.
+- Every database of the oracle's kind has its schema.  The others have its tables, columns and foreign keys.
+- The status has no problem, warning, conflict, dead letter or backlog.  It may only report past latency.
+- At the end, `hub verify` finds nothing, and the hub's log shows no bug, such as a traceback.
+
+Between two agreements, no two sites touch the same field, key or parent; see `claims`.  So the right result never
+depends on timing, and the comparison exempts no row.
+
+| module         | job                                                                     |
+|----------------|-------------------------------------------------------------------------|
+| `setups`       | the kinds of database, and the direction                                |
+| `plan`         | the steps of a seed, each of which names an event                       |
+| `events/`      | what a step does: traffic, failures and migrations                      |
+| `dice`         | the random choices of a step                                            |
+| `column_types` | the types, with their values                                            |
+| `shapes`       | invents tables, to which `triggers` adds                                |
+| `schema`       | what the test knows of its tables                                       |
+| `writes`       | the kinds of write, which are made of `statements`                      |
+| `dialects`     | spells values and definitions for each kind of database                 |
+| `application`  | runs each statement in the oracle, and then in one of the `sites`       |
+| `claims`       | keeps the writers apart                                                 |
+| `trial`        | runs a plan, and checks `rows`, `catalogues` and the status             |
+| `journal`      | the statements, for the report of a failure                             |
+| `shrinking`    | leaves steps out of a failing plan                                      |
+
+Running it
+----------
+
+    pytest tests/hub/randomised                             # the quick seeds
+    pytest tests/hub/randomised -m "long or not long" -n 3  # all sixty
+    RANDOMISED_SEEDS=7,100-159 pytest tests/hub/randomised/test_randomised.py
+
+A failure prints what is wrong, the statements, the end of the hub's log, and the command that replays it.  A seed fixes
+the statements but not the hub's timing, so a race may need several runs to show again.
+
+| variable              | meaning                                                                         |
+|-----------------------|---------------------------------------------------------------------------------|
+| `RANDOMISED_SEEDS`    | the seeds to run                                                                |
+| `RANDOMISED_STEPS`    | the numbers of the steps to keep, as a shrunk failure prints them               |
+| `RANDOMISED_SHRINK`   | for how many seconds a failure is shrunk before it is reported.  The default: 0 |
+| `RANDOMISED_PATIENCE` | for how many seconds a wrong state may last without a change.  The default: 120 |
+
+Adding a kind of event
+----------------------
+
+Write one function in a module of `events/`, and register it with the decorator, which explains its arguments:
+
+    @event(weight=2, aftermath=2, when=lambda setup: setup.source != SQLITE)
+    def drop_not_null(trial, dice):
+        table = dice.one(trial.schema.open_tables)
+        if column := table and dice.one([each for each in table.free_columns if not each.is_nullable]):
+            trial.claim(("column", table.name, column.name))
+            column.is_nullable = True
+            trial.migrate([...])
+
+- Choose only with `dice`, from `trial.schema` and the oracle, and never from what the hub has done so far.
+- Do nothing if there is nothing to choose, since shrinking may have left any earlier step out.
+- Before a migration, claim what the other sites must not use until they have got it.  Then update `trial.schema`.
+
+A kind of write is a function and a weight in `writes.py`, and a type is a line in `column_types.py`.  An addition gives
+the seeds other plans, so keep a fault that a seed has found as a test of its own.
+"""

@@ -1,0 +1,64 @@
+"""Compares the schema of a database with the oracle's, without any code of the hub."""
+
+import re
+
+from tests.hub.exact_schemas.dumps import dump
+from tests.hub.randomised.setups import MARIADB, POSTGRES, SQLITE
+from tests.hub.whole_databases.comparison import columns_of, references_of
+
+MARIADB_TRIGGERS = """
+    SELECT trigger_name, action_timing, event_manipulation, event_object_table, action_statement
+    FROM information_schema.triggers WHERE trigger_schema = database()"""
+MARIADB_GUARD = re.compile(r"BEGIN\s+IF @crdtsync_writing IS NULL THEN\s+(.*?);?\s+END IF;\s+END", re.S)
+SQLITE_GUARD = re.compile(r"WHEN NOT EXISTS \(SELECT 1 FROM crdtsync_writing\)")
+
+
+def definitions(site):
+    """Return the set of the database's definitions, without the hub's own objects and the guards of triggers."""
+    return {POSTGRES: _postgres, MARIADB: _mariadb, SQLITE: _sqlite}[site.kind](site)
+
+
+def exact_differences(expected, site):
+    """Yield a sentence for each difference from the `definitions` of a database of the same kind."""
+    found = definitions(site)
+    yield from (f"the schema lacks {each}" for each in sorted(expected - found))
+    yield from (f"the schema should not have {each}" for each in sorted(found - expected))
+
+
+def outline_differences(schema, site):
+    """Yield a sentence for each table, column and foreign key that is wrong in a copy of another kind."""
+    columns, references = columns_of(site.database), references_of(site.database)
+    for name in sorted(columns.keys() | schema.keys()):
+        expected = sorted(schema[name].columns) if name in schema else None
+        if columns.get(name) != expected:
+            yield f"{name} has the columns {columns.get(name)} instead of {expected}"
+    for table in schema.values():
+        for each in table.references:
+            if not each.is_late and any((table.name, name) not in references for name in each.columns):
+                yield f"{table.name} lacks its foreign key to {each.parent}"
+
+
+def _postgres(site):
+    """The hub sets the replica identity of a table without a key."""
+    return {re.sub(r"\s*ALTER TABLE ONLY .* REPLICA IDENTITY FULL;", "", each) for each in dump(site.database)}
+
+
+def _mariadb(site):
+    found = set()
+    for name, _ in site.run("SHOW FULL TABLES"):
+        if not name.startswith("crdtsync_"):
+            text = re.sub(r" AUTO_INCREMENT=\d+| DEFINER=\S+", "", _text(site.run(f'SHOW CREATE TABLE "{name}"')[0][1]))
+            found |= {f"{name}: {line.strip(' ,')}" for line in text.splitlines()}
+    return found | {MARIADB_GUARD.sub(r"\1", " ".join(row)) for row in site.run(MARIADB_TRIGGERS)}
+
+
+def _text(shown):
+    return shown if isinstance(shown, str) else shown.decode(errors="backslashreplace")
+
+
+def _sqlite(site):
+    found = set()
+    own = "name NOT LIKE 'crdtsync%' AND name NOT LIKE 'sqlite%' AND tbl_name NOT LIKE 'crdtsync%'"
+    for name, text in site.run(f"SELECT name, sql FROM sqlite_schema WHERE {own}"):
+        found.add(f"{name}: {' '.join(SQLITE_GUARD.sub('', text).split())}")
+    return found

@@ -1,0 +1,86 @@
+"""Keeps the writers apart, so that the right result never depends on timing.
+
+A site *changes* some things and *needs* others to stay as they are.  Until the databases next agree, no other site may
+change or need what it has changed, or change what it needs.  A thing is a tuple, such as ("row", table, tag).
+"""
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+from tests.hub.randomised.statements import Insert, Update
+
+
+@dataclass
+class Claim:
+    changes: set = field(default_factory=set)
+    needs: set = field(default_factory=set)
+
+
+class Claims:
+    def __init__(self):
+        self._by_site = defaultdict(Claim)
+
+    def allow(self, site, claim):
+        return all(
+            other.changes.isdisjoint(claim.changes)
+            and other.changes.isdisjoint(claim.needs)
+            and other.needs.isdisjoint(claim.changes)
+            for holder, other in self._by_site.items()
+            if holder is not site
+        )
+
+    def may_use(self, site, thing):
+        return self.allow(site, Claim(needs={thing}))
+
+    def take(self, site, claim):
+        self._by_site[site].changes |= claim.changes
+        self._by_site[site].needs |= claim.needs
+
+    def release(self):
+        self._by_site.clear()
+
+
+def claim_of(statement, changes, schema):
+    """Return the claim of a statement.  `changes` has (table, tag, old row, new row) for each row that it has changed.
+
+    What the statement names counts too: an update that changes nothing in the oracle may change something in a
+    database that is behind.
+    """
+    table = statement.table
+    claim = Claim(needs={("table", table.name), *(("column", table.name, name) for name in statement.columns)})
+    if isinstance(statement, Insert):
+        claim.needs.add(("defaults", table.name))
+    for tag in statement.tags:
+        _add_row(claim, table, tag, statement.columns if isinstance(statement, Update) else None)
+    for each, tag, old, new in changes:
+        changed = [name for name in new if old[name] != new[name]] if old and new else None
+        claim.needs.add(("table", each.name))
+        _add_row(claim, each, tag, changed)
+        for row in filter(None, (old, new)):
+            _add_values(claim, each, row, row if changed is None else changed, schema)
+    return claim
+
+
+def _add_row(claim, table, tag, columns):
+    """Without `columns`, the row comes or goes."""
+    if columns is None or not table.key or set(columns) & set(table.key):
+        claim.changes.add(("row", table.name, tag))
+        return
+    together = set(columns).union(*(group for group in table.groups if set(group) & set(columns)))
+    claim.needs.add(("row", table.name, tag))
+    claim.changes |= {("field", table.name, tag, name) for name in together}
+
+
+def _add_values(claim, table, row, changed, schema):
+    def values(names):
+        """A database may take texts for equal that differ in case."""
+        return tuple(str(row[name]).casefold() for name in names)
+
+    def counts(names):
+        return any(name in changed for name in names) and all(row[name] is not None for name in names)
+
+    claim.changes |= {("value", table.name, names, values(names)) for names in table.rules if counts(names)}
+    for each in table.references:
+        if counts(each.columns):
+            claim.needs.add(("value", each.parent, schema[each.parent].key, values(each.columns)))
+            claim.needs.update(("column", table.name, name) for name in each.columns)

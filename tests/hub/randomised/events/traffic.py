@@ -1,0 +1,55 @@
+"""The application's writes, and the pause in which the databases come to agree."""
+
+import time
+
+from tests.hub.randomised import writes
+from tests.hub.randomised.events.registry import event
+
+STEADY_RATE = 25  # transactions a second
+MANY_ROWS = {150: 6, 1100: 3, 5200: 1}  # a statement of the hub has up to 100 rows, and a page 1,000 or 5,000
+
+
+@event()
+def fill(trial, dice):
+    """Give each table some rows."""
+    with trial.application.transaction(trial.source) as transaction:
+        for table in writes.usable_tables(transaction):
+            for count in (dice.randint(3, 8), 1, 1, 2):
+                writes.insert(transaction, table, dice, count)
+
+
+@event(weight=1)
+def load(trial, dice):
+    """Insert many rows at once, and update many."""
+    with trial.application.transaction(dice.choice(trial.writers)) as transaction:
+        if table := dice.one(writes.usable_tables(transaction)):
+            writes.insert(transaction, table, dice, dice.weighted(MANY_ROWS) if table.key else 80)
+            writes.update(transaction, table, dice, 130 if table.key else 10)
+
+
+@event()
+def write(trial, dice):
+    """Run a few transactions of any kind, without a pause."""
+    for _ in range(4):
+        with trial.application.transaction(dice.choice(trial.writers)) as transaction:
+            for _ in range(dice.weighted({1: 5, 2: 2, 6: 2})):
+                if table := dice.one(writes.usable_tables(transaction)):
+                    dice.weighted(writes.WRITES)(transaction, table, dice)
+            if dice.chance(0.08):
+                transaction.roll_back()
+
+
+@event()
+def write_steadily(trial, dice):
+    """Keep the hub busy for a second with small transactions, so that whatever it does meets a change under way."""
+    for _ in range(STEADY_RATE):
+        due = time.monotonic() + 1 / STEADY_RATE
+        with trial.application.transaction(dice.choice(trial.writers)) as transaction:
+            if table := dice.one(writes.usable_tables(transaction)):
+                dice.choice((writes.insert, writes.update))(transaction, table, dice, 1)
+        time.sleep(max(0, due - time.monotonic()))
+
+
+@event()
+def agree(trial, dice):
+    trial.agree()

@@ -1,0 +1,60 @@
+"""The parts of the randomised test that could weaken it unnoticed."""
+
+import pytest
+
+from tests.hub.randomised import rows
+from tests.hub.randomised.column_types import AMOUNT, ID, TAG
+from tests.hub.randomised.events.registry import EVENTS
+from tests.hub.randomised.plan import Plan
+from tests.hub.randomised.schema import Column, Table
+from tests.hub.randomised.setups import KINDS, Setup
+from tests.hub.randomised.shrinking import shrunk
+from tests.hub.randomised.test_randomised import QUICK, SEEDS
+
+SCHEMA = {
+    "tree": Table(
+        "tree",
+        {
+            "id": Column("id", ID, ids_of="tree"),
+            "tag": Column("tag", TAG),
+            "parent": Column("parent", ID, ids_of="tree"),
+            "size": Column("size", AMOUNT),
+        },
+    )
+}
+
+
+def test_the_quick_seeds_have_each_kind_of_database_as_a_writer():
+    assert {kind for seed in QUICK if Setup.of(seed).is_two_way for kind in Setup.of(seed).kinds} == set(KINDS)
+
+
+def test_the_seeds_have_every_event_and_every_pair_of_kinds_in_both_ways():
+    plans = [Plan.of(seed) for seed in SEEDS]
+    assert {step.event for plan in plans for step in plan.steps} == set(EVENTS)
+    assert len({(plan.setup.kinds[:2], plan.setup.is_two_way) for plan in plans}) == 2 * len(KINDS) ** 2
+
+
+@pytest.mark.parametrize(
+    ("found", "difference"),
+    [
+        ([(8, "root", None, "0"), (7, "leaf", 8, None)], None),
+        ([(1, "root", None, 0), (2, "leaf", 2, None)], "in tree, leaf: parent is 'leaf' instead of 'root'"),
+        ([(1, "root", None, None), (2, "leaf", 1, None)], "in tree, root: size is None instead of 0"),
+        ([(1, "root", None, 0)], "tree has 0 rows with the tag leaf instead of 1"),
+        (
+            [(1, "root", None, 0), (2, "leaf", 1, None), (3, "leaf", 1, None)],
+            "tree has 2 rows with the tag leaf instead of 1",
+        ),
+    ],
+)
+def test_rows_are_compared_by_their_tags_and_along_their_references(found, difference):
+    def tables(some):
+        return {"tree": [dict(zip(SCHEMA["tree"].columns, row, strict=True)) for row in some]}
+
+    expected = tables([(1, "root", None, 0), (2, "leaf", 1, None)])
+    assert next(rows.differences(SCHEMA, expected, tables(found), is_exact=False), None) == difference
+
+
+def test_shrinking_keeps_only_the_steps_that_a_failure_needs():
+    *_, last = shrunk(Plan.of(0), lambda plan: {2, 17, 30} <= {step.number for step in plan.steps})
+    assert last == Plan.of(0).only({2, 17, 30})

@@ -1,0 +1,73 @@
+"""Whatever a seed does, every database ends up like one that has run the same statements without a hub."""
+
+import itertools
+import os
+import time
+
+import pytest
+
+from tests.hub.randomised.plan import Plan
+from tests.hub.randomised.shrinking import shrunk
+from tests.hub.randomised.trial import trial_of
+
+SEEDS = range(60)
+QUICK = (7, 12)
+PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))
+SHRINK_SECONDS = float(os.environ.get("RANDOMISED_SHRINK", "0"))
+
+
+def numbers(text):
+    """Return the numbers in a text such as "7,20-29"."""
+    ranges = [part.split("-") for part in text.split(",") if part]
+    return [number for ends in ranges for number in range(int(ends[0]), int(ends[-1]) + 1)]
+
+
+def seeds():
+    chosen = numbers(os.environ.get("RANDOMISED_SEEDS", ""))
+    return chosen or [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in SEEDS]
+
+
+def replay_command(plan):
+    steps = "" if plan == Plan.of(plan.seed) else f" RANDOMISED_STEPS={','.join(str(n) for n, _ in plan.steps) or 0}"
+    return f"RANDOMISED_SEEDS={plan.seed}{steps} pytest tests/hub/randomised/test_randomised.py"
+
+
+@pytest.fixture
+def attempt(request, tmp_path):
+    """`attempt(plan)` runs it in new databases, and returns None or (the error, the trial's report)."""
+    folders = (tmp_path / f"run{number}" for number in itertools.count(1))
+
+    def run(plan):
+        (folder := next(folders)).mkdir()
+        with trial_of(plan, folder, lambda kind: request.getfixturevalue(f"{kind}_server"), PATIENCE) as trial:
+            try:
+                trial.run()
+            except Exception as error:
+                return error, trial.report(error)
+        return None
+
+    return run
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900 + 2 * SHRINK_SECONDS)
+@pytest.mark.parametrize("seed", seeds())
+def test_every_database_ends_up_like_the_oracle(seed, attempt):
+    plan = Plan.of(seed)
+    if steps := numbers(os.environ.get("RANDOMISED_STEPS", "")):
+        plan = plan.only(steps)
+    if (failure := attempt(plan)) is None:
+        return
+    deadline = time.monotonic() + SHRINK_SECONDS
+    failures = {plan: failure}
+
+    def fails(shorter):
+        failures[shorter] = attempt(shorter) if time.monotonic() < deadline else None
+        return failures[shorter] is not None and type(failures[shorter][0]) is type(failure[0])
+
+    *_, plan = plan, *shrunk(plan, fails)
+    error, report = failures[plan]
+    print(report)
+    error.add_note(f"Seed {seed}: {plan.setup}. To replay it: {replay_command(plan)}")
+    error.add_note("To shrink it for up to ten minutes, add RANDOMISED_SHRINK=600 RANDOMISED_PATIENCE=15.")
+    raise error
