@@ -15,7 +15,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes, and each would compile every module again if bytecode caching were disabled.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo demo-flights check test test-hub test-client test-alone test-pure test-simulator test-long test-long-store test-long-hub test-long-pure test-long-simulator test-sanitized bench bench-publish bench-everyday bench-quick bench-large bench-micro collect collect-store collect-hub lint mypy types docs proto-check proto lock build env clean
+.PHONY: demo demo-flights check test test-client test-alone test-pure test-long test-sanitized long-pure long-sanitized durations bench bench-publish bench-everyday bench-quick bench-large bench-micro lint mypy stubs types docs proto-check proto lock build env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) PACKAGES=$(VENV)/.demo $(VENV)/.kernels $(VENV)/.groceries
@@ -75,7 +75,9 @@ lint: $(VENV)/.packages
 mypy: $(VENV)/.packages
 	$(BIN)/mypy
 
-types: $(VENV)/.kernels mypy
+types: mypy stubs
+
+stubs: $(VENV)/.kernels $(VENV)/.packages
 	$(BIN)/python -m mypy.stubtest --mypy-config-file native/stubtest.ini crdtsync._native crdtsync.hub._native
 
 $(VENV)/.docs: $(VENV)/.packages
@@ -93,36 +95,32 @@ proto-check: $(VENV)/.tools
 proto: $(VENV)/.tools
 	$(BIN)/python proto/generate.py
 
-# The inner loop, about two minutes: linter, type checker and the unit tests, which need no server and no data set.
-UNIT := clocks membership rows datatypes kernels handles storage replication node files released
+# tests/parts/ divides the tests into areas, and their long tests into parts.  `.ci/servers` installs the servers that
+# they start; without one, its tests skip.
+ASK := $(PYTHON) -m tests.parts
+AREAS := $(shell $(ASK) --areas)
+PARTS := $(shell $(ASK) --parts)
+PYTEST = CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q $(STORE)
+PURE_PYTEST = CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -q $(STORE)
+DATA := $(VENV)/.flights $(VENV)/.groceries
+# Many tests wait for processes, so it takes four jobs to keep two cores busy.  One that fails does not stop the others.
+JOBS ?= 4
+ALL_AT_ONCE = --no-print-directory --keep-going --output-sync -j$(JOBS)
+
+# The inner loop: linter, type checker, and the tests of the store and the hub that need no server and no data set.
+CHECKED_AREAS := node replication hub connectors databases mistakes
 check:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels lint mypy
-	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not long and not slow' --ignore $(ALONE) \
-		$(UNIT:%=tests/%) tests/test_*.py
+	@$(MAKE) $(ALL_AT_ONCE) MARKS='not long and not slow' $(CHECKED_AREAS:%=quick-%)
 
-# Compile the test modules once, instead of in every worker, and in two halves for two cores.
-collect: collect-store collect-hub
-collect-store: TESTS = $(OUTSIDE_THE_HUB)
-collect-hub: TESTS = $(HUB)
-collect-store collect-hub: $(VENV)/.kernels $(VENV)/.packages
-	@$(BIN)/python -m pytest --collect-only -qqq $(TESTS) > $(VENV)/$@.log || { cat $(VENV)/$@.log; exit 1; }
-
-# All tests on the compiled kernels, then those closest to the kernels again on the pure ones. The first run also checks
-# that both produce the same bytes. Many tests wait for processes, so five workers keep two cores busy.
-ON_PURE := clocks membership rows datatypes $(foreach name,bulk damage golden store,storage/test_$(name).py) node/test_batches.py
-ALONE := tests/storage/test_lack_of_memory.py
-HUB := tests/deploy tests/hub
-SIMULATOR := tests/devtools/hub_sim
-OUTSIDE_THE_HUB := $(addprefix --ignore ,$(HUB) $(ALONE))
+# All quick tests on the compiled kernels, and those closest to the kernels again on the pure ones.
 test:
-	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries lint types proto-check collect
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 5 --dist worksteal $(OUTSIDE_THE_HUB) --ignore $(SIMULATOR)
-	@$(MAKE) $(SIDE_BY_SIDE) --output-sync test-hub test-client test-alone test-pure test-simulator
+	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(DATA) lint mypy proto-check
+	@$(MAKE) $(ALL_AT_ONCE) $(AREAS:%=quick-%) test-client test-pure stubs test-alone
 
-# tests/hub/conftest.py groups the tests that share a server.  `.ci/servers` installs the servers; without one, its tests skip.
-# By default the files with a few slow tests would start last, and leave the other workers idle.
-test-hub: $(VENV)/.kernels $(VENV)/.groceries
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist loadgroup --no-loadscope-reorder $(HUB)
+MARKS := not long
+quick-%: $(VENV)/.kernels $(DATA)
+	@$(PYTEST) -m '$(MARKS)' $$($(ASK) --paths $*)
 
 # The TypeScript client's type checker, linter and tests, and whether its committed bundle matches its sources.
 CLIENT := clients/typescript
@@ -138,71 +136,67 @@ $(CLIENT)/node_modules/.installed: $(CLIENT)/package-lock.json
 	npm --prefix $(CLIENT) ci --ignore-scripts
 	@touch $@
 
+ALONE := tests/storage/test_lack_of_memory.py
 test-alone: $(VENV)/.kernels $(VENV)/.packages
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q $(ALONE)
+	$(PYTEST) $(ALONE)
 
+ON_PURE := clocks membership rows datatypes $(foreach name,bulk damage golden store,storage/test_$(name).py) node/test_batches.py
 test-pure: $(VENV)/.packages
-	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -q $(ON_PURE:%=tests/%)
+	$(PURE_PYTEST) $(ON_PURE:%=tests/%)
 
-# It uses the processor while the hub's other tests wait for their servers.
-test-simulator: $(VENV)/.kernels $(VENV)/.packages
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q $(SIMULATOR)
+# What `make test` leaves out.  PARTS chooses among the parts that `python -m tests.parts` lists.
+test-long:
+	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(DATA)
+	@$(MAKE) --no-print-directory --keep-going -j1 $(PARTS:%=long-%)
+
+# Campaigns of random seeds run LONG_PERCENT of their size. At 100, all other tests also run, with all their cases.
+LONG_PERCENT ?= 1
+long-%: export LONG_PERCENT := $(LONG_PERCENT)
+ifeq ($(LONG_PERCENT),100)
+long-%: export ALL_CASES := 1
+LONG_MARKS := long or not long
+# Left out are load tests of real processes, which the pure kernels only slow, and tests that use no kernels.
+NOT_PURE := browser cli client daemon deploy hub security web test_style.py test_typing.py \
+	$(addprefix devtools/,bench demo hub_sim maelstrom) $(addprefix system/,floods integration nemesis power) \
+	$(addprefix system/model/,edges placement retirement test_model.py)
+MORE_ON_PURE := tests $(NOT_PURE:%=--ignore tests/%)
+else
+LONG_MARKS := long or fault_matrix
+# The direct callers of the kernels, except those that `test-pure` runs.
+MORE_ON_PURE := $(addprefix tests/,handles released service storage transport node/test_fast_paths.py) \
+	$(ON_PURE:%=--ignore tests/%)
+endif
+
+# tests/hub/conftest.py groups the tests that share a server.  Reordered groups would start the slow tests last.
+long-%: $(VENV)/.kernels $(DATA)
+	ALL_CASES=1 $(PYTEST) -m '$(LONG_MARKS)' --timeout 7200 -n 4 --dist loadgroup --no-loadscope-reorder \
+		$(if $(filter $*,$(AREAS)),,--part $*) $$($(ASK) --paths $*)
+
+HUB_ON_PURE := $(addprefix tests/hub/,test_settled.py connectors/test_postgres.py connectors/test_redis.py)
+long-pure: $(VENV)/.kernels $(DATA)
+	$(PURE_PYTEST) $(ALONE)
+	$(PURE_PYTEST) -n 3 --dist worksteal $(MORE_ON_PURE) $(HUB_ON_PURE) --ignore $(ALONE)
 
 # Build the kernels with AddressSanitizer and UBSan in a copy of the tree, and feed them valid and invalid bytes.
 SANITIZED := .sanitized
 PRELOAD = $(shell $(CC) -print-file-name=libasan.so) $(shell $(CC) -print-file-name=libubsan.so)
 HUB_ROUTINES := $(foreach name,codec compiled_stages packed settled,tests/hub/test_$(name).py) \
 	$(foreach name,pgoutput postgres_arrays redis_packing,tests/hub/connectors/test_$(name).py)
-test-sanitized: env
+test-sanitized: long-sanitized
+long-sanitized: env
+	ALL_CASES=1 $(PYTEST) -m 'long or not long' $(ALONE)
 	rm -rf $(SANITIZED) && mkdir -p $(SANITIZED)
 	cp -r crdtsync native tests setup.py pyproject.toml README.md LICENSE $(SANITIZED)
 	rm -f $(SANITIZED)/crdtsync/_native*.so $(SANITIZED)/crdtsync/hub/*.so $(SANITIZED)/native/*.c
 	cd $(SANITIZED) && CRDTSYNC_SANITIZE=1 $(CURDIR)/$(BIN)/python setup.py -q build_ext --inplace
 	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc CRDTSYNC_KERNELS=native \
-		$(CURDIR)/$(BIN)/python -m pytest -q -n 2 --dist worksteal tests/kernels tests/rows tests/datatypes tests/system/fuzz \
-		tests/system/hostile $(HUB_ROUTINES) --timeout 3600
+		$(CURDIR)/$(BIN)/python -m pytest -q $(STORE) -n 2 --dist worksteal tests/kernels tests/rows tests/datatypes \
+		tests/system/fuzz tests/system/hostile $(HUB_ROUTINES) --timeout 3600
 
-# What `make test` leaves out, in parts that can be run alone. A part that fails does not stop the others.
-# Campaigns of random seeds run LONG_PERCENT of their size. At 100, all other tests also run, with all their cases.
-LONG_PERCENT ?= 1
-LONG_PARTS := test-long-store test-sanitized test-long-pure test-long-hub test-long-simulator
-$(LONG_PARTS): export LONG_PERCENT := $(LONG_PERCENT)
-ifeq ($(LONG_PERCENT),100)
-$(LONG_PARTS): export ALL_CASES := 1
-LONG_MARKS := long or not long
-# Left out are load tests of real processes, which the pure kernels only slow, and tests that use no kernels.
-NOT_PURE := browser cli client daemon security web test_style.py test_typing.py \
-	$(addprefix devtools/,bench demo hub_sim maelstrom) $(addprefix system/,floods integration nemesis power) \
-	$(addprefix system/model/,edges placement retirement test_model.py)
-MORE_ON_PURE := $(OUTSIDE_THE_HUB) $(NOT_PURE:%=--ignore tests/%)
-else
-LONG_MARKS := long or fault_matrix
-# The direct callers of the kernels, except those that `test-pure` runs.
-MORE_ON_PURE := $(addprefix tests/,handles released service storage transport node/test_fast_paths.py) \
-	$(addprefix --ignore ,$(ON_PURE:%=tests/%) $(ALONE))
-endif
-LONG_TESTS := ALL_CASES=1 CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m '$(LONG_MARKS)' --timeout 7200
-test-long:
-	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
-	@$(MAKE) --no-print-directory --keep-going -j1 $(LONG_PARTS)
-
-test-long-store: $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
-	$(LONG_TESTS) -n 3 --dist worksteal $(OUTSIDE_THE_HUB) --ignore $(SIMULATOR)
-	ALL_CASES=1 CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q -m 'long or not long' $(ALONE)
-
-test-long-hub: $(VENV)/.kernels $(VENV)/.groceries
-	$(LONG_TESTS) -n 3 --dist loadfile $(HUB) --ignore tests/hub/careless
-	$(LONG_TESTS) -n 3 --dist worksteal tests/hub/careless
-
-# All 1,000 seeds of the hub's simulator, whatever LONG_PERCENT is.
-test-long-simulator: $(VENV)/.kernels $(VENV)/.packages
-	$(LONG_TESTS) -n 2 --dist worksteal $(SIMULATOR)
-
-HUB_ON_PURE := $(addprefix tests/hub/,test_settled.py connectors/test_postgres.py connectors/test_redis.py)
-test-long-pure: $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
-	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 3 --dist worksteal $(MORE_ON_PURE)
-	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist loadfile $(HUB_ON_PURE)
-	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -q $(ALONE)
+# Run tests and store their durations, on an otherwise idle machine.  OF chooses, as in OF='quick-hub long-hub'.
+OF := $(AREAS:%=quick-%) $(AREAS:%=long-%) long-pure long-sanitized
+durations:
+	@$(MAKE) --no-print-directory --keep-going -j1 STORE='--store-durations $(CURDIR)/tests/parts/durations/$$@.txt' $(OF)
 
 $(VENV)/.bench: $(VENV)/.kernels $(VENV)/.packages
 	CRDTSYNC_PURE=1 $(PIP) install --no-build-isolation -e '.[bench]'

@@ -16,7 +16,7 @@ from tests.replication.test_gossip import mesh
 
 pytestmark = pytest.mark.slow
 
-AFTER = 100
+AFTER = 40
 POLICY = {"cluster": ClusterSettings(evict_after=AFTER)}
 MARGIN = 3.0  # seconds for periodic checks, failure detection and voting
 

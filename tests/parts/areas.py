@@ -1,0 +1,45 @@
+"""The areas of the tests.  A file belongs to the area with the longest path that contains it."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).parents[2]
+ALONE = "tests/storage/test_lack_of_memory.py"  # makes allocations fail, so it needs a process without other threads
+OTHER_BUILDS = ("pure", "sanitized")  # parts that repeat tests on other kernels.  The Makefile has a rule for each
+
+
+class Area(NamedTuple):
+    paths: list[str]
+    servers: str = ""  # those that its long tests need beside the usual ones, as `.ci/servers` names them
+
+
+def under(folder, names):
+    return [f"{folder}/{name}" for name in names.split()]
+
+
+AREAS = {
+    "node": Area(["tests"]),
+    "replication": Area(under("tests", "devtools/sim replication security system/model transport")),
+    "interfaces": Area(
+        under("tests", "access browser cli client daemon deploy doctor service web"), servers="kubernetes"
+    ),
+    "system": Area(under("tests", "system"), servers="namespaces"),
+    "tools": Area(under("tests", "devtools"), servers="bucardo debezium pgloader valgrind"),
+    "hub": Area(["tests/hub"], servers="kubernetes minio mysql"),
+    "connectors": Area(["tests/hub/connectors"], servers="arcadedb debezium flink minio mysql spark"),
+    "databases": Area(
+        under("tests/hub", "exact_schemas existing_rows ids kinds triggers whole_databases"), servers="mysql oscar"
+    ),
+    "mistakes": Area(under("tests/hub", "careless gate identity kept losses mistakes plan"), servers="mysql"),
+    "applications": Area(["tests/hub/applications"], servers="drf oscar tryton"),
+    "randomised": Area(["tests/hub/randomised"]),
+    "hub-simulator": Area(["tests/devtools/hub_sim"]),
+}
+
+
+def arguments_for(area):
+    """Return the arguments with which pytest collects an area's tests and no others."""
+    own = AREAS[area].paths
+    others = [ALONE, *(path for name, other in AREAS.items() if name != area for path in other.paths)]
+    inside = [path for path in others if any(Path(path).is_relative_to(folder) for folder in own)]
+    return [*own, *(f"--ignore={path}" for path in inside)]

@@ -1,0 +1,78 @@
+"""The pytest options `--part` and `--store-durations`."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from tests.parts import durations
+from tests.parts.division import all_parts
+
+
+def pytest_addoption(parser):
+    parser.addoption("--part", help="run only the tests of this part of the area that is given")
+    parser.addoption("--store-durations", type=Path, metavar="FILE", help="write each test's duration to this file")
+
+
+def pytest_configure(config):
+    if config.option.store_durations:
+        config.pluginmanager.register(Stopwatch())
+        if not hasattr(config, "workerinput"):
+            config.pluginmanager.register(Recorder(config.option.store_durations))
+
+
+def pytest_collection_modifyitems(config, items):
+    if config.option.part:
+        part = all_parts()[config.option.part]
+        config.hook.pytest_deselected(items=[item for item in items if not part.has(id_of(item))])
+        items[:] = [item for item in items if part.has(id_of(item))]
+
+
+def id_of(item):
+    """Return a test's id without the name of its group, which xdist appends."""
+    return f"{item.parent.nodeid}::{item.name}"
+
+
+class Stopwatch:
+    """Runs beside the tests, and adds a test's id and processor time to the report of its teardown."""
+
+    def pytest_runtest_logstart(self):
+        self._began = processor_seconds()
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self, item, call):
+        report = yield
+        if call.when == "teardown":
+            report.test, report.processor = id_of(item), max(processor_seconds() - self._began, 0)
+        return report
+
+
+class Recorder:
+    """Gathers the reports of all workers."""
+
+    def __init__(self, path):
+        self._path, self._elapsed, self._durations = path, {}, []
+
+    def pytest_runtest_logreport(self, report):
+        elapsed = self._elapsed.pop(report.nodeid, 0) + report.duration
+        if report.when == "teardown":
+            self._durations.append(durations.Duration(report.test, report.processor, elapsed))
+        else:
+            self._elapsed[report.nodeid] = elapsed
+
+    def pytest_sessionfinish(self, exitstatus):
+        if exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):  # otherwise the run is incomplete
+            durations.store(self._path, self._durations)
+
+
+def processor_seconds(process="self"):
+    """Return the processor time of a process and all its descendants, whether they have ended or not."""
+    seconds = 0
+    with suppress(FileNotFoundError, ProcessLookupError):
+        fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
+        seconds += sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")  # its own, and its ended children's
+        for thread in Path(f"/proc/{process}/task").iterdir():
+            with suppress(FileNotFoundError):
+                seconds += sum(map(processor_seconds, (thread / "children").read_text().split()))
+    return seconds
