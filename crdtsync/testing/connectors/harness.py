@@ -30,6 +30,7 @@ quantity = { type = "integer" }
 AWKWARD_KEY = "B 2/é"
 AWKWARD_TITLE = 'O\'Neil "x"; DROP TABLE items; --\n=1+1 %s {0} \\ é 日本 \U0001f6d2'
 DIFFERENCES_SHOWN = 5
+PAUSE_MIN, PAUSE_MAX = 0.01, 0.1  # seconds between two looks at a condition
 
 
 def items(node: Any) -> dict[str, Item]:
@@ -102,6 +103,7 @@ class Harness:
         __tracebackhide__ = True
         deadline = time.monotonic() + self._seconds
         while True:
+            began = time.monotonic()
             reached = condition()
             self._check()
             if reached:
@@ -110,7 +112,8 @@ class Harness:
                 message = failure if isinstance(failure, str) else failure()
                 outage = f"\nThe connector last raised: {self.probe.outages[-1]}" if self.probe.outages else ""
                 raise AssertionError(f"{message}\nThe test waited for {self._seconds} s.{outage}")
-            time.sleep(0.01)
+            # A condition that connects to a server must not take the processor from the work that it waits for.
+            time.sleep(min(max(4 * (time.monotonic() - began), PAUSE_MIN), PAUSE_MAX))
 
     def wait_for(self, read: Callable[[], dict[str, Item]], expected: dict[str, Item], failure: str) -> None:
         """Wait until `read` returns exactly these records."""
