@@ -196,7 +196,7 @@ long-sanitized: env
 # Run tests and store their durations, on an otherwise idle machine.  OF chooses, as in OF='quick-hub long-hub'.
 OF := $(AREAS:%=quick-%) $(AREAS:%=long-%) long-pure long-sanitized
 durations:
-	@$(MAKE) --no-print-directory --keep-going -j1 STORE='--store-durations $(CURDIR)/tests/parts/durations/$$@.txt' $(OF)
+	@$(MAKE) --no-print-directory --keep-going -j1 STORE='--store-durations=$(CURDIR)/tests/parts/durations/$$@.txt' $(OF)
 
 $(VENV)/.bench: $(VENV)/.kernels $(VENV)/.packages
 	CRDTSYNC_PURE=1 $(PIP) install --no-build-isolation -e '.[bench]'

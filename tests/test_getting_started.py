@@ -19,6 +19,8 @@ import pytest
 
 from tests.cli.running import call, environment
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).parent.parent
 PAGE = (ROOT / "docs/guide/getting-started.md").read_text()
 FROM_CLONE, FROM_URL, IN_EACH_TERMINAL, *STEPS = re.findall(r"^```\w+\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
@@ -137,7 +139,6 @@ def test_two_databases(reader):
     assert "Start it with `crdtsync start`" in reader.run("! crdtsync hub status 2>&1")
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_the_whole_page(reader):
     hub = keep_two_databases_in_step(reader)
@@ -169,7 +170,6 @@ def test_the_whole_page(reader):
     hub.stop()
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("source", ["clone", "url"])
 def test_install(tmp_path, source):

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from importlib import import_module
 
+import pytest
+
 from crdtsync.support.moved import MOVED
 
 HEAVY = ("numpy", "grpc", "click", "rich")
@@ -17,6 +19,7 @@ def test_import_loads_nothing_heavy() -> None:
     assert done.stdout.strip() == "[]"
 
 
+@pytest.mark.long
 def test_public_names_load_lazily() -> None:
     code = (
         "import sys, crdtsync; before = 'crdtsync.node' in sys.modules; crdtsync.open;"

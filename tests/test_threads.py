@@ -90,10 +90,12 @@ with grpc.insecure_channel(server.admin_address, [("grpc.enable_http_proxy", 0)]
 """
 
 
+@pytest.mark.long
 def test_a_server_outlives_the_main_thread(tmp_path: Path) -> None:
     run_after_main(SERVE, CALLS, tmp_path)
 
 
+@pytest.mark.long
 def test_a_server_starts_after_the_main_thread(tmp_path: Path) -> None:
     run_after_main("", SERVE + CALLS, tmp_path)
 
@@ -107,6 +109,7 @@ asyncio.run(main())
     run_after_main("from crdtsync.support.threads import to_thread" + after, after, tmp_path)
 
 
+@pytest.mark.long
 def test_failed_dials_are_diagnosed_after_the_main_thread(tmp_path: Path) -> None:
     before = """
 a = crdtsync.open(None, listen="127.0.0.1:0")

@@ -33,6 +33,7 @@ def test_every_rpc_has_a_rule(secured: Secured) -> None:
     assert all(needs for name, needs in RULES.items() if name.startswith("Admin."))
 
 
+@pytest.mark.long
 def test_every_rpc_is_denied_without_a_valid_token_or_a_role(secured: Secured) -> None:
     secured.registry.grant("nobody", [])
     token, _ = secured.registry.create_token("nobody")

@@ -13,7 +13,7 @@ from crdtsync.backup import restore
 from crdtsync.errors import MembershipMisuse, StartingOver
 from crdtsync.membership.records import EVICTED, JOINING, MemberRecord
 from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_collected
-from tests.lengths import long_seeds
+from tests.lengths import long_share
 from tests.system.integration.waiting import until
 
 
@@ -26,6 +26,7 @@ def agree(*nodes: Node) -> None:
     assert all(contents(node) == contents(nodes[0]) for node in nodes)
 
 
+@pytest.mark.long
 def test_restored_node_catches_up_and_counts_nothing_twice(tmp_path: Path) -> None:
     with listening(tmp_path / "a", name="a") as a, listening(tmp_path / "c", a, name="c") as c:
         fill(a)
@@ -48,6 +49,7 @@ def test_restored_node_catches_up_and_counts_nothing_twice(tmp_path: Path) -> No
             agree(a, c, again)
 
 
+@pytest.mark.long
 def test_restored_node_behind_the_gc_horizon_does_a_full_resync(tmp_path: Path) -> None:
     with listening(tmp_path / "a") as a, listening(tmp_path / "c", a) as c:
         fill(a)
@@ -68,6 +70,7 @@ def test_restored_node_behind_the_gc_horizon_does_a_full_resync(tmp_path: Path) 
             agree(a, c, again)
 
 
+@pytest.mark.long
 def test_restored_node_brings_back_writes_that_the_cluster_lost(tmp_path: Path) -> None:
     with listening(tmp_path / "a", name="a") as a, listening(tmp_path / "c", a) as c:
         fill(a)
@@ -90,6 +93,7 @@ def test_restored_node_brings_back_writes_that_the_cluster_lost(tmp_path: Path) 
             )  # the old "a" does not block GC
 
 
+@pytest.mark.long
 def test_writes_discarded_by_the_resync_are_in_the_rescue_file(tmp_path: Path) -> None:
     with listening(tmp_path / "a", name="a") as a, listening(tmp_path / "c", a) as c:
         fill(a)
@@ -123,13 +127,14 @@ def test_joining_or_evicted_node_cannot_be_backed_up(tmp_path: Path, state: str,
     assert not (tmp_path / "b").exists()
 
 
+@pytest.mark.long
 def test_two_restores_of_one_backup_coexist_with_their_source(tmp_path: Path) -> None:
     """Both join while other nodes delete, collect and merge the same backup. Each must write under its own actor."""
     two_restores(tmp_path, 0)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", long_seeds(range(1, 30)))
+@pytest.mark.parametrize("seed", long_share(range(1, 30)))
 def test_two_restores_of_one_backup_coexist_over_many_seeds(tmp_path: Path, seed: int) -> None:
     two_restores(tmp_path, seed)
 

@@ -48,6 +48,7 @@ def test_backup_of_an_empty_node_is_valid(tmp_path: Path) -> None:
         assert node.buckets() == []
 
 
+@pytest.mark.long
 def test_backup_includes_earlier_writes_and_only_complete_batches(tmp_path: Path) -> None:
     stop = threading.Event()
     with opened(tmp_path / "a", checkpoint_interval=0.05) as node:
@@ -244,6 +245,7 @@ def test_expired_backup_releases_its_snapshot(tmp_path: Path) -> None:
         assert node.status()["counters"]["backup_expired"] == 1
 
 
+@pytest.mark.long
 def test_a_table_that_has_to_grow_does_not_wait_for_a_backup(tmp_path: Path) -> None:
     with opened(tmp_path / "a", map_bytes=1 << 23) as node:
         fill(node, 300)

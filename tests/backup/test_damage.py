@@ -239,6 +239,7 @@ def test_kept_keys_missing_from_the_parent_are_rejected(files: tuple[Path, Path]
     assert not (tmp_path / "r").exists() or [entry.name for entry in (tmp_path / "r").iterdir()] == ["lock"]
 
 
+@pytest.mark.long
 def test_decompression_bomb_is_rejected(tmp_path: Path) -> None:
     framer = framing.RecordWriter()
     (tmp_path / "b").write_bytes(framing.MAGIC + framer.record(framing.HEADER, bytes(framing.SMALL_MAX + 1)))

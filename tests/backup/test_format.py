@@ -8,12 +8,14 @@ import sys
 from pathlib import Path
 
 import msgspec
+import pytest
 
 from crdtsync.backup.content import Header
 
 ROOT = Path(__file__).parents[2]
 
 
+@pytest.mark.long
 def test_the_examples_run() -> None:
     examples = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs/guide/backup.md").read_text(), re.M | re.S)
     assert examples

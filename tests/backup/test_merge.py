@@ -19,7 +19,7 @@ from crdtsync.storage.integrity.check import check
 from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_collected
 from tests.backup.test_cluster import agree, listening
 from tests.backup.test_incremental import random_write
-from tests.lengths import first_few, long_seeds
+from tests.lengths import long_share
 from tests.system.integration.waiting import until
 
 
@@ -103,6 +103,7 @@ def test_rows_deleted_and_collected_since_the_backup_stay_deleted(tmp_path: Path
         assert node.restore(tmp_path / "before").rows == 0
 
 
+@pytest.mark.long
 def test_a_register_below_the_stamp_floor_is_written_again(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as node:
         node.gset("s").add(1)
@@ -144,12 +145,13 @@ def test_merge_on_any_member_reaches_the_cluster(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", long_seeds(range(100, 160)))
+@pytest.mark.parametrize("seed", long_share(range(100, 160)))
 def test_members_converge_after_a_merge_over_many_seeds(tmp_path: Path, seed: int) -> None:
     test_members_converge_after_a_merge_of_diverged_histories(tmp_path, seed)
 
 
-@pytest.mark.parametrize("seed", first_few(range(3)))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
 def test_members_converge_after_a_merge_of_diverged_histories(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     with opened(tmp_path / "a") as node:

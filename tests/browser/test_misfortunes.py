@@ -13,7 +13,7 @@ from tests.browser.devices import Browser, Till
 from tests.browser.products import Product, eventually
 from tests.browser.servers import cluster
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture(scope="module")
@@ -140,7 +140,6 @@ def test_an_expired_token_keeps_the_copy_and_the_sales_until_the_next_login(brow
     await_everywhere(browser, servers, sku, Product(98, 2))
 
 
-@pytest.mark.long
 def test_a_sale_that_a_browser_and_a_till_both_bring_back_after_a_rollback_counts_once(browser, servers, sku, tmp_path):
     with closing(Till(tmp_path, servers)) as till:
         for server in servers:

@@ -74,6 +74,7 @@ def states(node: Process) -> dict[str, str]:
     return {row["node"]: row["state"] for row in json_of(node, "members")}
 
 
+@pytest.mark.long
 def test_status_has_text_and_json_output(first: Process, second: Process) -> None:
     assert run_on(second, "incr", "stock", "12").code == 0
     until(lambda: json_of(first, "status")["peers"].get("beta", {}).get("lag") == {"default": 0})
@@ -93,6 +94,7 @@ def test_status_has_text_and_json_output(first: Process, second: Process) -> Non
     assert [line.split()[:2] for line in members[1:]] == [["alpha", "member"], ["beta", "member"]]
 
 
+@pytest.mark.long
 def test_status_watch_repeats_until_interrupted(first: Process) -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "crdtsync", "status", "--watch", "0.1", "-o", "ndjson", "--node",
@@ -136,6 +138,7 @@ def test_a_node_joins_leaves_and_stops(first: Process, second: Process, folder: 
         assert call("status", "--node", str(folder / "d")).code == 3
 
 
+@pytest.mark.long
 def test_stop_waits_until_the_store_is_released(folder: Path) -> None:
     with started(folder / "e", "--name", "epsilon") as node:
         with pytest.raises(WaitTimeout, match=r"still holds .* after 0\.05 s"):
@@ -146,6 +149,7 @@ def test_stop_waits_until_the_store_is_released(folder: Path) -> None:
         assert node.wait() == 0
 
 
+@pytest.mark.long
 def test_evicted_member_rejoins_with_a_rescue_file(first: Process, second: Process, folder: Path) -> None:
     peers = first.addresses["peers"]
     with started(folder / "c", "--name", "gamma", "--join", peers, *SHORT_INTERVALS) as node:
@@ -178,6 +182,7 @@ def test_evicted_member_rejoins_with_a_rescue_file(first: Process, second: Proce
     until(lambda: run_on(first, "get", "tags", "--type", "orset").out == 'seen\n{"$bytes": "dW5oZWFyZA=="}\n')
 
 
+@pytest.mark.long
 def test_evict_from_a_minority_requires_force(folder: Path, tmp_path: Path) -> None:
     with started(tmp_path / "x", "--name", "x", *SHORT_INTERVALS) as one:
         with started(tmp_path / "y", "--name", "y", "--join", one.addresses["peers"], *SHORT_INTERVALS) as other:
@@ -246,6 +251,7 @@ def test_timed_out_request_warns_that_it_may_still_complete(tmp_path: Path, monk
     assert done.code == 3 and "may have received the request and may still be working on it" in done.err
 
 
+@pytest.mark.long
 def test_interrupted_request_warns_that_it_may_still_complete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The command runs in a subprocess because, after Ctrl-C, gRPC may block other work in the same process."""
     release = threading.Event()

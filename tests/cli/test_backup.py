@@ -52,6 +52,7 @@ def test_incremental_chain_is_created_verified_and_restored(
         assert node.pncounter("stock").value == 11 and node.orset("tags").value == {"a", "b"}
 
 
+@pytest.mark.long
 def test_since_accepts_a_long_token(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     token = json.loads(run(capsys, "create", store, tmp_path / "b", "--output", "json")[1])["token"]
     while len(token) < 300:  # each incarnation that writes adds an actor to the token
@@ -126,6 +127,7 @@ def test_create_does_not_initialize_a_directory_without_a_store(
     assert run(capsys, "create", tmp_path / "absent", tmp_path / "b")[0] == 2
 
 
+@pytest.mark.long
 def test_create_and_merge_work_on_a_running_node(served: Process, directory: Path, tmp_path: Path, run: Run) -> None:
     assert run("incr", "stock", "7").code == 0 and run("add", "tags", "a", "b").code == 0
     done = run("backup", "create", str(directory), str(tmp_path / "b1"), "--output", "json")
@@ -169,6 +171,7 @@ def test_running_node_rejects_invalid_backup_requests(
     assert sorted(path.name for path in tmp_path.iterdir()) == ["b"]
 
 
+@pytest.mark.long
 def test_restored_node_continues_the_backup_chain(store: Path, tmp_path: Path) -> None:
     """The restored node's cluster id differs from the one in the parent backup's token."""
     files = [str(tmp_path / name) for name in ("b1", "b2")]
@@ -187,6 +190,7 @@ def test_missing_parent_is_named_in_the_error(store: Path, tmp_path: Path) -> No
     assert done.code != 0 and "mistyped" in done.err and "neither an existing file" in done.err
 
 
+@pytest.mark.long
 def test_create_succeeds_with_closed_output_streams(store: Path, tmp_path: Path) -> None:
     shell = 'exec "$0" -m crdtsync backup create "$1" "$2" >&- 2>&-'
     done = subprocess.run(["sh", "-c", shell, sys.executable, store, tmp_path / "b"], env=environment(), check=False)

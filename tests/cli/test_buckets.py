@@ -53,6 +53,7 @@ def at(split: Split, name: str, *arguments: str) -> Done:
     return call(*arguments, "--node", split.servers[name].admin_address)
 
 
+@pytest.mark.long
 def test_operator_moves_buckets(split: Split) -> None:
     assert at(split, "a", "incr", "n", "--bucket", "east-1").code == 0
     refused = at(split, "b", "buckets", "drop", "east*")
@@ -110,6 +111,7 @@ def test_export_and_import_go_to_the_holders(split: Split, tmp_path: Path) -> No
     assert (missing.code, "does not hold bucket 'south'" in missing.err) == (1, True)
 
 
+@pytest.mark.long
 def test_http_error_names_the_holders(split: Split) -> None:
     with served(split["a"]) as http:
         for path in ("keys", "keys/n", "changes"):
@@ -159,6 +161,7 @@ def test_edge_nodes_are_listed_offline_first_and_counted_without_their_names() -
     assert dict(samples.edges({"edges": leases})) == {("online",): 29.0, ("offline",): 1.0}
 
 
+@pytest.mark.long
 def test_server_and_edge_node_report_on_each_other() -> None:
     with Cluster(1) as cluster, ExitStack() as stack:
         edge = cluster.add_edge("till", ["catalog"])

@@ -18,7 +18,6 @@ from crdtsync.cli import main as cli
 from crdtsync.cli.commands import hub as hub_commands
 from crdtsync.errors import JoinError, StoreDamaged
 from tests.cli.running import call, environment
-from tests.lengths import first_few
 
 
 def crdtsync(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -31,6 +30,7 @@ def crdtsync(*arguments: str, **variables: str) -> subprocess.CompletedProcess[s
     )
 
 
+@pytest.mark.long
 def test_version_goes_to_standard_output() -> None:
     for argument in ("version", "--version"):
         done = crdtsync(argument)
@@ -88,6 +88,7 @@ def test_version_as_json() -> None:
     assert set(report) == {"crdtsync", "kernels", "python", "system"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completion_of_each_shell(shell: str) -> None:
     done = crdtsync("completion", shell)
@@ -164,7 +165,8 @@ def on_terminal(*arguments: str, **variables: str) -> bytes:
     return shown
 
 
-@pytest.mark.parametrize("arguments", first_few([["config", "show"], ["check", "."]]))
+@pytest.mark.long
+@pytest.mark.parametrize("arguments", [["config", "show"], ["check", "."]])
 def test_colours_respect_no_color_and_dumb_terminals(tmp_path: Path, arguments: list[str]) -> None:
     assert b"\x1b[1m" in on_terminal(*arguments)
     for variables in ({"NO_COLOR": "1"}, {"TERM": "dumb"}):
@@ -172,6 +174,7 @@ def test_colours_respect_no_color_and_dumb_terminals(tmp_path: Path, arguments: 
         assert shown and b"\x1b" not in shown
 
 
+@pytest.mark.long
 def test_check_passes_on_an_intact_store(tmp_path: Path) -> None:
     with open_node(tmp_path / "store") as node:
         node.gcounter("visits").increment(3)
@@ -183,6 +186,7 @@ def test_check_passes_on_an_intact_store(tmp_path: Path) -> None:
     assert report["ok"] is True and report["problems"] == [] and report["figures"]["rows"] == 2
 
 
+@pytest.mark.long
 def test_check_reports_a_corrupt_store(tmp_path: Path) -> None:
     with open_node(tmp_path / "store") as node:
         node.orset("tags").update(f"tag {number}" for number in range(500))
@@ -196,6 +200,7 @@ def test_check_reports_a_corrupt_store(tmp_path: Path) -> None:
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.long
 def test_check_of_an_unrelated_directory_exits_5(tmp_path: Path) -> None:
     (tmp_path / "thesis.txt").write_text("important")
     done = crdtsync("check", str(tmp_path))
@@ -204,6 +209,7 @@ def test_check_of_an_unrelated_directory_exits_5(tmp_path: Path) -> None:
     assert (tmp_path / "thesis.txt").read_text() == "important"
 
 
+@pytest.mark.long
 def test_check_of_a_store_in_use_is_refused(tmp_path: Path) -> None:
     with open_node(tmp_path / "store"):
         done = crdtsync("check", str(tmp_path / "store"))

@@ -16,6 +16,8 @@ import pytest
 from crdtsync.devtools.ports import free_address
 from tests.cli.running import PATIENCE, READY, Done, Process, environment
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).parents[2]
 
 

@@ -6,6 +6,8 @@ import asyncio
 import json
 from pathlib import Path
 
+import pytest
+
 import crdtsync
 from crdtsync.cli.status_report import lines
 from crdtsync.config import MIB, Config
@@ -13,6 +15,7 @@ from crdtsync.doctor.cluster import check_status
 from tests.cli.running import Process, call
 
 
+@pytest.mark.long
 def test_a_running_node_by_directory_or_address(served: Process, directory: Path) -> None:
     table = directory / "table.mdb"
     for target in ([str(directory)], ["--node", str(directory)], ["--node", served.addresses["admin"]]):

@@ -6,11 +6,14 @@ import json
 import os
 from pathlib import Path
 
+import pytest
+
 import crdtsync
 from tests.cli.conftest import Run
 from tests.cli.running import Process
 
 
+@pytest.mark.long
 def test_consumers_are_listed_and_deleted(run: Run, served: Process, directory: Path) -> None:
     bucket = os.environ["CRDTSYNC_BUCKET"]
     with crdtsync.connect(served.addresses["clients"]) as client:

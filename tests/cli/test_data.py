@@ -32,6 +32,7 @@ def assert_silent(done: Done) -> None:
 # ---- writing and reading each type
 
 
+@pytest.mark.long
 def test_counters_are_incremented_and_decremented(run: Run) -> None:
     assert_silent(run("incr", "stock"))
     assert_silent(run("incr", "stock", "12"))
@@ -301,6 +302,7 @@ class WatchProcess:
         return self.process.returncode, err
 
 
+@pytest.mark.long
 def test_watch_prints_changes_and_resumes(run: Run) -> None:
     begin = run("token").out.strip()
     watcher = WatchProcess("w:", "-o", "ndjson", "--after", begin)
@@ -323,6 +325,7 @@ def test_watch_prints_changes_and_resumes(run: Run) -> None:
     assert shown.out == "w:b/field  lwwregister  x\n" and f"--after {again['token']}" in shown.err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_watch_prints_a_resume_token_when_terminated(run: Run, number: int) -> None:
     begin = run("token").out.strip()
@@ -381,6 +384,7 @@ def test_invalid_utf8_arguments_are_rejected(run: Run, arguments: list[str]) -> 
 # ---- subprocesses: streams and broken pipes
 
 
+@pytest.mark.long
 def test_data_goes_to_stdout_and_errors_to_stderr(run: Run) -> None:
     run("incr", "k")
     variables = {name: os.environ[name] for name in ("CRDTSYNC_NODE", "CRDTSYNC_BUCKET")}

@@ -60,6 +60,7 @@ def metric(node: crdtsync.Node, name: str) -> dict[tuple[str, ...], float]:
     return {tuple(sample.labels.values()): sample.value for family in families for sample in family.samples}
 
 
+@pytest.mark.long
 def test_it_is_not_shown_as_a_member_and_its_spare_server_not_as_down(shop: Shop) -> None:
     until(lambda: len(shop.till.members()) == 2, "the till knows both servers")
     report = call("status", *shop.flags).out
@@ -82,6 +83,7 @@ def test_metrics_follow_it_offline(pki: Path) -> None:
             assert list(metric(till, "crdtsync_edge_staleness_seconds")) == [("store-17",)]
 
 
+@pytest.mark.long
 def test_a_pattern_wider_than_the_role_is_not_loading_and_one_outside_it_is_reported(shop: Shop) -> None:
     assert shop.till.status()["placement"]["own"]["loading"] == []
     with pytest.raises(BucketNotHeld, match="role may not read it"):
@@ -95,6 +97,7 @@ def test_a_pattern_wider_than_the_role_is_not_loading_and_one_outside_it_is_repo
     assert call("buckets", "drop", "catalgo", *shop.flags).out == "17 holds: catalog, store-17*\n"
 
 
+@pytest.mark.long
 def test_a_server_names_the_edge_node_for_which_it_keeps_tombstones(shop: Shop) -> None:
     shop.till.close()
     shop.server.bucket("catalog").delete("tea")

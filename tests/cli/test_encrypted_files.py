@@ -30,6 +30,7 @@ def ok(done):
     return done.out
 
 
+@pytest.mark.long
 def test_a_chain_of_encrypted_backups_is_restored(tmp_path, public):
     with open_node("store") as node:
         node.pncounter("stock").increment(12)
@@ -74,6 +75,7 @@ def test_a_wrong_key_or_a_cut_backup_restores_nothing(tmp_path, public):
         assert (kept.pncounter("stock").value, kept.lwwregister("k1").value) == (5, None)
 
 
+@pytest.mark.long
 def test_a_running_node_is_backed_up_and_merged(tmp_path, public, run, directory):
     ok(run("incr", "stock", "3"))
     ok(run("backup", "create", str(directory), "b.age", "--encrypt-to", public))

@@ -45,6 +45,7 @@ def write_ndjson(file: Path, *lines: dict[str, Any]) -> str:
 # ---- commands
 
 
+@pytest.mark.long
 @AT_KEY_AND_FIELD
 def test_ranked_registers_compare_numbers_as_numbers(run: Run, field: tuple[str, ...]) -> None:
     for number in ("9", "10", "8"):

@@ -38,7 +38,6 @@ from crdtsync.files.dump.source import Options, Source
 from crdtsync.files.table import Mark
 from tests.cli.conftest import Run
 from tests.cli.running import PATIENCE, Process, command, environment
-from tests.lengths import first_few
 
 VALUES: list[Any] = [
     None, True, 1, 1.0, 2**70, -0.5, float("inf"), "text", "12", '"quoted"', "", "line\r\nbreak", "\r", b"\0\xff",
@@ -82,6 +81,7 @@ def objects(bucket: Any) -> list[tuple[str, str, str]]:
     return [(item.key, item.type, repr(item.value)) for item in bucket.items()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["ndjson", "csv", "tsv", "csv.gz", "xlsx", "parquet"])
 def test_export_and_import_round_trip_exactly(run: Run, served: Process, tmp_path: Path, form: str) -> None:
     source, copy = os.environ["CRDTSYNC_BUCKET"], os.environ["CRDTSYNC_BUCKET"] + "-copy"
@@ -317,7 +317,8 @@ def interrupt_import(number: int, lines: list[bytes], fed: Callable[[], bool], *
     return process.returncode
 
 
-@pytest.mark.parametrize("number", first_few([signal.SIGKILL, signal.SIGINT, signal.SIGTERM]))
+@pytest.mark.long
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT, signal.SIGTERM])
 def test_killed_import_resumes_exactly_where_it_stopped(run: Run, served: Process, tmp_path: Path, number: int) -> None:
     file, position = tmp_path / "numbers.ndjson", tmp_path / "position"
     write_counters(file, COUNT)
@@ -353,6 +354,7 @@ def test_position_file_is_tied_to_its_input_node_and_bucket(run: Run, served: Pr
     assert run("import", str(file), "--resume", position).code == 5
 
 
+@pytest.mark.long
 def test_resume_detects_a_replaced_input_file(run: Run, tmp_path: Path) -> None:
     """The replacement is detected even though the last imported row is at the same offset in both files."""
     file, position = tmp_path / "hits.csv", tmp_path / "position"
@@ -429,6 +431,7 @@ COMPLETE_FILES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("form", "half", "rest", "read"),
     [
@@ -470,6 +473,7 @@ def test_unclosed_quote_in_a_growing_file_is_reported(run: Run, tmp_path: Path) 
     assert run("keys").out == "a\nb\nc\n"
 
 
+@pytest.mark.long
 def test_growing_csv_with_an_incomplete_header_is_accepted(run: Run, tmp_path: Path) -> None:
     file, position = tmp_path / "f.csv", str(tmp_path / "position")
     text = '"key","type","val\nue",value\na,flag,,true\n'
@@ -509,6 +513,7 @@ def test_last_line_that_grows_after_import_is_reported(run: Run, tmp_path: Path)
     assert done.code == 5 and "Line 2 has grown" in done.err
 
 
+@pytest.mark.long
 def test_killed_export_resumes_where_it_stopped(run: Run, served: Process, tmp_path: Path) -> None:
     file, out, position = tmp_path / "numbers.ndjson", tmp_path / "out.ndjson", tmp_path / "position"
     write_counters(file, COUNT)

@@ -121,6 +121,7 @@ def test_restore_does_not_follow_symlinks_in_the_target(tmp_path: Path, name: st
             assert node.pncounter("stock").value == 12
 
 
+@pytest.mark.long
 def test_export_does_not_write_through_a_dangling_symlink(run: Run, tmp_path: Path) -> None:
     run("add", "tags", "red")
     (tmp_path / "out.ndjson").symlink_to(tmp_path / "elsewhere")
@@ -138,6 +139,7 @@ def test_start_rejects_invalid_and_insecure_addresses(tmp_path: Path, flag: str,
     assert not (tmp_path / "a").exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_names_cannot_forge_log_lines(tmp_path: Path, form: str, closed_address: str) -> None:
     node = Process(str(tmp_path / "a"), *FREE_PORTS, "--log-format", form, "--log-level", "debug")
@@ -216,6 +218,7 @@ def test_non_regular_file_is_rejected_without_blocking(tmp_path: Path, arguments
     assert not (tmp_path / "new").exists()
 
 
+@pytest.mark.long
 def test_an_import_reads_a_pipe(run: Run, tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     line = '{"key":"k","type":"pncounter","value":12}\n'

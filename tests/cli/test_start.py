@@ -14,12 +14,12 @@ import pytest
 
 import crdtsync
 from tests.cli.running import PATIENCE, Process, call, command, started
-from tests.lengths import first_few
 from tests.service.caller import Caller, add
 from tests.system.integration.waiting import until
 from tests.web.serving import client_of
 
 
+@pytest.mark.long
 def test_start_prints_its_addresses_and_stops_on_sigterm(tmp_path: Path) -> None:
     with started(tmp_path / "a", "--name", "alpha") as node:
         assert node.name == "alpha"
@@ -32,11 +32,13 @@ def test_start_prints_its_addresses_and_stops_on_sigterm(tmp_path: Path) -> None
     crdtsync.open(tmp_path / "a").close()  # the directory lock was released
 
 
+@pytest.mark.long
 def test_sigint_exits_130(tmp_path: Path) -> None:
     with started(tmp_path / "a") as node:
         assert node.end(signal.SIGINT) == 130
 
 
+@pytest.mark.long
 def test_pending_writes_are_pushed_before_exit(tmp_path: Path) -> None:
     """Writes that are still unsent at SIGTERM reach the peer.
 
@@ -62,6 +64,7 @@ def test_pending_writes_are_pushed_before_exit(tmp_path: Path) -> None:
         assert again.pncounter("last").value == 7
 
 
+@pytest.mark.long
 def test_retry_after_sigkill_returns_the_original_response(tmp_path: Path) -> None:
     def send_requests(node: Process) -> list[tuple[str, bool]]:
         with Caller(node.addresses["clients"]) as caller:
@@ -107,6 +110,7 @@ def test_second_signal_exits_immediately_without_data_loss(tmp_path: Path) -> No
         assert again.pncounter("last").value == 7
 
 
+@pytest.mark.long
 def test_simultaneous_signals_count_as_one(tmp_path: Path) -> None:
     with started(tmp_path / "a") as node:
         node.send(signal.SIGTERM)
@@ -130,6 +134,7 @@ def test_stopping_has_a_deadline(tmp_path: Path) -> None:
             assert "exiting immediately" in second.stderr
 
 
+@pytest.mark.long
 def test_signal_stops_a_node_that_is_waiting_to_join(tmp_path: Path, closed_address: str) -> None:
     node = Process(str(tmp_path / "a"), "--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0", "--join", closed_address)
     node.wait_for("joining")
@@ -137,6 +142,7 @@ def test_signal_stops_a_node_that_is_waiting_to_join(tmp_path: Path, closed_addr
     assert "Traceback" not in node.stderr
 
 
+@pytest.mark.long
 def test_systemd_is_notified(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(tmp_path / "notify"))
@@ -147,6 +153,7 @@ def test_systemd_is_notified(tmp_path: Path) -> None:
             assert manager.recv(100) == b"STOPPING=1"
 
 
+@pytest.mark.long
 def test_json_logs_include_the_ready_line(tmp_path: Path) -> None:
     node = Process(str(tmp_path / "a"), "--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0", "--log-format", "json")
     node.wait_for("is ready: ")
@@ -158,6 +165,7 @@ def test_json_logs_include_the_ready_line(tmp_path: Path) -> None:
     assert re.fullmatch(r"node-[0-9a-f]{8}", name)
 
 
+@pytest.mark.long
 def test_health_is_served_while_waiting_to_join(tmp_path: Path, closed_address: str) -> None:
     free = ("--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0", "--metrics", "127.0.0.1:0")
     node = Process(str(tmp_path / "a"), *free, "--join", closed_address)
@@ -177,6 +185,7 @@ def test_health_is_served_while_waiting_to_join(tmp_path: Path, closed_address: 
     assert node.end() == 0 and "Traceback" not in node.stderr
 
 
+@pytest.mark.long
 def test_http_address_receives_the_webhooks_of_a_hub(tmp_path: Path) -> None:
     file = tmp_path / "hub.toml"
     file.write_text(
@@ -194,6 +203,7 @@ def test_http_address_receives_the_webhooks_of_a_hub(tmp_path: Path) -> None:
         assert node.end() == 0 and "Traceback" not in node.stderr
 
 
+@pytest.mark.long
 def test_metrics_and_health_are_served(tmp_path: Path) -> None:
     with started(tmp_path / "a", "--metrics", "127.0.0.1:0") as node:
         address = node.addresses["metrics"]
@@ -217,6 +227,7 @@ def start_error(code: int, *arguments: str, **variables: str) -> str:
     return " ".join(output)
 
 
+@pytest.mark.long
 def test_start_fails_on_a_directory_in_use(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path / "a"):
         assert "One process per directory" in start_error(1, str(tmp_path / "a"))
@@ -233,7 +244,7 @@ def test_start_fails_on_a_port_in_use(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("port", first_few(["--listen", "--serve"]))
+@pytest.mark.parametrize("port", ["--listen", "--serve"])
 def test_node_joins_after_a_start_that_failed_on_a_port_in_use(tmp_path: Path, port: str) -> None:
     """The retry works whether or not the cluster admitted the node before the bind failed."""
     with started(tmp_path / "x") as first, socket.create_server(("127.0.0.1", 0)) as other:
@@ -247,12 +258,14 @@ def test_node_joins_after_a_start_that_failed_on_a_port_in_use(tmp_path: Path, p
             assert second.end() == 0
 
 
+@pytest.mark.long
 def test_start_fails_when_the_join_address_is_unreachable(tmp_path: Path, closed_address: str) -> None:
     free = ("--listen", "127.0.0.1:0", "--serve", "")
     output = start_error(3, str(tmp_path / "a"), *free, "--join", closed_address, "--join-timeout", "200ms")
     assert closed_address in output and "running member" in output
 
 
+@pytest.mark.long
 def test_start_fails_on_a_path_that_is_not_a_store(tmp_path: Path) -> None:
     (tmp_path / "thesis.txt").write_text("important")
     assert str(tmp_path) in start_error(5, str(tmp_path))
@@ -280,6 +293,7 @@ def test_start_fails_on_a_socket_path_that_is_too_long(tmp_path: Path) -> None:
         assert node.addresses["admin"] == f"unix:{tmp_path}/s"
 
 
+@pytest.mark.long
 def test_all_settings_can_come_from_a_file(tmp_path: Path) -> None:
     file = tmp_path / "node.toml"
     lines = (f'directory = "{tmp_path}/a"', 'name = "filed"', 'listen = "127.0.0.1:0"', 'serve = "127.0.0.1:0"')
@@ -289,6 +303,7 @@ def test_all_settings_can_come_from_a_file(tmp_path: Path) -> None:
     assert node.end() == 0
 
 
+@pytest.mark.long
 def test_sighup_stays_ignored_under_nohup(tmp_path: Path) -> None:
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the child inherits this, as under nohup
     try:

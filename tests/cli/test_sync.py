@@ -90,6 +90,7 @@ def test_an_edge_node_with_tls_serves_no_tcp_port() -> None:
             effective(gather(flags=flags | {listener: "127.0.0.1:0"}))
 
 
+@pytest.mark.long
 def test_start_opens_no_port_and_answers_on_its_socket(server: crdtsync.Node, tmp_path: Path) -> None:
     process = Process(str(tmp_path), "--role", "edge", "--join", server.address, "--buckets", "a")
     try:

@@ -40,6 +40,7 @@ def increment(node: Process, *tls_flags: str) -> Done:
     return call("incr", "k", "--node", node.addresses["clients"], "--timeout", "3", *tls_flags)
 
 
+@pytest.mark.long
 def test_client_with_a_trusted_certificate_is_served(folder: Path, secured: Process) -> None:
     app_flags = tls_flags(folder, "ours", "app")
     assert increment(secured, *app_flags) == Done(0, "", "")
@@ -54,6 +55,7 @@ def test_client_without_a_trusted_certificate_is_denied(folder: Path, secured: P
     assert done.err.startswith("crdtsync: ") and "Traceback" not in done.err
 
 
+@pytest.mark.long
 def test_a_node_joins_with_its_certificate(folder: Path, secured: Process) -> None:
     join = ("--join", secured.addresses["peers"])
     with started(folder / "b", "--name", "beta", *join, *tls_flags(folder, "ours", "beta")) as node:
@@ -68,6 +70,7 @@ def test_missing_or_incomplete_tls_files_are_a_usage_error(folder: Path, secured
     assert done.code == 2 and "nobody.crt" in done.err
 
 
+@pytest.mark.long
 def test_admin_service_over_tcp_requires_an_operator_or_node_certificate(folder: Path) -> None:
     assert call("tls", "client", "boss", "--operator", "--ca", str(folder / "ours")).code == 0
     files = {"tls_ca": "ca.crt", "tls_cert": "alpha.crt", "tls_key": "alpha.key"}

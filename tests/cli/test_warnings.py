@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 import crdtsync
 from tests.cli.conftest import Run
 from tests.cli.running import call
@@ -23,6 +25,7 @@ def test_members_shows_a_dead_member_as_down() -> None:
         assert call("members", "--node", server.admin_address).out.split()[-1] == "down"
 
 
+@pytest.mark.long
 def test_a_write_beside_another_type_warns(run: Run) -> None:
     assert run("incr", "stock", "5") == (0, "", "")
     done = run("set", "stock", "7")

@@ -273,6 +273,7 @@ def test_a_watch_that_is_cancelled_while_its_stream_opens_is_ended(served: Serve
     run(main())
 
 
+@pytest.mark.long
 def test_write_streams(served: Served) -> None:
     async def main() -> None:
         async with connected(served, backoff_max=0.05, stream_operations=10, stream_window=8) as client:
@@ -403,6 +404,7 @@ def test_coroutine_cancelled_at_once_still_runs_to_its_first_await() -> None:
     assert done == ["this"]
 
 
+@pytest.mark.long
 def test_concurrent_calls_are_all_applied(served: Served) -> None:
     async def main() -> None:
         async with connected(served) as client:
@@ -412,6 +414,7 @@ def test_concurrent_calls_are_all_applied(served: Served) -> None:
     run(main())
 
 
+@pytest.mark.long
 def test_failover_and_retry_after_an_unknown_outcome(cluster: list[Served]) -> None:
     a, b = cluster
 

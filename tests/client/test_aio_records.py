@@ -92,6 +92,7 @@ def test_the_bounded_counter(run):
     run(scenario)
 
 
+@pytest.mark.long
 def test_a_large_set_is_deleted_in_steps(run):
     async def scenario(client):
         for start in range(0, 1500, 100):

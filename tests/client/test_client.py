@@ -136,6 +136,7 @@ def test_wait_for_times_out(served: Served) -> None:
         client.wait_for(served.node.token(), timeout=5)
 
 
+@pytest.mark.long
 def test_many_threads_share_a_client(served: Served) -> None:
     with crdtsync.connect(served.address) as client, futures.ThreadPoolExecutor(8) as pool:
 
@@ -183,6 +184,7 @@ print(status, client.gcounter("visits").value)
 """
 
 
+@pytest.mark.long
 def test_forked_child_can_create_its_own_client(served: Served) -> None:
     """This needs gRPC's fork handlers, which are disabled in the test process, so it uses a subprocess."""
     variables = {name: value for name, value in os.environ.items() if name != "GRPC_ENABLE_FORK_SUPPORT"}
@@ -241,6 +243,7 @@ def test_large_data(stack: ExitStack) -> None:
     assert (change.key, change.value, change.deleted) == ("set", None, False)
 
 
+@pytest.mark.long
 def test_slow_watcher_raises_slow_consumer_and_can_resume(stack: ExitStack) -> None:
     node = stack.enter_context(crdtsync.open(None, watch_pending_max=50))
     server = stack.enter_context(crdtsync.serve(node, page_bytes=1024))

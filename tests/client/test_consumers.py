@@ -23,6 +23,7 @@ from tests.service.caller import Caller, Refused
 from tests.test_docs import ROOT, fenced
 
 
+@pytest.mark.long
 def test_readers_resume_on_another_node_after_a_tombstone_is_collected(stack: ExitStack) -> None:
     settings = {"listen": "127.0.0.1:0", "collect_interval": 0.05, **QUICK}
     a = Served(stack, name="a", **settings)
@@ -52,6 +53,7 @@ def test_a_long_run_of_other_keys_takes_several_calls(served: Served, monkeypatc
         assert [keys_of(reader) for reader in readers] == [["mine"], ["mine"]]
 
 
+@pytest.mark.long
 def test_a_value_too_large_for_a_response_is_marked(stack: ExitStack) -> None:
     node = stack.enter_context(crdtsync.open(None))
     server = stack.enter_context(crdtsync.serve(node, message_bytes_max=65536, page_bytes=32768))
@@ -90,6 +92,7 @@ def test_the_asyncio_consumer(served: Served) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_the_examples_of_the_manual_run(tmp_path: Path) -> None:
     code = "\n".join(fenced((ROOT / "docs/guide/feed.md").read_text(), "python"))
     done = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, timeout=60)

@@ -41,6 +41,7 @@ INTERNAL = {
 }  # called by handles
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", range(len(EXAMPLES)))
 def test_examples_run(number: int) -> None:
     code = [sys.executable, "-W", "error", "-c", EXAMPLES[number]]

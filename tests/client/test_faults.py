@@ -80,6 +80,7 @@ class CountingWriter:
         return True
 
 
+@pytest.mark.long
 def test_repeated_disconnects_lose_no_writes(served: Served) -> None:
     with crdtsync.connect(served.address, backoff_max=0.05) as client:
         writer = CountingWriter(client)
@@ -140,6 +141,7 @@ def check_writes_across_kills(process: Process, kills: int) -> None:
         assert client.gcounter("account").value == writer.done
 
 
+@pytest.mark.long
 def test_sigkill_neither_loses_nor_duplicates_writes(process: Process) -> None:
     check_writes_across_kills(process, 2)
 
@@ -149,6 +151,7 @@ def test_many_kills(process: Process) -> None:
     check_writes_across_kills(process, 40)
 
 
+@pytest.mark.long
 def test_unknown_writes_can_only_be_settled_by_the_original_node(process: Process, tmp_path: Path) -> None:
     with (
         Proxy(process.address) as proxy,
@@ -173,6 +176,7 @@ def test_unknown_writes_can_only_be_settled_by_the_original_node(process: Proces
         until(lambda: client.gcounter("account").value == writer.done, "the node to have every write")
 
 
+@pytest.mark.long
 def test_failover_reads_its_own_writes(cluster: list[Served]) -> None:
     a, b = cluster
     with crdtsync.connect([a.address, b.address], timeout=10.0) as client:
@@ -233,6 +237,7 @@ def test_writes_to_a_standalone_node_are_readable_on_its_first_peer(stack: ExitS
         assert client.name == "b"
 
 
+@pytest.mark.long
 def test_increments_during_failovers(cluster: list[Served]) -> None:
     a, b = cluster
     with crdtsync.connect([a.address, b.address], timeout=3.0, backoff_max=0.05) as client:
@@ -252,6 +257,7 @@ def test_increments_during_failovers(cluster: list[Served]) -> None:
         assert a.node.gcounter("account").value == writer.done
 
 
+@pytest.mark.long
 def test_stream_survives_disconnects(served: Served) -> None:
     with crdtsync.connect(served.address, backoff_max=0.05, stream_operations=10, stream_window=8) as client:
         total = 6_000
@@ -280,6 +286,7 @@ def test_stream_survives_sigkill(process: Process) -> None:
         assert client.gcounter("k").value == 20_000
 
 
+@pytest.mark.long
 def test_stream_keeps_its_batches_while_the_node_is_down(process: Process) -> None:
     with crdtsync.connect(process.address, stream_operations=10, stream_window=4) as client:
         stream = client.stream()
@@ -297,6 +304,7 @@ def test_stream_keeps_its_batches_while_the_node_is_down(process: Process) -> No
         assert client.gcounter("k").value == stream.answered
 
 
+@pytest.mark.long
 def test_stream_does_not_fail_over_after_an_unknown_outcome(cluster: list[Served]) -> None:
     a, b = cluster
     times = {"timeout": 2.0, "attempt_timeout": 0.4, "connect_timeout": 0.4, "backoff_max": 0.05}
@@ -364,6 +372,7 @@ def test_refused_connection_means_the_write_was_not_applied() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_watcher_resumes_on_the_next_node(cluster: list[Served]) -> None:
     a, b = cluster
     with crdtsync.connect([a.address, b.address], backoff_max=0.1) as client:
@@ -420,6 +429,7 @@ def failing_disk(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> Served:
     return Served(stack, name="a", durability="each")
 
 
+@pytest.mark.long
 def test_failed_sync_leaves_the_outcome_unknown(failing_disk: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     """The write is in the WAL and survives most crashes, so repeating it under a new id would apply it twice."""
     with crdtsync.connect(failing_disk.address, timeout=1.0, backoff_max=0.05) as client:

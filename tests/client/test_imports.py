@@ -24,6 +24,7 @@ def test_subpackages_stay_independent(package: str, banned: set[str]) -> None:
     assert [(path.name, name) for path in paths for _, name in imports(path) if covered(name, banned)] == []
 
 
+@pytest.mark.long
 def test_the_asyncio_client_is_loaded_on_demand() -> None:
     code = (
         "import sys, crdtsync.client; assert 'crdtsync.client.aio' not in sys.modules; "

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.client.conftest import DEADLINE
 
 ROUNDS = 12  # a leak of the channel's lock shows in about one round in three; gRPC takes 0.2 s to notice each interrupt
@@ -40,6 +42,7 @@ print("answered", flush=True)
 """
 
 
+@pytest.mark.long
 def test_interrupted_call_does_not_block_other_threads(tmp_path: Path) -> None:
     """Runs in a subprocess, because a leaked lock would also hang the process at exit."""
     arguments = [sys.executable, "-c", SCRIPT, f"unix:{tmp_path}/admin"]

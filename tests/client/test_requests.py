@@ -69,6 +69,7 @@ def test_encoder_caches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(encode._heads) <= 10
 
 
+@pytest.mark.long
 def test_client_does_not_import_storage_or_replication() -> None:
     code = (
         "import sys, crdtsync; crdtsync.connect, crdtsync.Client, crdtsync.aio.connect; import crdtsync.client.aio; "

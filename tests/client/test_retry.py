@@ -30,7 +30,6 @@ from crdtsync.errors import (
 from crdtsync.rows import keys
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.client.world import FakeNode, Status, World
-from tests.lengths import first_few
 
 PLACE = keys.top("k", gcounter.CODE)
 INCREMENT = [(gcounter.INCREMENT, PLACE, 1)]
@@ -531,7 +530,8 @@ def test_closed_client_sends_nothing() -> None:
 FAULTS = ["", "", "", "", "refused", "before", "after", "late", "StartingOver", "ServerBusy", "DiskFull"]
 
 
-@pytest.mark.parametrize("block", first_few(range(4)))
+@pytest.mark.long
+@pytest.mark.parametrize("block", range(4))
 def test_random_faults_never_lose_or_duplicate_a_write(block: int) -> None:
     """A write is applied once if it returned, at most once if its outcome is unknown, and never on other errors."""
     unknown = 0

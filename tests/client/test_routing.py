@@ -28,6 +28,7 @@ def split(stack: ExitStack) -> Split:
     return members
 
 
+@pytest.mark.long
 def test_one_address_reaches_every_bucket(split: Split) -> None:
     client = split.connect("c")
     for name in BUCKETS:
@@ -53,6 +54,7 @@ def test_one_address_reaches_every_bucket(split: Split) -> None:
             assert getattr(watcher.next(DEADLINE), "key", None) == "new"
 
 
+@pytest.mark.long
 def test_token_is_waited_for_at_the_holder_of_each_bucket(split: Split) -> None:
     split.servers["a"].stop()
     split.isolate("b")
@@ -67,6 +69,7 @@ def test_token_is_waited_for_at_the_holder_of_each_bucket(split: Split) -> None:
     assert client.bucket("catalog").get("n") == 1
 
 
+@pytest.mark.long
 def test_asyncio_client_follows_a_move(split: Split) -> None:
     async def main() -> None:
         async with crdtsync.aio.connect(split.servers["a"].address, timeout=DEADLINE) as client:
@@ -135,6 +138,7 @@ def test_bucket_moves_while_a_client_writes(split: Split) -> None:
     until(lambda: any(change.value == written["single"] for change in consumer.next(0.1) or ()), "the last batch")
 
 
+@pytest.mark.long
 def test_fails_over_among_holders_and_says_when_none_is_left(split: Split) -> None:
     client = split.connect("c")
     counter = client.bucket("catalog").gcounter("n")
@@ -150,6 +154,7 @@ def test_fails_over_among_holders_and_says_when_none_is_left(split: Split) -> No
         split.connect("c", attempts=6).buckets()
 
 
+@pytest.mark.long
 def test_bucket_without_a_holder_and_watch_of_all_buckets_fail_clearly(split: Split) -> None:
     client = split.connect("a")
     with pytest.raises(BucketNotHeld, match="No other member holds it"):
@@ -162,6 +167,7 @@ def test_bucket_without_a_holder_and_watch_of_all_buckets_fail_clearly(split: Sp
         assert getattr(watcher.next(DEADLINE), "bucket", None) == "north-1"
 
 
+@pytest.mark.long
 def test_token_is_not_sent_to_an_advertised_plaintext_address(split: Split) -> None:
     with pytest.raises(BucketNotHeld, match="a token is sent only to the given addresses"):
         split.connect("a", token="secret").bucket("west-1").get("n")
@@ -170,6 +176,7 @@ def test_token_is_not_sent_to_an_advertised_plaintext_address(split: Split) -> N
         assert client.bucket("west-1").get("n") is None
 
 
+@pytest.mark.long
 def test_advertised_address_must_have_the_holders_certificate(stack: ExitStack, tmp_path: Path) -> None:
     nodes, servers = dict[str, crdtsync.Node](), dict[str, crdtsync.Server]()
     for name in "ab":
@@ -209,6 +216,7 @@ def test_wildcard_is_advertised_under_the_peer_host(bound: str, peers: str, addr
     assert advertised(bound, peers) == address
 
 
+@pytest.mark.long
 def test_session_is_waited_for_again_after_a_node_reloads_the_bucket(split: Split) -> None:
     client = split.connect("a")
     client.bucket("catalog").gcounter("n").increment()

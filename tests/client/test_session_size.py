@@ -7,6 +7,7 @@ from crdtsync.client.core.session import SURPLUS_MAX, Session
 from crdtsync.clocks.tokens import make_token, open_token
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["writes", "reads"])
 def test_the_session_does_not_keep_retired_actors(mode):
     with crdtsync.open(None, retire_after=0) as node, crdtsync.serve(node) as server:

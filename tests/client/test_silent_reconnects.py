@@ -73,6 +73,7 @@ def test_reads_and_writes_wait_for_the_session_on_asyncio(stack: ExitStack) -> N
     assert list(b.node.keys()) == []
 
 
+@pytest.mark.long
 def test_read_your_writes_holds_across_silent_reconnects(cluster: list[Served]) -> None:
     a, b = cluster
     with crdtsync.connect(a.address, timeout=30.0) as client:
@@ -106,6 +107,7 @@ def test_write_with_an_unknown_outcome_is_not_retried_on_another_node(stack: Exi
         assert (batch.repeated, a.node.gcounter("k").value) == (True, 2)
 
 
+@pytest.mark.long
 def test_new_incarnation_deduplicates_earlier_requests(process: Process) -> None:
     with crdtsync.connect(process.address, timeout=30.0) as client:
         with client.batch(request_id="order-17"):
@@ -118,6 +120,7 @@ def test_new_incarnation_deduplicates_earlier_requests(process: Process) -> None
         assert (batch.repeated, client.gcounter("k").value, silent_reconnects(client)) == (True, 1, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("what", ["Watch", "ApplyStream"])
 def test_stream_opened_on_an_unexpected_node_is_reopened(cluster: list[Served], what: str) -> None:
     """The connection moves to the other node between Describe and the start of the stream."""

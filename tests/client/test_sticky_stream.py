@@ -56,6 +56,7 @@ def test_expected_stream_implementation_is_used(served: Served, kind: type[Cygrp
         assert type(sticky._stream) is kind
 
 
+@pytest.mark.long
 def test_consecutive_writes_share_a_stream_that_closes_when_idle(served: Served) -> None:
     with crdtsync.connect(served.address, lane_idle=0.2) as client:
         for number in range(1, 101):
@@ -113,6 +114,7 @@ def test_writes_fall_back_to_unary_calls_if_the_node_rejects_the_stream(stack: E
         assert next(watcher).key == "k"
 
 
+@pytest.mark.long
 def test_concurrent_threads_lose_no_writes(served: Served) -> None:
     with crdtsync.connect(served.address) as client:
 
@@ -129,6 +131,7 @@ def test_concurrent_threads_lose_no_writes(served: Served) -> None:
         assert write_calls(served)["Data.ApplyStream"] >= 1
 
 
+@pytest.mark.long
 def test_graceful_stop_fails_over_without_unknown_outcomes(cluster: list[Served]) -> None:
     a, b = cluster
     with crdtsync.connect([a.address, b.address]) as client:
@@ -140,6 +143,7 @@ def test_graceful_stop_fails_over_without_unknown_outcomes(cluster: list[Served]
         assert (client.name, client.gcounter("k").value) == ("b", 4 * IN_A_ROW)
 
 
+@pytest.mark.long
 def test_lost_responses_and_disconnects_apply_each_write_once(served: Served) -> None:
     with crdtsync.connect(served.address, attempt_timeout=0.3, backoff_max=0.05) as client:
         for _ in range(2 * IN_A_ROW):
@@ -211,6 +215,7 @@ def test_closing_the_client_ends_its_streams(served: Served) -> None:
     )
 
 
+@pytest.mark.long
 def test_program_exits_cleanly_without_closing_the_client(served: Served) -> None:
     program = (
         f"import crdtsync; c = crdtsync.connect({served.server.address!r}).gcounter('k')\n"

@@ -69,6 +69,7 @@ def write_all_async(address: str) -> dict[str, int]:
     return asyncio.run(main())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("write", [write_all, write_all_async])
 def test_transiently_rejected_batches_are_retried_in_order(
     served: Served, monkeypatch: pytest.MonkeyPatch, write: Callable[[str], dict[str, int]]
@@ -103,6 +104,7 @@ def test_persistent_rejection_is_raised_and_the_batches_are_kept(
         assert served.node.lwwregister("r").value == 4
 
 
+@pytest.mark.long
 def test_batches_that_were_not_applied_fail_over(cluster: list[Served], monkeypatch: pytest.MonkeyPatch) -> None:
     a, b = cluster
     rejector = WriteRejector(monkeypatch, a.node)

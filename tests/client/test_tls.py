@@ -43,6 +43,7 @@ def denied(address: str, paths: Paths | None, **more: Any) -> str:
     return caught.value.message
 
 
+@pytest.mark.long
 def test_valid_certificate_is_accepted(secured: Secured, tmp_path: Path) -> None:
     _, server = secured
     paths = write(tmp_path / "c", client_pair("app"))
@@ -58,6 +59,7 @@ def test_valid_certificate_is_accepted(secured: Secured, tmp_path: Path) -> None
     assert asyncio.run(main()) == 3
 
 
+@pytest.mark.long
 def test_denied_connection_reports_the_cause(secured: Secured, tmp_path: Path) -> None:
     _, server = secured
     assert "uses TLS, but this side uses plaintext" in denied(server.address, None)
@@ -77,6 +79,7 @@ def test_tls_client_reports_a_plaintext_node(tmp_path: Path) -> None:
         assert "uses plaintext, but this side uses TLS" in denied(server.address, paths)
 
 
+@pytest.mark.long
 def test_client_reconnects_with_rotated_certificates(secured: Secured, tmp_path: Path) -> None:
     """Both sides move to a new CA. A long-lived client reconnects with the files that are on disk by then."""
     node, server = secured

@@ -74,6 +74,7 @@ def test_stderr_is_forwarded_and_restored() -> None:
     assert done.stderr.splitlines()[-1] == "end Counter({'tls_handshakes_plaintext': 1})"
 
 
+@pytest.mark.long
 def test_server_name_cannot_forge_log_lines(tmp_path: Path) -> None:
     """gRPC logs the server name that a client requests before the client has authenticated."""
     paths = write(tmp_path / "n1", node_pair("n1"))
@@ -94,6 +95,7 @@ def test_server_name_cannot_forge_log_lines(tmp_path: Path) -> None:
     assert "\x1b" not in process.stderr
 
 
+@pytest.mark.long
 def test_running_node_logs_the_cause_of_each_handshake_failure(tmp_path: Path) -> None:
     paths = write(tmp_path / "n1", node_pair("n1"))
     untrusted = TlsFiles(write(tmp_path / "bob", client_pair("bob", "other"), "other", "test"))

@@ -141,6 +141,7 @@ def test_replication_events_are_logged_with_structured_fields(node: Node) -> Non
     assert (fault["level"], fault["error"], fault["peer"]) == ("warning", "bad_frame", "b")
 
 
+@pytest.mark.long
 def test_library_does_not_configure_logging() -> None:
     """Neither importing crdtsync nor using a node configures logging. That is up to the application."""
     code = "import logging, crdtsync; crdtsync.open(None).close(); print(logging.getLogger().handlers)"

@@ -94,7 +94,8 @@ def test_a_hub_says_what_it_does_and_leaves_its_ports_to_the_log(screen, tmp_pat
     assert "peers 127.0.0.1:1" in (tmp_path / "crdtsync.log").read_text()
 
 
-@pytest.mark.parametrize("flags", [[], pytest.param(["--log-level", "info"], marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("flags", [[], ["--log-level", "info"]])
 def test_start_on_a_terminal(tmp_path, flags):
     parent, child = pty.openpty()
     command = [sys.executable, "-m", "crdtsync", "start", "data", "--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0"]

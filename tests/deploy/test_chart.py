@@ -161,6 +161,7 @@ def test_lint_passes():
     assert "0 chart(s) failed" in run(helm(), "lint", "--strict", CHART, *MONITORING)
 
 
+@pytest.mark.long
 def test_the_prometheus_rule_has_the_shipped_rules(folder):
     rules = render(*MONITORING)["PrometheusRule", "crdtsync"]["spec"]
     assert rules == yaml.safe_load((DEPLOY / "alerts.rules.yml").read_text())
@@ -216,6 +217,7 @@ def test_the_pods_can_have_a_service_account():
     assert pod("--set=serviceAccountName=hub")["serviceAccountName"] == "hub"
 
 
+@pytest.mark.long
 def test_a_hub_with_leases_gets_an_account_with_a_role(tmp_path):
     def pod(objects):
         return objects["StatefulSet", "crdtsync"]["spec"]["template"]["spec"]

@@ -14,6 +14,8 @@ from tests.deploy.servers import ADVICE, Prometheus, run
 from tests.hub.servers import installed, program
 from tests.system.integration.waiting import until
 
+pytestmark = pytest.mark.long
+
 NAMES = ["n1", "n2", "n3"]
 
 
@@ -53,7 +55,6 @@ def project(tmp_path_factory):
         yield project
 
 
-@pytest.mark.long
 def test_the_nodes_form_one_cluster_and_are_healthy(project):
     assert_one_cluster(project.nodes, NAMES)
     for name, node in zip(NAMES, project.nodes, strict=True):
@@ -71,7 +72,6 @@ def test_certificates_are_created_once_and_nodes_lack_the_authoritys_key(project
     assert files() == before and "n1.key" in before and "ca.key" not in before
 
 
-@pytest.mark.long
 def test_prometheus_scrapes_the_nodes(project):
     config = yaml.safe_load(project.containers["prometheus"].mounts["/etc/prometheus/prometheus.yml"].read_text())
     with Prometheus(config) as prometheus:

@@ -22,6 +22,8 @@ from tests.deploy import DEPLOY
 from tests.deploy.servers import Alertmanager, Prometheus, Receiver
 from tests.system.integration.waiting import until
 
+pytestmark = pytest.mark.long
+
 PATIENCE = 120
 WINDOW = 5  # seconds that stand for every range and offset in the rules
 DASHBOARDS = sorted((DEPLOY / "dashboards").glob("*.json"))
@@ -146,7 +148,6 @@ def incident(tmp_path_factory):
         yield incident
 
 
-@pytest.mark.long
 def test_a_healthy_hub_raises_no_alert(incident):
     """Alerts about speed are left out: on a loaded machine they are right to fire."""
     about_speed = {"CrdtsyncHubLatencyHigh", *PAUSE_ALERTS}
@@ -173,7 +174,6 @@ def test_every_rule_evaluates(incident):
 
 
 @pytest.mark.parametrize("path", DASHBOARDS, ids=lambda path: path.stem)
-@pytest.mark.long
 def test_every_query_of_the_dashboard_returns_data(incident, path):
     dashboard, prometheus = json.loads(path.read_text()), incident.prometheus
     variables = {each["name"]: each for each in dashboard["templating"]["list"]}

@@ -5,6 +5,8 @@ import shlex
 import socket
 import sys
 
+import pytest
+
 from tests.cli.running import PATIENCE, Process
 from tests.deploy import DEPLOY
 from tests.deploy.servers import ADVICE, run
@@ -20,6 +22,7 @@ def test_systemd_accepts_the_unit(tmp_path):
     assert unit.name not in run("sh", "-c", '"$0" verify "$1" 2>&1', analyze, unit)
 
 
+@pytest.mark.long
 def test_the_command_notifies_and_stops_gracefully(tmp_path):
     (tmp_path / "node.toml").write_text('listen = "127.0.0.1:0"\nserve = "127.0.0.1:0"\n')
     line = re.search(r"^ExecStart=\S+ start (.*)", UNIT, re.MULTILINE)[1]

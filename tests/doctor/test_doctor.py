@@ -192,6 +192,7 @@ def test_a_join_address_that_is_a_web_server(folder: Path) -> None:
         thread.join(60)
 
 
+@pytest.mark.long
 def test_joining_over_tls(folder: Path) -> None:
     with open_node(write(folder / "a", node_pair("a"))) as node:
         joining = (folder / "data", *ANY_PORTS, "--join", node.address)
@@ -238,6 +239,7 @@ def test_each_kind_of_address(folder: Path, refusing: str) -> None:
         expect(problems("--node", refusing), "error node", "No node can be reached")
 
 
+@pytest.mark.long
 def test_the_role_of_the_callers_certificate(folder: Path) -> None:
     with open_node(write(folder, node_pair("a"))) as node, crdtsync.serve(node, admin="127.0.0.1:0") as server:
         at = ("--node", server.admin_address)

@@ -116,6 +116,7 @@ def test_a_crash_does_not_change_the_outcome(quantity, refused, cancelled_at, do
     assert point >= 4
 
 
+@pytest.mark.long
 def test_it_resumes_after_the_process_is_killed(tmp_path):
     program = """
 import os, signal, sys

@@ -121,6 +121,7 @@ def check_out_together(browsers):
         return list(pool.map(check_out, browsers))
 
 
+@pytest.mark.long
 def test_forty_buyers_get_exactly_ten_of_ten(shop):
     shop.restock("widget", 10)
     for number, browser in enumerate(shop.browsers):
@@ -150,6 +151,7 @@ def test_a_repeated_checkout_sells_once(shop):
     assert first.put("/orders/2").status_code == 400
 
 
+@pytest.mark.long
 def test_a_cart_is_bought_completely_or_not_at_all(shop):
     shop.restock("cup", 4)
     browser, cart = shop.browsers[0], {"cup": 4, "saucer": 4}

@@ -103,6 +103,7 @@ def test_an_open_quote_does_not_swallow_a_large_file():
     assert rows[1:] == [(number, "B") for number in range(3, 2003)]
 
 
+@pytest.mark.long
 def test_a_long_line_is_not_held_in_memory():
     content = gzip.compress(b"sku,name\n" + b"," * (20 << 20) + b"\nA,x\n", 1)
     tracemalloc.start()

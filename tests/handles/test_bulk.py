@@ -409,6 +409,7 @@ def error_name(call: Callable[..., None], *args: Any) -> str:
     return ""
 
 
+@pytest.mark.long
 @given(writes=st.lists(WRITES, max_size=6))
 @settings(max_examples=cases(60), suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_bulk_writes_equal_single_writes(writes: list[Any]) -> None:

@@ -115,6 +115,7 @@ def test_bulk_and_atomic_writes_ignore_expired_values(unreaped):
     assert node.lwwregister("lease").compare_and_set(None, "you")
 
 
+@pytest.mark.long
 def test_a_key_larger_than_a_batch_expires(open_data, deployment):
     node = open_data(cluster={"value_bytes_max": 4096, "batch_bytes_max": 16384})
     for start in range(0, 2500, 100):

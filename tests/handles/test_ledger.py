@@ -48,6 +48,7 @@ def test_folding_keeps_the_value_and_frees_the_movements(node):
     assert len(node.bucket("default").view(stock._place, "dump")) == 1 + 100 + 1
 
 
+@pytest.mark.long
 def test_a_record_shows_the_ledger_balance(node):
     node.map("m").update({"a": 1, "z": 2})
     for number in range(100):

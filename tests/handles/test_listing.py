@@ -60,6 +60,7 @@ def test_a_set_that_python_cannot_represent_does_not_break_listings(node: Data) 
         _ = node.orset("s").value
 
 
+@pytest.mark.long
 def test_a_map_of_many_fields(node: Data) -> None:
     wide = node.map("m")
     for start in range(0, 5_000, 500):
@@ -71,6 +72,7 @@ def test_a_map_of_many_fields(node: Data) -> None:
     assert wide.value["04999"] == 5_000
 
 
+@pytest.mark.long
 def test_iteration_under_concurrent_writes(node: Data) -> None:
     """Stable entries appear exactly once. Entries added or removed during the iteration may or may not appear."""
     stays = {f"stays{number:04}" for number in range(2_500)}
@@ -106,6 +108,7 @@ def test_iteration_under_concurrent_writes(node: Data) -> None:
         thread.join()
 
 
+@pytest.mark.long
 def test_the_value_of_an_object_is_read_atomically(node: Data) -> None:
     """Each batch swaps one marker element for the other, so a reader must always see exactly one of them."""
     node.orset("s").update([*range(1_500), "here"])

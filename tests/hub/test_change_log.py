@@ -292,6 +292,7 @@ def test_a_restart_in_the_middle_of_a_page_repeats_at_most_one_batch(steps):
     assert hub.drain() == keys(45)[20:]
 
 
+@pytest.mark.long
 def test_very_large_records_are_logged_and_delivered(steps):
     """The old values of the second page, and those of the last, exceed one batch of the store."""
     hub, size = steps(), RECORD_BYTES_MAX - 100
@@ -344,6 +345,7 @@ def test_a_failover_overwrites_and_skips_nothing(virtual_cluster, hub, systems):
     assert len(second.pipeline.change_log.ends("item")) == 3
 
 
+@pytest.mark.long
 @pytest.mark.threads
 def test_status_has_the_lag_and_the_freshness_on_a_node_and_through_a_client(hub, systems):
     running = ready(hub(hub_file()))

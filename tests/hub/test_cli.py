@@ -39,6 +39,7 @@ class Example:
             return db.execute(statement, values).fetchall()
 
 
+@pytest.mark.long
 def test_init_keeps_an_existing_file_and_check_passes(example):
     assert "--force" in call("hub", "init", example.file).err
     checked = call("hub", "check", example.file)
@@ -47,6 +48,7 @@ def test_init_keeps_an_existing_file_and_check_passes(example):
     assert (missing.code, "hub init" in missing.out) == (1, True)
 
 
+@pytest.mark.long
 def test_of_many_flows_a_terminal_shows_those_that_need_attention(example, monkeypatch):
     def shown(*options):
         return example("status", *options, terminal=True).out
@@ -64,6 +66,7 @@ def test_of_many_flows_a_terminal_shows_those_that_need_attention(example, monke
     assert paused.count(" paused ") == 2 and "The hub is degraded" in paused and "erp.product" not in paused
 
 
+@pytest.mark.long
 def test_status_pause_backfill_report_and_metrics(example):
     assert "Paused shop.product.items" in example("pause", "shop").err
     assert (example("status").code, example("status", "--strict").code) == (0, 1)
@@ -76,6 +79,7 @@ def test_status_pause_backfill_report_and_metrics(example):
         assert b"crdtsync_hub_healthy 1.0" in page.read()
 
 
+@pytest.mark.long
 def test_a_conflict_is_listed_shown_resolved_and_explained(example):
     example.sql("erp", "UPDATE products SET list_price = '185' WHERE sku = 'A-2'")
     until(lambda: example.json("conflicts", "list"), 10)
@@ -88,6 +92,7 @@ def test_a_conflict_is_listed_shown_resolved_and_explained(example):
     assert "Resolved by dana: typo" in example("why", "A-2").out
 
 
+@pytest.mark.long
 def test_history_lists_a_change_and_undo_asks_and_reverts_it(example):
     (title,) = example.sql("shop", "SELECT title FROM items WHERE sku = 'A-1'")
     example.sql("erp", "UPDATE products SET name = 'Oops' || char(27) WHERE sku = 'A-1'")
@@ -107,6 +112,7 @@ def test_history_lists_a_change_and_undo_asks_and_reverts_it(example):
     assert "1 already undone" in example("undo", change["id"], "--yes").out
 
 
+@pytest.mark.long
 def test_undo_deletes_a_row_that_was_inserted_but_not_one_that_an_update_made_valid(example):
     def titles():
         return example.sql("shop", "SELECT title FROM items WHERE sku LIKE 'U-%' ORDER BY sku")
@@ -122,6 +128,7 @@ def test_undo_deletes_a_row_that_was_inserted_but_not_one_that_an_update_made_va
     example("dlq", "drop", "--all", "--yes")
 
 
+@pytest.mark.long
 def test_text_from_a_system_stays_text_in_every_form(example):
     key = "=cmd()\x1b[2J\n"
     example.sql("erp", "INSERT INTO products VALUES (?, 'Bad', 'n/a', '')", key)
@@ -149,6 +156,7 @@ def test_a_filter_that_a_view_lacks_is_refused(example):
     assert "neither a duration" in example("events", "--since", "yesterday").err
 
 
+@pytest.mark.long
 def test_reconcile_repairs_a_change_that_left_no_trace_and_forget_erases(example):
     with closing(sqlite3.connect(example.folder / "example-shop.db", timeout=30)) as db, db:
         db.execute("UPDATE items SET title = 'Desk lamp' WHERE sku = 'B-1'")

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import crdtsync.hub
 
 HUB = Path(crdtsync.hub.__file__).parent
@@ -19,6 +21,7 @@ def test_only_the_composition_root_names_commerce():
     assert [name for name in naming if not name.startswith(MAY_NAME_IT)] == []
 
 
+@pytest.mark.long
 def test_the_stages_load_without_it():
     imports = ", ".join(f"crdtsync.hub.{name}" for name in STAGES)
     code = f"import sys, {imports}; print([name for name in sys.modules if '.hub.commerce' in name])"

@@ -48,6 +48,7 @@ def test_it_is_one_short_error_with_its_line(tmp_path, case):
     assert found["where"].endswith(f"hub.toml:{LINE + lines.index(max(lines, key=len))}")
 
 
+@pytest.mark.long
 def test_a_long_condition_that_passes_can_be_evaluated():
     holds = expressions.predicate(" || ".join(f"x == `{number}`" for number in range(400)))
     assert holds({"x": 399}) and not holds({"x": 400})

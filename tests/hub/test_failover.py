@@ -18,6 +18,7 @@ def text(names, erp, shop, listen=""):
     return settings + systems + flow("erp", "both") + flow("shop", "both")
 
 
+@pytest.mark.long
 def test_systems_on_different_nodes_stay_in_step_without_echo(crdtsync_cluster, hub, systems):
     nodes = list(crdtsync_cluster(2))
     erp, shop = systems["erp"], systems["shop"]

@@ -41,6 +41,7 @@ def running(systems, hub):
     return copied(systems, hub, file())
 
 
+@pytest.mark.long
 def test_the_commands_find_show_and_answer_a_conflict_of_a_partition(running):
     id = ask(running, partition_state(running.pipeline.state, 2))
     with crdtsync.serve(running.node) as server:

@@ -25,6 +25,8 @@ from tests.hub.servers.postgres import execute
 from tests.hub.servers.redis import redis_server  # noqa: F401
 from tests.system.integration.waiting import until
 
+pytestmark = pytest.mark.long
+
 SOLD = [f"S{number}" for number in range(5)]
 OPENING_STOCK = 100_000
 TILL_SECRET = "the till signs with this"
@@ -276,7 +278,6 @@ def run_with_kills(folder, erp, copy, kills):
                 time.sleep(0.03)
 
 
-@pytest.mark.long
 def test_a_product_is_edited_after_a_kill_during_its_creation(tmp_path):
     with started(tmp_path, sqlite(tmp_path / "erp.db"), sqlite(tmp_path / "copy.db"), 0) as (hub, traffic):
         shop, handle = traffic.shop, traffic.shop.handle
@@ -298,12 +299,11 @@ def test_a_product_is_edited_after_a_kill_during_its_creation(tmp_path):
         until(hub.listens, 60)
 
 
-@pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.long)])
+@pytest.mark.parametrize("kills", [3, 20])
 def test_kills_with_sqlite(tmp_path, kills):
     run_with_kills(tmp_path, sqlite(tmp_path / "erp.db"), sqlite(tmp_path / "copy.db"), kills)
 
 
-@pytest.mark.long
 def test_kills_with_postgres_and_redis(tmp_path, postgres_dsn, redis_server):  # noqa: F811
     erp = Database({"type": "postgres", "dsn": postgres_dsn}, partial(execute, postgres_dsn))
     erp.run("ALTER TABLE receipts REPLICA IDENTITY FULL")

@@ -28,7 +28,7 @@ from crdtsync.testing import Cluster
 from tests.hub.helpers import flow, ready, system, until
 from tests.hub.schedules import Clock
 from tests.hub.test_settled import Database
-from tests.lengths import long_seeds
+from tests.lengths import long_share
 
 KEYS = "JKL"
 DATABASES, QUEUE = "ab", "q"  # the queue's messages are gone once a node has read them
@@ -310,6 +310,7 @@ def test_a_join_keeps_the_movements_of_both_sides(pair, clock, in_order):
     assert world.new.bucket.get("item:K")["stock"] == world.new.merged("K").values["stock"] == 7
 
 
+@long
 def test_a_late_deletion_is_carried_out(world, in_order):
     world.edit("b", y=1)
     world.systems[QUEUE].change("K", None)
@@ -419,6 +420,7 @@ def test_copies_of_settled_rows_outlast_a_partition_in_which_both_sides_run(worl
     assert world.old.copied() == settled
 
 
+@long
 def test_a_late_row_of_a_link_does_not_replace_a_newer_settled_link(world):
     world.old.pipeline.layouts.take_standing(Standing(2, merging=False, alone=False, systems=frozenset("b")))
     world.edit("b", y=1)
@@ -431,6 +433,7 @@ def test_a_late_row_of_a_link_does_not_replace_a_newer_settled_link(world):
     assert not [event for event in world.systems["b"].log[-2:] if event.own]
 
 
+@long
 def test_copies_that_exceed_a_row_are_divided(world):
     rows = {f"~hub/e/item/m/{key}": random.Random(key).randbytes(600_000) for key in KEYS}
     pages = world.new.pipeline.committer.copies.rows_to_append([copies.Copy("item", rows)], has_settled_links=False)
@@ -510,7 +513,8 @@ def play(cluster, clock, seed, format):
     }, old
 
 
-@pytest.mark.parametrize("seed", [*range(3), *long_seeds(range(3, 200))])
+@long
+@pytest.mark.parametrize("seed", [*range(3), *long_share(range(3, 200))])
 def test_settled_records_end_right_wherever_expanded_ones_do(pair, clock, seed):
     wrong, side = play(pair, clock, seed, 2)
     assert not any(side.merged(key).store_edits for key in KEYS), "a hub's write has passed for a service's"
@@ -533,9 +537,10 @@ def is_one_row(node, key):
     return [name for name in node.keys("~hub/e/") if name.endswith(f"/{key}")] == [f"~hub/e/item/m/{key}"]
 
 
+@long
 @pytest.mark.parametrize(
     ("placement", "is_exclusive"),
-    [("nodes = ['node0', 'node1', 'node2']", True), pytest.param("", False, marks=long)],
+    [("nodes = ['node0', 'node1', 'node2']", True), ("", False)],
     ids=["quorum", "no nodes"],
 )
 def test_hubs_settle_records_through_a_partition_unless_both_sides_can_run(

@@ -49,6 +49,7 @@ def test_a_percentile_beyond_the_buckets_is_the_highest_bound():
     assert metrics.percentile(histogram, 0.5) == 3600
 
 
+@pytest.mark.long
 @pytest.mark.threads
 def test_a_scrape_has_throughput_latency_and_the_breaker(hub, systems):
     running, cache = start(hub, systems), {"flow": "cache.product", "direction": "out"}

@@ -55,6 +55,7 @@ def odd_events():
         yield from messages.decode("items", f'{{"id": "n", "price": "x", "more": {number}}}'.encode(), {})
 
 
+@pytest.mark.long
 def test_no_value_stops_the_flow_or_breaks_a_view(hub, systems):
     running = ready(hub(FILE))
     store = running.pipeline.state

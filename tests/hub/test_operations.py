@@ -161,6 +161,7 @@ def test_status_and_why_take_no_more_round_trips_with_more_tables(hub, systems):
     assert calls_with(2) == calls_with(6)
 
 
+@pytest.mark.long
 def test_status_follows_an_outage_a_pause_and_a_stop(running, store, systems):
     assert (store.name, status(store)["healthy"]) == ("shop", True)
     systems["cache"].down = True
@@ -258,6 +259,7 @@ def test_conflicts_queue_by_priority_and_resolutions_reach_every_system(store, s
         actions.resolve(store, price["id"], by="sam", reason="late", side="erp")
 
 
+@pytest.mark.long
 def test_personal_data_is_masked_and_a_resolution_is_queued_sealed(hub, running, store, systems):
     systems["forms"].put("7", email="lovelace@example.org")
     systems["crm"].put("8", email="bad@example.org", age="old")

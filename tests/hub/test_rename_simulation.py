@@ -29,7 +29,7 @@ from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
 from tests.hub.helpers import finish, flow, worker_for
 from tests.hub.schedules import Clock
-from tests.lengths import long_seeds
+from tests.lengths import long_share
 
 SEEDS = int(os.environ.get("RENAME_SEEDS", "60"))
 DIRECTIONS = {"erp": "in", "branch": "both", "till": "both", "warehouse": "out", "cache": "out"}
@@ -264,7 +264,8 @@ class World:
         self.is_calm = False
 
 
-@pytest.mark.parametrize("seed", [*range(2), *long_seeds(range(2, SEEDS))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [*range(2), *long_share(range(2, SEEDS))])
 def test_all_tables_agree_and_keep_their_rows(seed, monkeypatch):
     for name in ("ECHO_SECONDS", "REVIEW_SECONDS"):
         monkeypatch.setattr(moves, name, 0)
@@ -372,6 +373,7 @@ def test_the_echo_of_removing_a_row_in_the_way_deletes_no_new_record_when_it_is_
     assert_copies_have(world, ("1", "p1", 1, None), ("2", "p4", 4, None), ("3", "p3", 3, None))
 
 
+@pytest.mark.long
 def test_an_edit_that_is_read_again_brings_back_no_key_that_two_records_have_left(world):
     erp, till = world.tables["erp"], world.tables["till"]
     for name, key in (("p1", "4"), ("p2", "1"), ("p2", "5")):

@@ -209,6 +209,7 @@ def test_a_chain_and_a_new_record_under_the_old_key_reach_a_target_that_was_paus
     assert till.intact() == {"Lamp", "Desk"}
 
 
+@pytest.mark.long
 def test_an_edit_under_the_old_key_reaches_the_renamed_record(start, till, systems):
     running = start(till, "both")
     actions.pause(running.pipeline.state, "till")
@@ -221,6 +222,7 @@ def test_an_edit_under_the_old_key_reaches_the_renamed_record(start, till, syste
     assert (value(running, "1", "colour"), till.intact()) == (None, {"Lamp", "Desk"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_answered", [True, False])
 def test_a_row_whose_move_is_in_a_gap_is_not_taken_for_deleted(start, till, systems, monkeypatch, is_answered):
     running, write, moved = start(till, "both", "verify_every = 0.5"), sqlite.SQLite.write, []
@@ -248,6 +250,7 @@ def test_a_row_whose_move_is_in_a_gap_is_not_taken_for_deleted(start, till, syst
     assert till.names() == {3: "Lamp", 2: "Desk"} and till.intact() == {"Lamp", "Desk"}
 
 
+@pytest.mark.long
 def test_a_row_of_the_targets_own_is_not_overwritten(start, copy, systems):
     running, erp = start(copy, "out"), systems["erp"]
     erp.put("3", name="Rug")
@@ -307,6 +310,7 @@ def test_a_key_that_another_systems_record_has_is_refused_until_it_is_free(hub, 
     assert (value(running, "B", "name"), reasons(running)) == ("Red lamp", [])
 
 
+@pytest.mark.long
 def test_two_databases_rename_each_others_rows(hub, tmp_path, postgres_dsn):
     one, other = SQLite("one", tmp_path).as_copy(), Postgres("other", postgres_dsn).as_copy()
     one.run("INSERT INTO products (id, name) VALUES (1, 'Lamp'), (2, 'Desk'), (3, 'Mat')")
@@ -322,6 +326,7 @@ def test_two_databases_rename_each_others_rows(hub, tmp_path, postgres_dsn):
     assert (one.names(), reasons(running)) == (other.names(), [])
 
 
+@pytest.mark.long
 def test_composite_keys_change_places(hub, systems, copy):
     copy.run("CREATE TABLE lines (list text, place int, name text, note text, PRIMARY KEY (list, place))")
     erp, key = systems["erp"], "key = ['list', 'place']\n"
@@ -336,6 +341,7 @@ def test_composite_keys_change_places(hub, systems, copy):
     assert reasons(running) == []
 
 
+@pytest.mark.long
 def test_a_generated_key_changes_too(hub, systems, postgres_dsn):
     copy = Postgres("copy", postgres_dsn)
     copy.run("CREATE TABLE products (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name text, note text)")

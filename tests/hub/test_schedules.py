@@ -12,7 +12,7 @@ from crdtsync.hub.merge import merger, service_edits
 from crdtsync.hub.outbound import items
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.schedules import HAZARDS, Clock, Schedule, Violation
-from tests.lengths import cases, first_rows, long_seeds, long_share
+from tests.lengths import cases, long_share
 
 SEEDS = 200
 NEW_IN_A_SHOP = {"new", "turns", "coarse", "compares", "log", "kills", "lossy"}
@@ -28,7 +28,8 @@ def schedules(monkeypatch):
         yield lambda seeds, hazards=None: (Schedule(node, clock, seed, hazards) for seed in seeds)
 
 
-@pytest.mark.parametrize("first", [0, *long_seeds(range(SEEDS, 5000, SEEDS))])
+@pytest.mark.long
+@pytest.mark.parametrize("first", [0, *long_share(range(SEEDS, 5000, SEEDS))])
 def test_every_schedule_ends_as_the_policies_say(schedules, first):
     met = set()
     for schedule in schedules(range(first, first + cases(SEEDS))):
@@ -64,6 +65,7 @@ def test_a_repeat_does_not_overwrite_a_number_or_a_list_that_was_edited(schedule
     assert (erp.record["title"], erp.record["views"], erp.record["tags"]) == ("created", 1, ["new"])
 
 
+@pytest.mark.long
 def test_an_edit_to_the_written_value_counts_once_the_repeats_leave_its_field_alone(schedules):
     for schedule in schedules([949]):
         schedule.run()
@@ -79,6 +81,7 @@ def test_a_shops_form_of_an_unanswered_write_is_not_passed_on(schedules):
     assert (woo.record["title"], schedule.stored["title"]) == ("CREATED", "created")
 
 
+@pytest.mark.long
 def test_dating_edits_by_their_version_alone_is_found(schedules, monkeypatch):
     monkeypatch.setattr(OwnWrite, "date", lambda *arguments: arguments[-1])
     with pytest.raises(Violation, match="an edit loses to the value that it replaced"):
@@ -267,10 +270,10 @@ def keep_no_intents(patch):
     patch.setattr(Link, "unpack", without_intent)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("plant", "hazard", "check"),
-    first_rows(
-        [
+    [
             (drop_late_snapshots, "again", "the wrong edit wins"),
             (take_echoes_for_edits, "overlap", "a value that nobody entered"),
             (forget_stored_forms, "overlap", "writes never end"),
@@ -279,8 +282,7 @@ def keep_no_intents(patch):
             (keep_edits_of_deleted_records, "deletes", "deleted data returns"),
             (prune_without_folding, "long", "a value that nobody entered"),
             (keep_no_intents, "restarts", "a value that nobody entered"),
-        ]
-    ),
+        ],
 )
 def test_a_planted_fault_is_found(schedules, monkeypatch, plant, hazard, check):
     def violated(schedule):

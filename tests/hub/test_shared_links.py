@@ -170,6 +170,7 @@ def test_creations_are_confirmed_without_reading_their_rows(hub, monkeypatch):
     assert not read
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("system", ["a", "b"])
 def test_a_record_that_changes_before_the_response_is_confirmed_by_itself(hub, system):
     items = hub.writer.plan(KEYS).items

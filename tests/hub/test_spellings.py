@@ -63,6 +63,7 @@ def test_an_echo_that_comes_before_the_response_is_no_second_record(hub, systems
     until(lambda: list(running.node.keys("item:")) == ["item:B-2"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("type", "stored"), [("int", [7, 8]), ("char(5)", ["007  ", "008  "])])
 def test_postgres_stores_a_key_in_its_own_way(hub, systems, postgres_dsn, type, stored):
     copy, erp = Postgres("copy", postgres_dsn), systems["erp"]

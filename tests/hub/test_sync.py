@@ -2,6 +2,8 @@
 
 from decimal import Decimal
 
+import pytest
+
 from crdtsync.hub.connector import Event, Result
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until
@@ -93,6 +95,7 @@ def test_a_write_through_the_api_is_an_edit(hub, systems):
     until(lambda: not systems["shop"].get("B", None, "products") and not systems["erp"].get("B", None, "products"))
 
 
+@pytest.mark.long
 def test_orders_count_once_and_can_be_revised(hub, systems):
     running, shop = start(hub, systems), systems["shop"]
 

@@ -230,6 +230,7 @@ def test_a_system_that_is_only_read_keeps_its_value_and_the_plan_says_so(world):
 # -- records
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shop", KINDS)
 def test_a_deleted_record_is_restored_with_its_stock_and_its_rank(world, shop):
     fields = 'price = { merge = "rank", order = ["erp", "shop"] }\nstock = "ledger"\ntotal = "sum"\nname = "lww"'

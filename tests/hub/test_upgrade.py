@@ -97,6 +97,7 @@ def assert_goes_on(running, systems, versions_before):
     assert not list(store.bucket.keys(state.CLOSED_CONFLICTS))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("format", [1, 2])
 def test_a_hub_finishes_the_work_that_was_left(restore, hub, systems, format):
     store = restore(format)
@@ -135,6 +136,7 @@ STEPS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", STEPS)
 def test_the_conversion_goes_on_after_a_failure(restore, hub, systems, monkeypatch, step):
     store, (owner, name, is_step, successes), calls = restore(1), STEPS[step], []

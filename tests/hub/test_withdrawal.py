@@ -94,6 +94,7 @@ def test_a_row_that_is_outside_can_be_renamed_and_deleted(start, systems):
     until(lambda: systems["cache"].get("B"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["sqlite", "postgres", "postgres with whole rows"])
 def test_another_row_with_the_same_key_changes_nothing(hub, systems, tmp_path, request, kind):
     erp = SQLite("erp", tmp_path) if kind == "sqlite" else Postgres("erp", request.getfixturevalue("postgres_dsn"))

@@ -58,6 +58,7 @@ INTERNAL = {
 }  # called by handles and other internal components
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", range(len(EXAMPLES)))
 def test_examples_run(number: int, tmp_path: Path) -> None:
     code = [sys.executable, "-W", "error", "-c", EXAMPLES[number]]

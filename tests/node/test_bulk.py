@@ -35,6 +35,7 @@ for number in range(1, 1 << 40):
 """
 
 
+@pytest.mark.long
 def test_a_returned_call_survives_a_kill_atomically(tmp_path: Path) -> None:
     command = [sys.executable, "-c", CHILD, str(tmp_path / "d")]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as child:
@@ -49,6 +50,7 @@ def test_a_returned_call_survives_a_kill_atomically(tmp_path: Path) -> None:
         assert value in (returned, returned + 1)
 
 
+@pytest.mark.long
 def test_rows_are_found_in_memtable_cache_and_row_table(
     open_node: Callable[..., Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -97,6 +99,7 @@ def test_rows_are_found_in_memtable_cache_and_row_table(
     check_invariants(node._store)
 
 
+@pytest.mark.long
 def test_bulk_writes_replicate(cluster: Any) -> None:
     a, b = cluster("a", "b")
     a.increment_many(KEYS, np.arange(len(KEYS)))

@@ -41,6 +41,7 @@ def fail(caller: str, request: bytes) -> bytes:
     raise KeyError("nothing \udc80 here")
 
 
+@pytest.mark.long
 def test_a_handler_answers_other_members_and_its_own_node_until_it_is_closed(pair: Pair) -> None:
     a, b = pair
     with b.answer("greet", lambda caller, request: caller.encode() + request), b.answer("fail", fail):
@@ -92,6 +93,7 @@ def test_blocked_handlers_delay_no_other_call_are_bounded_and_do_not_hold_up_clo
         a.call(b.name, "echo", b"x", timeout=DEADLINE)
 
 
+@pytest.mark.long
 def test_an_evicted_node_and_an_edge_node_are_refused(tmp_path: Path) -> None:
     files = {name: write(tmp_path / name, node_pair(name)) for name in "ab"}
     roles = {"till": {"read": ["*"], "write": ["*"]}}

@@ -67,6 +67,7 @@ def cluster(open_node: Any) -> Callable[..., list[Node]]:
     return make
 
 
+@pytest.mark.long
 def test_three_nodes_converge_on_all_types(cluster: Any) -> None:
     nodes = cluster("a", "b", "c")
     for number, node in enumerate(nodes):
@@ -110,6 +111,7 @@ def test_another_transport_can_be_passed_in(open_node: Any) -> None:
     converge([a, b])
 
 
+@pytest.mark.long
 def test_random_writes_everywhere_converge(cluster: Any) -> None:
     nodes = cluster("a", "b", "c")
 
@@ -168,6 +170,7 @@ def test_a_batch_appears_atomically_on_peers(cluster: Any) -> None:
     assert torn == []
 
 
+@pytest.mark.long
 def test_tokens_work_across_nodes(cluster: Any) -> None:
     a, b, c = cluster("a", "b", "c")
     for number in range(20):
@@ -224,6 +227,7 @@ def test_a_watcher_sees_writes_from_another_node(cluster: Any) -> None:
         assert [change.key for change in iter(lambda: changes.next(0), None) if change.key != "product:2"] == []
 
 
+@pytest.mark.long
 def test_a_restarted_node_catches_up(open_node: Any) -> None:
     a = open_node("a", listen="127.0.0.1:0")
     b = open_node("b", listen="127.0.0.1:0", join=[a.address])
@@ -239,6 +243,7 @@ def test_a_restarted_node_catches_up(open_node: Any) -> None:
     assert b.name in a.members()
 
 
+@pytest.mark.long
 def test_all_nodes_can_restart_on_new_ports(open_node: Any) -> None:
     a = open_node("a", listen="127.0.0.1:0")
     others = [open_node(name, listen="127.0.0.1:0", join=[a.address]) for name in "bc"]
@@ -255,6 +260,7 @@ def test_all_nodes_can_restart_on_new_ports(open_node: Any) -> None:
     assert a.pncounter("c").value == 4
 
 
+@pytest.mark.long
 def test_tombstones_are_garbage_collected(cluster: Any) -> None:
     nodes = cluster("a", "b", "c", collect_interval=0.1, heartbeat_interval=0.1)
     for number in range(50):
@@ -275,6 +281,7 @@ def test_tombstones_are_garbage_collected(cluster: Any) -> None:
         assert change.key == "f"
 
 
+@pytest.mark.long
 def test_a_token_survives_gc_on_members_that_saw_the_deletion(cluster: Any, open_node: Any) -> None:
     from crdtsync.errors import TokenTooOld
 
@@ -343,6 +350,7 @@ def test_a_stalled_join_times_out(open_node: Any, monkeypatch: pytest.MonkeyPatc
         open_node("b", listen="127.0.0.1:0", join=[a.address], join_timeout=0.5)
 
 
+@pytest.mark.long
 def test_joiners_start_before_their_sponsor(open_node: Any) -> None:
     port = free_port()
     opened: list[Node] = []
@@ -430,6 +438,7 @@ def test_status_shows_conflicts(open_node: Any) -> None:
     assert shown["won"] == repr(a.map("m").lwwregister("price").value)
 
 
+@pytest.mark.long
 def test_members_of_another_cluster_are_refused(cluster: Any, open_node: Any) -> None:
     a, _ = cluster("a", "b")
     c = open_node("c", listen="127.0.0.1:0")
@@ -506,6 +515,7 @@ def test_a_lone_node_cannot_leave(open_node: Any) -> None:
             node.evict("nobody")
 
 
+@pytest.mark.long
 def test_evicting_needs_a_majority(cluster: Any) -> None:
     a, b, c = cluster("a", "b", "c")
     converge([a, b, c])
@@ -525,6 +535,7 @@ def test_evicting_needs_a_majority(cluster: Any) -> None:
     assert a.status()["counters"]["quorum_missing"] == 1
 
 
+@pytest.mark.long
 def test_an_evicted_node_resyncs_and_its_rescue_file_can_be_replayed(cluster: Any, open_node: Any) -> None:
     a, b = cluster("a", "b")
     a.pncounter("c").increment(5)

@@ -212,6 +212,7 @@ def test_a_waiting_consumer_skips_other_keys_without_reading_them(node: Node) ->
         assert [change.key for change in reader.read() or ()] == ["mine"]
 
 
+@pytest.mark.long
 def test_batches_are_bounded_in_bytes_and_a_large_object_appears_once(node: Node) -> None:
     consumer = node.consumer("c", snapshot=False)
     for number in range(10):

@@ -3,6 +3,8 @@
 import random
 import time
 
+import pytest
+
 import crdtsync
 from crdtsync.datatypes import ledger
 from crdtsync.rows.txn import rows_below
@@ -49,6 +51,7 @@ def test_the_latest_of_concurrent_deadlines_wins(crdtsync_cluster):
     assert min(a.ttl("f"), b.ttl("f")) > 1000
 
 
+@pytest.mark.long
 def test_deadlines_survive_a_restart_a_backup_and_a_join(tmp_path):
     with crdtsync.open(tmp_path / "a") as node:
         node._maintenance.stop()
@@ -78,6 +81,7 @@ def test_reading_a_ledger_does_not_scan_its_movements(crdtsync_node, monkeypatch
     assert sum(len(rows) for rows, _ in read) < 1200  # the listing reads one slice
 
 
+@pytest.mark.long
 def test_a_summary_always_equals_its_rows(crdtsync_cluster):
     cluster, rng = crdtsync_cluster(2), random.Random(1)
     for _ in range(600):

@@ -19,6 +19,7 @@ def use_and_empty(node: crdtsync.Node, days: range) -> None:
         node.bucket(f"day-{day}").delete("sold")
 
 
+@pytest.mark.long
 def test_a_cluster_goes_on_with_new_buckets(site: Site) -> None:
     server = site.server(buckets_max=2)
     use_and_empty(server, range(7))
@@ -49,6 +50,7 @@ def test_they_count_while_a_member_would_reject_their_names(site: Site, monkeypa
         use_and_empty(server, range(3))
 
 
+@pytest.mark.long
 def test_sync_now_gives_up_on_a_bucket_that_the_server_refuses(site: Site) -> None:
     site.server(buckets_max=1).bucket("a").pncounter("sold").increment()
     till = site.edge(buckets=["b"], join_timeout=2.0)

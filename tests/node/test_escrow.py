@@ -195,6 +195,7 @@ def test_a_store_restored_under_another_name_inherits_the_rights(tmp_path):
         node.boundedcounter("stock").decrement(3, timeout=30)
 
 
+@pytest.mark.long
 def test_an_old_copy_that_spends_twice_raises_an_alarm(tmp_path, caplog):
     fast = {"listen": "127.0.0.1:0", "heartbeat_interval": 0.1, "reconnect_max": 0.1}
     with crdtsync.open(tmp_path / "a", name="a", **fast) as a:

@@ -198,6 +198,7 @@ def test_fast_and_slow_paths_agree(steps: list[Any], cache: int, on_disk: bool) 
         check_invariants(fast.store)
 
 
+@pytest.mark.long
 @COMPILED
 @pytest.mark.parametrize("fields", [1, 7, 8, 33_000])
 def test_a_record_writes_the_same_wal_bytes_on_both_paths(fields: int) -> None:

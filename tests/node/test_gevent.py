@@ -84,6 +84,7 @@ def test_patched_queues_need_patched_threads() -> None:
     assert "Use patch_all(thread=False, queue=False)." in run(REAL_THREADS.format(queue=True)).stderr
 
 
+@pytest.mark.long
 def test_with_real_threads_a_local_store_works_and_listening_is_refused() -> None:
     done = run(REAL_THREADS.format(queue=False))
     assert done.stdout == "1\n"

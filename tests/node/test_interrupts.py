@@ -149,6 +149,7 @@ with crdtsync.open(sys.argv[1]) as node:
 """
 
 
+@pytest.mark.long
 def test_an_interrupt_in_the_first_bulk_call_leaves_numpy_usable(tmp_path: Path) -> None:
     """That call imports numpy, which cannot be retried: "cannot load module more than once per process"."""
     command = [sys.executable, "-c", FIRST_BULK_CALL, tmp_path / "a"]
@@ -156,6 +157,7 @@ def test_an_interrupt_in_the_first_bulk_call_leaves_numpy_usable(tmp_path: Path)
     assert (done.stdout, done.stderr, done.returncode) == ("interrupted\n[2]\n", "", 0)
 
 
+@pytest.mark.long
 def test_no_finalizer_runs_on_the_thread_that_loads_numpy() -> None:
     """A finalizer there could wait for a lock held by the caller, which is itself waiting for that thread."""
     program = """
@@ -228,6 +230,7 @@ def test_a_signal_handler_may_close_the_node_during_a_sync_or_backup(
     assert open_node("a").pncounter("c").value == 1
 
 
+@pytest.mark.long
 def test_a_finalizer_may_close_the_node_at_interpreter_exit(tmp_path: Path) -> None:
     """Python finalizes it after stopping all other threads, possibly in the middle of work that `close` waits for."""
     program = """

@@ -41,6 +41,7 @@ def test_data_survives_a_reopen(open_node: Any) -> None:
     assert [item.key for item in node.items()] == ["c", "m"]
 
 
+@pytest.mark.long
 def test_a_second_open_is_refused(open_node: Any, tmp_path: Path) -> None:
     open_node()
     with pytest.raises(StoreInUse):

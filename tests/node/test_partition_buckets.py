@@ -41,6 +41,7 @@ def test_a_single_node_names_partitions_and_keeps_them(open_node: Callable[..., 
         assert again.bucket(P0).pncounter("n").value == total
 
 
+@pytest.mark.long
 def test_a_worker_uses_its_nodes_certificate_and_clients_find_its_buckets(tmp_path: Path) -> None:
     ours, theirs = write(tmp_path / "a", node_pair("a")), write(tmp_path / "b", node_pair("b"))
     tls = {"tls_ca": ours.tls_ca, "tls_cert": ours.tls_cert, "tls_key": ours.tls_key}

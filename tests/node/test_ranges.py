@@ -15,7 +15,6 @@ from crdtsync.datatypes.registry import everything_under
 from crdtsync.errors import InvalidKey, NotOffered
 from crdtsync.node import listings
 from crdtsync.service.scan import Scan
-from tests.lengths import first_few
 
 
 @pytest.fixture(params=["embedded", "remote"])
@@ -49,7 +48,8 @@ def fill(node: crdtsync.Node, rng: random.Random) -> None:
             node.delete(key)
 
 
-@pytest.mark.parametrize("seed", first_few(range(3)))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
 def test_random_ranges_agree_with_lookups(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(listings, "SLICE", [5, 20, 1000][seed])
     rng = random.Random(seed)

@@ -33,6 +33,7 @@ def keys_after(node, token):
         return sorted(change.key for change in iter(lambda: watcher.next(0), None))
 
 
+@pytest.mark.long
 def test_the_number_of_incarnations_is_unlimited_and_tokens_stay_short(node):
     for first in range(0, 200, 50):
         write_as_new_actors(node, range(first, first + 50))

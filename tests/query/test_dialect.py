@@ -137,6 +137,7 @@ def test_a_query_builds_the_json_that_sqlite_builds(pair: Pair, query: str) -> N
     assert column(node.sql(query)) == [json.loads(text) for (text,) in plain.execute(query)]
 
 
+@pytest.mark.long
 def test_a_mangled_query_gets_a_result_or_a_query_error(pair: Pair) -> None:
     node, rng, refused = pair[0], random.Random(1), 0
     words = [word for query in SAME_AS_SQLITE for word in query.replace("(", " ( ").replace(")", " ) ").split()]

@@ -21,7 +21,7 @@ import crdtsync
 from crdtsync.errors import BucketNotHeld, Closed, IndexFailed, QueryError
 from crdtsync.node.query_source import QuerySource
 from crdtsync.query import copies, engine, feed, tables
-from tests.lengths import long_seeds
+from tests.lengths import long_share
 from tests.node.test_edge import Site
 from tests.query.conftest import PRODUCTS, column
 from tests.security.support import until
@@ -61,6 +61,7 @@ def on_disk(path: Path) -> bytes:
     return b"".join(file.read_bytes() for file in (path / "query").iterdir())
 
 
+@pytest.mark.long
 def test_a_node_without_queries_loads_and_writes_nothing_for_them(tmp_path: Path) -> None:
     program = (
         "import sys, crdtsync\n"
@@ -138,6 +139,7 @@ def test_an_index_that_is_ahead_of_its_store_is_not_believed(tmp_path: Path) -> 
         assert column(node.sql(NAMES)) == ["Kettle", "Mug", "Rake"]
 
 
+@pytest.mark.long
 def test_a_killed_node_keeps_its_indexes_and_copies_again(tmp_path: Path, listed: list[str]) -> None:
     indexed_store(tmp_path)
     program = (
@@ -151,6 +153,7 @@ def test_a_killed_node_keeps_its_indexes_and_copies_again(tmp_path: Path, listed
     assert listed == ["product:"] * 2
 
 
+@pytest.mark.long
 def test_a_forked_child_leaves_the_index_alone(tmp_path: Path) -> None:
     program = """
 import gc, os, sys, crdtsync
@@ -383,7 +386,8 @@ def compare(node: crdtsync.Node) -> None:
     assert sums == expected
 
 
-@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 30))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [0, *long_share(range(1, 30))])
 def test_results_equal_those_over_items(site: Site, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Under random writes, deletions, replication, collection of tombstones and restarts."""
     rng = random.Random(seed)

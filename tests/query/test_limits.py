@@ -15,7 +15,6 @@ import crdtsync
 from crdtsync.errors import Closed, CrdtsyncError, QueryError, QueryTimeout, QueryTooLarge
 from crdtsync.query.database import Database
 from crdtsync.query.readers import Reader
-from tests.lengths import first_few
 from tests.query.conftest import ENDLESS, PRODUCTS, column
 from tests.security.support import until
 
@@ -90,7 +89,8 @@ def test_a_query_stops_at_its_memory_limit(query: str) -> None:
         assert column(node.sql("select 1")) == [1]
 
 
-@pytest.mark.parametrize("call", first_few(["json_group_array(text)", "json_group_object(x, text)"]))
+@pytest.mark.long
+@pytest.mark.parametrize("call", ["json_group_array(text)", "json_group_object(x, text)"])
 def test_a_json_aggregate_does_not_grow_past_the_memory_limit(call: str) -> None:
     """SQLite's own check its length only at the end. This one would have 200 MB by then."""
     program = """

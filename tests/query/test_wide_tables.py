@@ -21,6 +21,7 @@ def wide():
         yield node
 
 
+@pytest.mark.long
 def test_conditions_and_texts(wide):
     anywhere, everywhere = " or ".join(f"{name} like :word" for name in NAMES), " = 'a' and ".join(NAMES)
     assert column(wide.sql(f"select _key from text where {anywhere}", {"word": "%oak%"})) == ["2"]

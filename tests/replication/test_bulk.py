@@ -68,6 +68,7 @@ def test_queue_smaller_than_a_row_still_makes_progress() -> None:
     cluster.until(cluster.equal, 10.0)
 
 
+@pytest.mark.long
 def test_small_write_does_not_wait_for_the_backlog() -> None:
     cluster, writer, reader = with_backlog(80, 100 * KIB, 400 * KIB)
     cluster.run(5.0)
@@ -76,6 +77,7 @@ def test_small_write_does_not_wait_for_the_backlog() -> None:
     assert not cluster.equal()
 
 
+@pytest.mark.long
 def test_buffered_pushes_do_not_block_their_base() -> None:
     """A peer is pushed more than the in-flight limit, on top of events that it is wrongly assumed to have."""
     cluster, (writer, _, third) = mesh(3)
@@ -99,6 +101,7 @@ def presence(txn: Txn) -> bytes:
     return kernels.presence_add(None, *txn.next_event())
 
 
+@pytest.mark.long
 def test_joiner_is_served_while_a_member_catches_up_slowly() -> None:
     cluster, _, _ = with_backlog(60, 600 * KIB, 500 * KIB)
     cluster.run(3.0)

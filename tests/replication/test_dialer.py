@@ -71,6 +71,7 @@ def test_departed_node_is_dialed_rarely(evicted: bool) -> None:
     assert nodes[0].dialled == [nodes[2].address]  # an explicit join dials immediately
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("both", [False, True])
 def test_mutually_evicted_halves_meet_after_one_leaves_and_rejoins(both: bool) -> None:
     cluster, (n0, n1) = mesh(2)  # n1 has n0 as its seed
@@ -94,6 +95,7 @@ def test_mutually_evicted_halves_meet_after_one_leaves_and_rejoins(both: bool) -
     cluster.until(lambda: linked(n0, n1) or linked(p, k), PATIENCE)
 
 
+@pytest.mark.long
 def test_departed_seed_rejoins_at_its_address_after_the_others_moved() -> None:
     cluster, (n0, n1, n2) = mesh(3)
     seed = n0.address
@@ -130,6 +132,7 @@ def test_hinted_member_unknown_to_the_sponsor_is_found() -> None:
     cluster.until(lambda: linked(j, x), PATIENCE)
 
 
+@pytest.mark.long
 def test_peers_back_off_when_every_link_hits_the_same_fault() -> None:
     """Each link is briefly established, which must not reset the backoff."""
     cluster, (n0, n1) = mesh(2)
@@ -166,6 +169,7 @@ def test_rejoined_node_is_dialed_promptly_again() -> None:
     assert n0.engine.dialer.targets[n2.address].next_at - cluster.now <= n0.config.reconnect_max
 
 
+@pytest.mark.long
 def test_moved_node_does_not_dial_its_old_address() -> None:
     cluster, nodes = mesh(3)
     nodes[2].kill()
@@ -179,6 +183,7 @@ def test_moved_node_does_not_dial_its_old_address() -> None:
     assert fresh.dialled == []
 
 
+@pytest.mark.long
 def test_few_survivors_of_a_large_cluster_find_each_other() -> None:
     """A node must rotate its targets, because the few that it picked first may all be down."""
     cluster, nodes = mesh(13, **SPARSE)
@@ -214,6 +219,7 @@ def test_halves_of_a_large_cluster_meet_although_all_have_enough_links(moved: bo
     cluster.until(lambda: len(components(nodes)) == 1)
 
 
+@pytest.mark.long
 def test_joiner_of_a_large_cluster_dials_few_members_and_no_old_addresses() -> None:
     """It must stop dialing the addresses that its sponsor gave as hints."""
     cluster, nodes = mesh(9, **SPARSE)
@@ -292,6 +298,7 @@ def test_joiner_dials_a_dead_members_address_only_once() -> None:
     assert sorted(joiner.dialled) == [n0.address, n2.address]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [2, 3])
 def test_node_is_found_at_its_address_after_another_answered_there(count: int) -> None:
     """The others have moved, so it cannot dial them. With two nodes, the address led the other node to itself."""
@@ -405,6 +412,7 @@ def test_joiners_may_reach_each_other_first_through_a_service_address() -> None:
     cluster.until(lambda: one.engine.state == two.engine.state == "member", 25.0)
 
 
+@pytest.mark.long
 def test_resyncing_nodes_may_reach_each_other_first_through_a_service_address() -> None:
     """The only member, which notified them of their eviction, has moved since."""
     cluster, (n0, n1, n2) = mesh(3)
@@ -461,6 +469,7 @@ def test_node_with_enough_links_stops_dialing_a_service_address() -> None:
     assert sum(node.dialled.count(SERVICE) for node in nodes) < 5
 
 
+@pytest.mark.long
 def test_bootstrap_link_is_not_replaced_during_a_long_join() -> None:
     """A dead member's address also leads to the sponsor, and would otherwise be retried every minute."""
     cluster, (n0, n1, n2) = mesh(3, part_bytes=1024)

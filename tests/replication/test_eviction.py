@@ -314,6 +314,7 @@ def has_state(state: str) -> Callable[[Iterable[MemberRecord]], bool]:
     return lambda records: any(record.state == state for record in records)
 
 
+@pytest.mark.long
 def test_proposal_is_withdrawn_once_the_disk_has_space(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the proposer stays bound until it restarts, and can neither vote, leave nor propose."""
     cluster, nodes = mesh(4)

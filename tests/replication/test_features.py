@@ -101,6 +101,7 @@ def test_features_are_not_in_the_digest_and_survive_a_relay_that_drops_them() ->
 # ---- learning members' features
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [{}, SPARSE], ids=["full mesh", "sparse"])
 def test_joins_and_restarts_of_new_nodes_never_refuse_a_write(
     settings: dict[str, int], monkeypatch: pytest.MonkeyPatch
@@ -142,6 +143,7 @@ def test_a_write_is_refused_while_a_member_is_old_also_after_a_restart() -> None
     }  # fmt: skip
 
 
+@pytest.mark.long
 def test_members_without_a_link_to_the_old_node_follow_its_upgrade_and_downgrade() -> None:
     cluster, nodes = mesh(12, **SPARSE)
     old = join_old(cluster, nodes[0])
@@ -247,6 +249,7 @@ def test_an_evicted_old_node_cannot_resync_before_it_is_upgraded() -> None:
     cluster.until(lambda: old.engine.state == "member" and cluster.equal())
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("small_steps")
 @pytest.mark.parametrize("sponsor", ["n0", "old"])
 def test_a_private_store_with_new_rows_joins_only_after_the_upgrade(sponsor: str) -> None:
@@ -269,6 +272,7 @@ def test_a_private_store_with_new_rows_joins_only_after_the_upgrade(sponsor: str
 # ---- unsupported rows that exist despite the checks
 
 
+@pytest.mark.long
 def test_a_joiner_that_was_admitted_before_the_rows_arrived_is_refused_and_expires() -> None:
     cluster, (sponsor, writer) = mesh(2)
     cluster.cut("n0", "n1")
@@ -286,6 +290,7 @@ def test_a_joiner_that_was_admitted_before_the_rows_arrived_is_refused_and_expir
     assert "cannot read" in refusals(old)[0] and not old.rows()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("transfer_bytes_max", [4096, 2**20], ids=["snapshot", "delta"])
 def test_a_downgraded_member_is_sent_only_the_buckets_that_it_can_read(transfer_bytes_max: int) -> None:
     cluster, (node, member) = mesh(2, transfer_bytes_max=transfer_bytes_max)

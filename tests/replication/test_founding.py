@@ -40,6 +40,7 @@ def formed(nodes: list[Node]) -> bool:
     return all(node.engine.state == "member" for node in nodes) and len(clusters(nodes)) == 1
 
 
+@pytest.mark.long
 def test_nodes_wait_for_the_last_one_and_say_so() -> None:
     cluster = Cluster()
     a, b, c = nodes = machines(cluster, "abc", 3)

@@ -142,6 +142,7 @@ def test_delta_too_large_for_a_push_is_pulled_in_chunks() -> None:
     assert len(sent(cluster, m.Pull)) == 1
 
 
+@pytest.mark.long
 def test_sparse_mesh_pushes_to_a_few_peers_and_reaches_all() -> None:
     cluster, nodes = mesh(12, full_mesh_max=4)
     before = cluster.now
@@ -189,6 +190,7 @@ def test_member_list_is_omitted_for_a_peer_that_has_the_same() -> None:
     assert announced(cluster) and not any(announce.members for announce in announced(cluster))
 
 
+@pytest.mark.long
 def test_peer_without_digests_is_always_sent_the_member_list(monkeypatch: pytest.MonkeyPatch) -> None:
     """An older version has no digests, so it needs the member list with every version vector."""
     monkeypatch.setattr(Roster, "digest", 0)

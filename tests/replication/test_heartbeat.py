@@ -46,6 +46,7 @@ def test_reported_durable_vector_never_exceeds_the_reported_vector(read: str, mo
     check(announcements[0], node.config)
 
 
+@pytest.mark.long
 def test_vectors_too_large_for_one_frame_are_split() -> None:
     """An oversized frame would never be sent. This covers new links, full heartbeats and relayed ones."""
     cluster, nodes = mesh(3)

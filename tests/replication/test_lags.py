@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from crdtsync.replication.sync.lag import MARKS, LagTracker
 from tests.replication.cluster import BUCKET
 from tests.replication.test_eviction import evict
@@ -70,6 +72,7 @@ def test_version_vector_that_goes_back_resets_the_marks() -> None:
     assert peer.seconds(6.5) == 0.5 and len(lags._marks) == 1
 
 
+@pytest.mark.long
 def test_absent_member_lags_and_holds_back_the_stable_vector() -> None:
     cluster, nodes = mesh(3)
     first = nodes[0]

@@ -35,6 +35,7 @@ def values(node: Node) -> int:
     return len(kernels.row_payloads(image))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("transfer_bytes_max", [64 * 1024 * KIB, 1024 * KIB], ids=["at once", "as a scan"])
 def test_all_concurrent_values_of_a_register_reach_every_node(transfer_bytes_max: int) -> None:
     cluster, nodes = mesh(6, cluster=SMALL, transfer_bytes_max=transfer_bytes_max)
@@ -47,6 +48,7 @@ def test_all_concurrent_values_of_a_register_reach_every_node(transfer_bytes_max
     assert not any(node.engine.ctx.counters["peer_faults"] for node in nodes)
 
 
+@pytest.mark.long
 def test_joiner_receives_a_row_larger_than_a_chunk() -> None:
     cluster, nodes = mesh(6, cluster=SMALL)
     contest(cluster, nodes)

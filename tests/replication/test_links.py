@@ -32,6 +32,7 @@ def test_one_seed_address_yields_a_full_mesh() -> None:
     assert all(sorted(node.engine.reachable()) == sorted({n.name for n in nodes} - {node.name}) for node in nodes)
 
 
+@pytest.mark.long
 def test_two_that_dial_each_other_at_once_keep_one_link() -> None:
     cluster, nodes = mesh(2)
     for link in list(cluster.ends):
@@ -170,6 +171,7 @@ def clone_with_later_incarnation() -> tuple[Cluster, list[Node], Node]:
     return cluster, nodes, clone
 
 
+@pytest.mark.long
 def test_node_recovers_after_a_clone_with_a_later_incarnation_dies() -> None:
     cluster, nodes, clone = clone_with_later_incarnation()
     clone.kill()
@@ -184,6 +186,7 @@ def test_node_recovers_after_a_clone_with_a_later_incarnation_dies() -> None:
     cluster.until(lambda: all(not node.rows() for node in nodes), 30.0)
 
 
+@pytest.mark.long
 def test_node_replaces_the_address_of_a_dead_clone_with_a_later_incarnation() -> None:
     cluster, nodes, clone = clone_with_later_incarnation()
     clone.engine.set_address("clone:7400")
@@ -237,6 +240,7 @@ def test_link_opened_by_a_stale_hello_is_closed(own_comes: bool) -> None:
     assert nodes[0].engine.ctx.counters["hellos_outdated"] == 1
 
 
+@pytest.mark.long
 def test_linked_peer_takes_a_higher_number_than_an_incarnation_that_is_heard_of_late() -> None:
     """As after a wipe with a clock that was set back. Otherwise its deltas would be dropped as old for ever."""
     cluster, nodes = mesh(2)

@@ -130,6 +130,7 @@ def test_leave_waits_until_the_last_writes_are_durable_elsewhere() -> None:
     cluster.until(lambda: nodes[0].engine.state == "left")
 
 
+@pytest.mark.long
 def test_a_member_leaves_while_others_write() -> None:
     """The leave must not wait for a pause in the writes that the node keeps receiving."""
     cluster, nodes = mesh(3)
@@ -309,6 +310,7 @@ def test_resync_continues_after_a_crash() -> None:
     cluster.until(cluster.equal)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("crash", [False, True])
 def test_old_data_stays_readable_until_the_resync_completes(crash: bool) -> None:
     cluster, nodes = mesh(3)
@@ -396,6 +398,7 @@ def test_status_reports_every_peer() -> None:
     assert msgspec.json.encode(status)  # the status contains only plain values
 
 
+@pytest.mark.long
 def test_empty_node_cannot_take_the_name_of_a_member_connected_elsewhere() -> None:
     """The sponsor has no link to the running member. Admitting the newcomer would displace that member."""
     cluster, nodes = mesh(9, **SPARSE)
@@ -507,6 +510,7 @@ def joining_through_n2(cluster: Cluster, nodes: list[Node]) -> Node:
     return joiner
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["leaves", "evicted"])
 def test_joiner_whose_sponsor_is_gone_expires(how: str) -> None:
     cluster, nodes = mesh(3, joining_expiry=10.0)
@@ -528,6 +532,7 @@ def test_joiner_whose_sponsor_is_gone_expires(how: str) -> None:
     assert not any(kernels.row_dead(image) for node in nodes[:2] for _, image in node.rows())
 
 
+@pytest.mark.long
 def test_dead_joiner_expires_in_a_sparse_mesh() -> None:
     cluster, nodes = mesh(13, joining_expiry=10.0, **SPARSE)
     cluster.lose = lambda one, two, message: (

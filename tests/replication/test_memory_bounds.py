@@ -38,6 +38,7 @@ def aborts(cluster: Cluster, code: str) -> int:
     return sum(isinstance(message, m.Abort) and message.code == code for _, _, message in cluster.sent)
 
 
+@pytest.mark.long
 def test_pushes_are_refused_until_a_checkpoint_frees_memory() -> None:
     cluster, (writer, reader) = mesh(2, dirty_bytes_max=20_000)
     for number in range(200):
@@ -200,6 +201,7 @@ def served(server: Node) -> list[str]:
     return [one.peer.node for one in server.engine.transfers.served.values() if one.parts]
 
 
+@pytest.mark.long
 def test_delta_that_many_peers_lack_is_read_once() -> None:
     cluster, server, readers = lacking(5, alike=True)
     most = 0
@@ -211,6 +213,7 @@ def test_delta_that_many_peers_lack_is_read_once() -> None:
     assert server.engine.ctx.counters["pulls_put_off"] == 0
 
 
+@pytest.mark.long
 def test_peers_that_need_different_deltas_take_turns() -> None:
     cluster, server, readers = lacking(5, alike=False, served_bytes_max=1)
     most = 0
@@ -291,6 +294,7 @@ def test_end_of_a_snapshot_does_not_wait_for_delta_memory() -> None:
     assert unsent(server) > 0, "the slow transfer is still running"
 
 
+@pytest.mark.long
 def test_empty_replicas_stop_waiting_when_delta_memory_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two empty peers arrive during a read for a third. They must not wait to share a read that never starts."""
     monkeypatch.setattr(transfers, "SLICE_PAUSE", 0.05)
@@ -312,6 +316,7 @@ def test_empty_replicas_stop_waiting_when_delta_memory_is_full(monkeypatch: pyte
     )
 
 
+@pytest.mark.long
 def test_slow_peer_leaves_delta_memory_for_others() -> None:
     """A slow peer that is far behind on many buckets must not block others that need more than one chunk."""
     cluster, (server, slow, fast) = mesh(3, part_bytes=1024, served_bytes_max=30_000)

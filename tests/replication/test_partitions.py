@@ -70,6 +70,7 @@ def test_partitions_and_a_version_without_them_exclude_each_other(monkeypatch):
     assert "does not support" in a.engine.handshake.placement_refusal("old", older).text
 
 
+@pytest.mark.long
 def test_workers_have_no_vote_and_are_evicted_with_their_node():
     workers = {f"a~worker-{number}": [P0] for number in (2, 3, 4)}
     cluster, (a, b, c, *children) = placed(a=None, b=["*", P0], c=None, **workers)

@@ -9,9 +9,11 @@ import pytest
 
 from crdtsync.errors import LastHolder, MembershipMisuse
 from crdtsync.kernels import row_dead
-from tests.lengths import first_few, long_seeds
+from tests.lengths import long_share
 
 from .placed import hold, leave, placed, restart, settle
+
+pytestmark = pytest.mark.long
 
 BUCKETS = ("a1", "a2", "b1", "c")
 PATTERNS = ("*", "a*", "a1", "a2", "b*", "c")
@@ -64,12 +66,11 @@ def run(seed: int) -> None:
     cluster.until(lambda: not any(row_dead(image) for node in members for b in BUCKETS for _, image in node.rows(b)))
 
 
-@pytest.mark.parametrize("seed", first_few(range(3)))
+@pytest.mark.parametrize("seed", range(3))
 def test_random_changes_lose_nothing(seed):
     run(seed)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", long_seeds(range(3, 300)))
+@pytest.mark.parametrize("seed", long_share(range(3, 300)))
 def test_many_random_changes_lose_nothing(seed):
     run(seed)

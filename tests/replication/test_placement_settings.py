@@ -120,6 +120,7 @@ def test_bad_patterns_change_nothing(bad):
     assert a.engine.holds_all
 
 
+@pytest.mark.long
 def test_patterns_that_would_overfill_the_member_list_are_refused():
     cluster, (a, b) = placed(a=None, b=None)
     many = tuple(f"{number:064}" for number in range(256))

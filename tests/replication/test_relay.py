@@ -11,6 +11,7 @@ from tests.replication.cluster import BUCKET, SPARSE, no_room
 from tests.replication.test_gossip import mesh, sent
 
 
+@pytest.mark.long
 def test_relayed_vector_of_a_new_member_counts_once_its_record_is_stored(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -32,6 +33,7 @@ def test_relayed_vector_of_a_new_member_counts_once_its_record_is_stored(
     assert nodes[0].rows() == []
 
 
+@pytest.mark.long
 def test_relay_state_of_earlier_incarnations_is_dropped() -> None:
     """A link may outlive many incarnations of a third node."""
     cluster, nodes = mesh(3)
@@ -47,6 +49,7 @@ def test_relay_state_of_earlier_incarnations_is_dropped() -> None:
     assert len(link.relayed) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("changes", [1, 17])  # within the history of member lists, and beyond it
 def test_relayed_vector_counts_although_the_member_list_has_changed(changes: int) -> None:
     """The relay omits the list, because n0 had the same one. Each new link makes n0 send its current list."""
@@ -160,6 +163,7 @@ def test_heartbeat_from_before_a_resync_does_not_count_at_a_restarted_sponsor() 
     assert len(nodes[1].rows()) == 1, "n2 has not seen the removal"
 
 
+@pytest.mark.long
 def test_gc_does_not_wait_for_events_lost_in_a_restore() -> None:
     """n0 learns of n2's new incarnation only through n1, and an event that n2 had reported no longer exists."""
     cluster, nodes = mesh(3)

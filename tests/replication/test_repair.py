@@ -55,6 +55,7 @@ def test_node_resyncs_when_its_corrupt_rows_are_too_large_to_repair(
     assert sum(one.engine.ctx.counters["repairs_too_large"] for one in nodes) >= 2, "each of the others was asked"
 
 
+@pytest.mark.long
 def test_node_resyncs_when_no_connected_peer_can_repair_it() -> None:
     """In a sparse mesh it cannot wait until it has asked every member."""
     cluster, nodes = mesh(9, cluster=SMALL, **SPARSE)
@@ -71,6 +72,7 @@ def test_corrupt_rows_that_fit_in_a_message_are_repaired() -> None:
     assert (node.engine.state, node.engine.ctx.counters["rows_repaired"]) == ("member", 2)
 
 
+@pytest.mark.long
 def test_repair_with_a_slow_transfer_completes() -> None:
     cluster, (server, reader) = mesh(2)
     cluster.cut("n0", "n1")

@@ -26,7 +26,7 @@ from tests.lengths import long_cases
 from tests.replication.cluster import BUCKET
 from tests.storage.helpers import NOW, batch, bucket_of, check_invariants, config, run_scenarios
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 NEVER = 2**62
 # Verdicts that invalidate the staged rows.
@@ -370,6 +370,5 @@ def test_random_faults_end_in_convergence() -> None:
     assert all(counts[what] >= 10 for what in wanted), counts
 
 
-@pytest.mark.long
 def test_random_faults_end_in_convergence_on_many_seeds() -> None:
     run_scenarios(run_world, range(140, 140 + long_cases(9860)))

@@ -117,6 +117,7 @@ def test_resyncing_node_does_not_fall_behind_the_gc_horizon() -> None:
     assert nodes[2].engine.ctx.counters["started_over"] == 1
 
 
+@pytest.mark.long
 def test_gc_does_not_wait_for_events_lost_with_a_disk() -> None:
     """n0 hears of n2 only through n1. n2 had reported an event that was then lost with its disk."""
     cluster, nodes = mesh(3)
@@ -137,6 +138,7 @@ def test_gc_does_not_wait_for_events_lost_with_a_disk() -> None:
     wait_for_gc(cluster, nodes[0])
 
 
+@pytest.mark.long
 def test_unchanged_vector_is_relayed_again_after_a_resync() -> None:
     """n0 hears of n2 only through n1. n2 resyncs to the same version vector, which n0 must be sent again."""
     cluster, nodes = mesh(4)
@@ -157,6 +159,7 @@ def test_unchanged_vector_is_relayed_again_after_a_resync() -> None:
     assert nodes[0].rows() == []
 
 
+@pytest.mark.long
 def test_vector_reported_before_a_resync_does_not_block_gc() -> None:
     """c hears of b only through a, and must discard what b reported before its resync."""
     cluster, (a, b, c) = mesh(3)
@@ -191,6 +194,7 @@ def evict_node_that_is_ahead(cluster: Cluster, a: Node, c: Node) -> None:
     cluster.run(3.0)
 
 
+@pytest.mark.long
 def test_resyncing_node_holds_back_gc_whatever_it_reported_before() -> None:
     cluster, (a, b, c) = mesh(3)
     for number in range(500):
@@ -207,6 +211,7 @@ def test_resyncing_node_holds_back_gc_whatever_it_reported_before() -> None:
     assert b.engine.ctx.counters["starting_over"] == 1
 
 
+@pytest.mark.long
 def test_resync_by_snapshot_resurrects_nothing() -> None:
     """If a counted b's vector from before the resync, it would collect a removal that b then misses forever."""
     cluster, (a, b, c) = mesh(3, part_bytes=1024, transfer_bytes_max=4096)
@@ -229,6 +234,7 @@ def test_resync_by_snapshot_resurrects_nothing() -> None:
     assert cluster.equal()
 
 
+@pytest.mark.long
 def test_staged_snapshot_in_a_restored_backup_resurrects_nothing() -> None:
     """For one bucket, the backup has only a staged snapshot without its final delta."""
     cluster, (server, reader) = mesh(2, part_bytes=1024, transfer_bytes_max=4096)
@@ -334,6 +340,7 @@ def test_joiner_does_not_wait_for_an_evicted_sponsor() -> None:
     cluster.until(lambda: joiner.engine.state == "member", 120.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("linked", [True, False])
 def test_full_disk_during_a_peers_resync_does_not_block_gc(linked: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """n0 cannot store n2's new record until after it has received n2's version vectors, which are sent only once."""

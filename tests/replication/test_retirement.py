@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from crdtsync import kernels
 from crdtsync.replication import messages as m
 from crdtsync.replication import retirement
@@ -52,6 +54,7 @@ def restart(node: Node) -> None:
     node.start()
 
 
+@pytest.mark.long
 def test_one_author_retires_folds_and_collects_without_waiting_for_heartbeats() -> None:
     cluster, nodes = mesh(3, retire_after=4)
     cluster.cut("n0", "n2")
@@ -69,6 +72,7 @@ def test_one_author_retires_folds_and_collects_without_waiting_for_heartbeats() 
     assert not any(node.engine.ctx.counters["peer_faults"] for node in nodes)
 
 
+@pytest.mark.long
 def test_it_also_completes_in_a_partial_mesh() -> None:
     cluster, nodes = mesh(7, retire_after=4, **SPARSE)
     count(nodes[5], 6)

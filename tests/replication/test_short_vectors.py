@@ -51,6 +51,7 @@ def retired_mesh(**settings):
     return cluster, nodes, marker
 
 
+@pytest.mark.long
 def test_messages_name_only_the_marker_and_later_writers():
     cluster, nodes, marker = retired_mesh()
     nodes[2].add("k", "new")
@@ -114,6 +115,7 @@ def test_an_old_copy_resyncs_and_rescues_nothing_that_the_cluster_has(name):
     assert copy.store.counters["rows_rescued"] == 0 and "k/n1-2-0" not in copy.live()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("row", ["element", "retirement"])
 def test_a_corrupt_row_of_a_retired_actor_is_repaired(row):
     cluster, nodes, marker = retired_mesh()

@@ -271,6 +271,7 @@ def test_abort_of_one_transfer_does_not_end_another_with_the_same_id() -> None:
     assert not a.engine.ctx.counters["transfer_timeouts"] + b.engine.ctx.counters["transfer_timeouts"]
 
 
+@pytest.mark.long
 def test_snapshot_completes_under_continuous_writes() -> None:
     cluster, server, reader = behind(count=2000, transfer_bytes_max=20_000)
     cluster.rate = 100_000.0
@@ -298,6 +299,7 @@ def follow_up(cluster: Cluster, server: Node, reader: Node, count: int) -> None:
         server.add("w", f"{number}".ljust(100))
 
 
+@pytest.mark.long
 def test_catch_up_after_a_snapshot_is_chunked() -> None:
     """A thousand rows in one message would exceed the link's timeout on every attempt."""
     cluster, server, reader = behind(count=200, transfer_bytes_max=20_000, connect_timeout=0.5)
@@ -353,6 +355,7 @@ def test_staged_snapshot_survives_an_aborted_pull() -> None:
     assert [part.number for part in parts if not part.number and not part.base] == [0]  # the snapshot never restarted
 
 
+@pytest.mark.long
 def test_vector_reported_during_a_transfer_is_remembered() -> None:
     """The transfer's version vector dates from its start. An event that the sender got since must not count as lost."""
     cluster, server, reader = behind(count=3000)

@@ -99,6 +99,7 @@ def test_a_node_with_an_expired_certificate_is_not_ready(tmp_path: Path, monkeyp
         assert alive and not ready and "expired" in reason
 
 
+@pytest.mark.long
 def test_a_node_whose_certificate_is_rejected_is_not_ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def install(ca: str) -> Paths:
         return write(tmp_path / "b", node_pair("b", ca), "test", "new")

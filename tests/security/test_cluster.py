@@ -13,6 +13,7 @@ from crdtsync.security.keypair import Paths
 from tests.security.support import agree, closing, node_pair, open_node, settings, until, write
 
 
+@pytest.mark.long
 def test_three_nodes_replicate_over_tls(tmp_path: Path) -> None:
     with closing([]) as nodes:
         for name in ("n1", "n2", "n 3/ü"):
@@ -29,6 +30,7 @@ def test_three_nodes_replicate_over_tls(tmp_path: Path) -> None:
         assert status["unreachable"] == {}
 
 
+@pytest.mark.long
 def test_links_are_renewed_after_a_certificate_change(tmp_path: Path) -> None:
     with closing([]) as nodes:
         nodes.append(open_node(write(tmp_path / "1", node_pair("n1"))))
@@ -42,6 +44,7 @@ def test_links_are_renewed_after_a_certificate_change(tmp_path: Path) -> None:
         until(lambda: nodes[0].pncounter("x").value == 1, "the write arrives")
 
 
+@pytest.mark.long
 def test_links_and_diagnoses_go_through_a_proxy(tmp_path: Path) -> None:
     with Proxy(connect=True) as proxy, closing([]) as nodes:
         via_proxy = {"connect_proxy": proxy.address}

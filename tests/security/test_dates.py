@@ -13,7 +13,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 import crdtsync
 from crdtsync.errors import CertificateError, Offline
 from crdtsync.security.issue import Pair
-from tests.lengths import first_rows
 from tests.security.support import QUICK, authority, edge_pair, node_pair, open_node, settings, until, write
 
 DAY = 86_400
@@ -44,9 +43,10 @@ class Till:
         return crdtsync.open(self._folder / "data", role="edge", join=self._server, **given)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("file", "dates", "reason"),
-    first_rows([("tls_cert", EXPIRED, "expired"), ("tls_cert", EARLY, "not valid before"), ("tls_ca", EXPIRED, "CA")]),
+    [("tls_cert", EXPIRED, "expired"), ("tls_cert", EARLY, "not valid before"), ("tls_ca", EXPIRED, "CA")],
 )
 def test_it_sells_offline_and_links_after_a_renewal(
     tmp_path: Path, file: str, dates: tuple[float, float], reason: str
@@ -68,6 +68,7 @@ def test_it_sells_offline_and_links_after_a_renewal(
             assert till.status()["tls"]["last_error"] == ""
 
 
+@pytest.mark.long
 def test_it_links_when_the_clock_reaches_the_certificates_dates(tmp_path: Path) -> None:
     with open_node(write(tmp_path / "a", node_pair("a")), edge_roles=ROLES) as server:
         device = Till(tmp_path, server.address)

@@ -52,6 +52,7 @@ def test_a_node_opens_only_with_a_certificate_of_its_role(tmp_path: Path) -> Non
         open_node(write(tmp_path / "node", node_pair("a")), role="edge", join="127.0.0.1:1")
 
 
+@pytest.mark.long
 def test_it_is_refused_by_the_data_and_admin_ports(tmp_path: Path) -> None:
     edge = settings(write(tmp_path / "edge", edge_pair("t1", "till")))
     with open_node(write(tmp_path / "a", node_pair("a"))) as node, crdtsync.serve(node, admin="127.0.0.1:0") as server:

@@ -45,6 +45,7 @@ def test_a_role_limits_the_buckets(tmp_path: Path) -> None:
                 till.bucket(bucket).gcounter("n").increment()
 
 
+@pytest.mark.long
 def test_the_server_refuses_writes_made_under_a_right_that_it_has_withdrawn(tmp_path: Path) -> None:
     mine, files = settings(write(tmp_path / "a", node_pair("a"))), write(tmp_path / "17", edge_pair("17", "till"))
 
@@ -61,6 +62,7 @@ def test_the_server_refuses_writes_made_under_a_right_that_it_has_withdrawn(tmp_
         assert (list(result.blocked), result.pending, server.bucket("catalog").get("n")) == (["catalog"], 1, None)
 
 
+@pytest.mark.long
 def test_an_unknown_role_is_refused(tmp_path: Path) -> None:
     files = write(tmp_path / "17", edge_pair("17", "scale"))
     with open_node(write(tmp_path / "a", node_pair("a")), edge_roles=ROLES) as server:

@@ -60,6 +60,7 @@ def test_plaintext_node_cannot_join_a_tls_node(tmp_path: Path) -> None:
         until(lambda: node.status()["counters"].get("tls_handshakes_failed"), "the server counts the failed handshake")
 
 
+@pytest.mark.long
 def test_node_from_another_ca_cannot_join(tmp_path: Path) -> None:
     with closing([open_node(write(tmp_path / "1", node_pair("n1")))]) as (node,):
         untrusted = write(tmp_path / "2", node_pair("n2", "other"), "other")

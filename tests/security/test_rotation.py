@@ -87,6 +87,7 @@ def test_certificates_and_cas_are_rotated_under_writes(tmp_path: Path) -> None:
         assert all("next" in node.status()["tls"]["issuer"] for node in nodes)
 
 
+@pytest.mark.long
 def test_node_that_keeps_the_old_ca_is_cut_off(tmp_path: Path) -> None:
     with closing([]) as nodes:
         start_cluster(tmp_path, nodes)
@@ -139,6 +140,7 @@ def test_open_connection_does_not_outlast_a_ca_rotation(tmp_path: Path) -> None:
                 done.set()
 
 
+@pytest.mark.long
 def test_expired_certificate_ends_its_links(tmp_path: Path) -> None:
     with closing([]) as nodes:
         nodes.append(open_node(write(tmp_path / "n1", node_pair("n1")), connection_age_max=0.2))

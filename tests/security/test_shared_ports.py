@@ -101,6 +101,7 @@ def test_a_certificate_without_the_host_name_is_explained(tmp_path: Path) -> Non
     assert (found.code, "--host localhost" in found.hint) == ("wrong_name", True)
 
 
+@pytest.mark.long
 def test_a_client_names_the_host_and_still_verifies_the_node(tmp_path: Path) -> None:
     given: Any = settings(write(tmp_path / "c", client_pair("c")))
     with (

@@ -19,6 +19,7 @@ TEXT = (ROOT / "docs/reference/grpc.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", range(len(EXAMPLES)))
 def test_examples_run(number: int) -> None:
     code = [sys.executable, "-W", "error", "-c", EXAMPLES[number]]

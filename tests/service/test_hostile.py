@@ -219,6 +219,7 @@ def assert_rejected(node: crdtsync.Node, caller: Caller, method: str, request: A
     assert node.local.store.counters[counter] == before + 1
 
 
+@pytest.mark.long
 def test_every_bad_request_gets_its_error_and_changes_nothing(node: crdtsync.Node, caller: Caller) -> None:
     before = populate(node)
     for text, method, request, name in CASES:
@@ -248,6 +249,7 @@ def test_case_count_meets_the_minimum() -> None:
 RANDOM = 200
 
 
+@pytest.mark.long
 def test_random_bytes_change_nothing(node: crdtsync.Node, caller: Caller) -> None:
     before, rng = populate(node), random.Random(5)
     for number in range(RANDOM):
@@ -311,6 +313,7 @@ TRANSPORT = [
 ]  # fmt: skip
 
 
+@pytest.mark.long
 def test_requests_rejected_by_grpc_never_reach_the_node(node: crdtsync.Node, server: crdtsync.Server) -> None:
     before = populate(node)
     options = {"grpc.max_send_message_length": -1, "grpc.max_metadata_size": 1 << 20,

@@ -99,6 +99,7 @@ def test_a_closed_node_is_not_served() -> None:
     server.stop()
 
 
+@pytest.mark.long
 def test_missing_packages_error_names_the_extra_to_install() -> None:
     code = (
         "import sys; sys.modules['grpc_health'] = None; import crdtsync\n"

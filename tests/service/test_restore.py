@@ -103,6 +103,7 @@ def test_merge_continues_after_its_caller_is_killed(tmp_path: Path) -> None:
         assert restore.merged and not restore.received()
 
 
+@pytest.mark.long
 def test_stop_waits_for_a_detached_merge(tmp_path: Path) -> None:
     with restoring(tmp_path) as restore:
         until(restore.begun.is_set, SECONDS)

@@ -294,6 +294,7 @@ def count_failed_reads(path: Path, count: int) -> int:
     return failed
 
 
+@pytest.mark.long
 def test_a_node_never_misreads_a_block_with_a_flipped_bit(tmp_path: Path) -> None:
     """The table is not verified at open, so the readers themselves have to notice."""
     with crdtsync.open(tmp_path / "sound") as node:

@@ -155,6 +155,7 @@ def test_commits_between_steps_reach_the_copy(tmp_path: Path, seed: int, monkeyp
                 assert list(snapshot.range(name, b"")) == list(model.snapshot().range(name, b""))
 
 
+@pytest.mark.long
 def test_writers_and_checkpoints_continue(tmp_path: Path) -> None:
     stop, counts = threading.Event(), [0, 0]
 
@@ -203,6 +204,7 @@ def test_a_backup_keeps_reading_the_old_file(tmp_path: Path) -> None:
         assert other.digest() == digest
 
 
+@pytest.mark.long
 def test_a_kill_at_any_line_loses_nothing(store: Store, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A copy of the directory is what a kill would leave. One is taken whenever a line has changed the files."""
     rng, images, seen, state = random.Random(1), [], [None], [state_of(store)]

@@ -43,6 +43,7 @@ def pair(**settings: object) -> tuple[Store, Store]:
     return stores
 
 
+@pytest.mark.long
 def test_random_histories_converge_with_checkpoints_and_crashes() -> None:
     for seed in range(15):
         rng = random.Random(seed)

@@ -50,6 +50,7 @@ def test_a_second_open_in_one_process_is_refused(tmp_path: Path) -> None:
     open_store(tmp_path / "s").close()
 
 
+@pytest.mark.long
 def test_second_process_is_refused_and_a_killed_process_keeps_its_writes(tmp_path: Path) -> None:
     path = tmp_path / "s"
     holder = subprocess.Popen(

@@ -215,6 +215,7 @@ def test_signal_handler_reads_consistent_rows_during_a_memory_map_commit(held: i
             return
 
 
+@pytest.mark.long
 def test_lmdb_map_releases_memory_after_a_large_commit(tmp_path: Path) -> None:
     table = LmdbMap(tmp_path / "m", 1 << 30)
     put(table, {b"few": b"1"})
@@ -265,6 +266,7 @@ def test_lmdb_map_retries_a_failed_reopen_on_the_next_call(tmp_path: Path, monke
     table.close()
 
 
+@pytest.mark.long
 def test_lmdb_map_grows_on_reserve_and_raises_when_full(tmp_path: Path) -> None:
     table = LmdbMap(tmp_path / "m", 1 << 20)
     for turn in range(40):
@@ -291,6 +293,7 @@ def test_lmdb_map_grows_on_reserve_and_raises_when_full(tmp_path: Path) -> None:
     again.close()
 
 
+@pytest.mark.long
 def test_a_store_outgrows_a_small_map(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", map_bytes=1 << 20)
     for turn in range(30):

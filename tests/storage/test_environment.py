@@ -63,6 +63,7 @@ def test_no_uninitialised_memory_is_written(written: Path) -> None:
         assert not [fill for fill in fills if bytes([fill]) * 6 in content], path
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("store", ["a", "b"], ids=["created", "salvaged"])
 def test_the_environment_does_not_choose_the_table_format(written: Path, store: str) -> None:
     assert (written / store / "table.mdb").read_bytes()[16:24] == bytes.fromhex("dec0efbe 01000000")

@@ -97,6 +97,7 @@ def test_record_group_that_does_not_fit_has_no_effect() -> None:
     assert state_of(open_store_on(disk, table, segment_bytes=SEGMENT)) == after
 
 
+@pytest.mark.long
 def test_failed_opens_do_not_accumulate_segments() -> None:
     """Otherwise a restart loop would fill the rest of the disk."""
     disk, table = MemoryDisk(), FullMap()

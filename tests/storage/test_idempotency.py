@@ -300,6 +300,7 @@ def test_concurrent_requests_with_one_key_write_once() -> None:
     assert store.counters["requests_repeated"] == 350
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("power", [False, True])
 def test_crash_at_any_disk_operation_keeps_write_and_key_together(power: bool) -> None:
     """After any crash, both the write and its key survive or neither does, so a retry applies it exactly once."""

@@ -68,8 +68,9 @@ def check(store: Store) -> None:
     assert again.core.numbered.keys() == store.core.numbered.keys()
 
 
+@pytest.mark.long
 @pytest.mark.fault_matrix
-@pytest.mark.parametrize("again", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("again", [False, True])
 def test_interrupt_at_any_point_of_a_checkpoint_is_harmless(again: bool) -> None:
     """With `again`, the interrupted checkpoint is the retry of one that failed."""
     for point in fault_points():

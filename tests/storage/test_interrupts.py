@@ -31,7 +31,7 @@ from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal import journal
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.wal.mmap_disk import full_disk
-from tests.lengths import fault_points, first_few
+from tests.lengths import fault_points
 from tests.storage.helpers import (
     add,
     bucket_of,
@@ -160,8 +160,9 @@ def idempotent_write(store: Store) -> object:
     return store.idempotency.transact_once("default", Request("mine", b"same ops"), lambda txn: increment(txn, "asked"))
 
 
+@pytest.mark.long
 @pytest.mark.fault_matrix
-@pytest.mark.parametrize("handler", first_few([raise_interrupted, raise_broken_pipe, raise_stopped]))
+@pytest.mark.parametrize("handler", [raise_interrupted, raise_broken_pipe, raise_stopped])
 @pytest.mark.parametrize(
     "write", [first_write, write_in_the_next_segment, write_in_several_segments, idempotent_write, Store.flush]
 )
@@ -413,7 +414,8 @@ def test_write_from_a_signal_handler_is_atomic_or_rejected(call: Callable[[Store
             return
 
 
-@pytest.mark.parametrize("handler", first_few([raise_interrupted, raise_timeout, raise_stopped]))
+@pytest.mark.long
+@pytest.mark.parametrize("handler", [raise_interrupted, raise_timeout, raise_stopped])
 @pytest.mark.parametrize("write", [first_write, one_element, steps, two_elements])
 def test_listeners_are_notified_of_an_interrupted_write_that_took_effect(
     write: Callable[[Store], object], handler: Callable[[], object]

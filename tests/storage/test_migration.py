@@ -124,6 +124,7 @@ def test_check_leaves_an_earlier_format_as_it_is(tmp_path: Path) -> None:
     assert [(path / name).read_bytes() for name in ("CRDTSYNC", "table.mdb")] == before
 
 
+@pytest.mark.long
 def test_the_first_release_refuses_a_partly_converted_store(tmp_path: Path) -> None:
     (tmp_path / "release").mkdir()
     source = next(path for path in EARLIER if path.name == "storage-v1.4")
@@ -198,7 +199,8 @@ def content_of(table: Path, upgrade: bool) -> Content:
         return {name: list(snapshot.range(name, b"")) for name in PACKED}
 
 
-@pytest.mark.parametrize("rounds", [1, pytest.param(25, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("rounds", [1, 25])
 def test_a_conversion_survives_being_killed_again_and_again(rounds: int, tmp_path: Path) -> None:
     content, table = write_unpacked(tmp_path / "old", 4000), tmp_path / "table.mdb"
     for rng in map(random.Random, range(rounds)):

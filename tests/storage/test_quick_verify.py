@@ -56,6 +56,7 @@ def test_a_truncated_table_is_not_accepted(tmp_path, size):
     assert not quick_verify.is_intact(path)
 
 
+@pytest.mark.long
 def test_no_corrupt_table_is_accepted_by_either_kernel(tmp_path, monkeypatch):
     path, rng, outcomes = tmp_path / "table", random.Random(3), []
     write_table(path, 3, 6)

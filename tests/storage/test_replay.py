@@ -141,6 +141,7 @@ def test_readers_see_the_old_state_or_the_new_one_and_writes_meanwhile_are_kept(
     assert server.contents()[register("last")] == values.encode(written) and agree(edge, server)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("power", [False, True], ids=["kill", "power cut"])
 @both_transfers
 def test_a_crash_leaves_the_old_state_or_the_new_one(by_snapshot: bool, power: bool) -> None:

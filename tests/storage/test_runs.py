@@ -210,6 +210,7 @@ def test_records_after_a_run_are_lost_with_its_last_step(steps: int) -> None:
         open_store_on(corrupted, copy_table(table), seed=3)
 
 
+@pytest.mark.long
 @COMPILED
 @pytest.mark.parametrize("steps", [4, 5, 6])
 def test_bit_flip_in_a_synced_run_is_corruption_unless_the_last_step_is_confirmed(steps: int) -> None:

@@ -48,6 +48,7 @@ def make_store(path: Path, published: bool = True) -> tuple[dict[bytes, bytes], 
     return rows, clock
 
 
+@pytest.mark.long
 def test_readable_rows_are_kept_whichever_page_is_lost(tmp_path: Path) -> None:
     rows, clock = make_store(tmp_path / "sound")
     expected = state_of(store := open_store(tmp_path / "sound"))

@@ -336,6 +336,7 @@ def test_corruption_in_a_partly_staged_chunk_restarts_the_transfer() -> None:
     assert reader.buckets.clock("default") == t0
 
 
+@pytest.mark.long
 def test_table_can_grow_while_a_catch_up_delta_is_streamed(tmp_path: Path) -> None:
     """Over a slow link the catch-up may take hours, and writers cannot wait for it."""
     store = open_store(tmp_path / "s", map_bytes=8 << 20)

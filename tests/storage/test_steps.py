@@ -25,7 +25,7 @@ from crdtsync.storage.txn import Txn
 from crdtsync.storage.view import View
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.support import memory
-from tests.lengths import cases, fault_points, first_few
+from tests.lengths import cases, fault_points
 from tests.storage.helpers import (
     bucket_of,
     check_invariants,
@@ -135,6 +135,7 @@ def test_appends_dense_overwrites_and_small_changes_are_one_commit(numbers: rang
     assert not steps.defer(table, changes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("power", "synced"), [(False, False), (True, True), (True, False)])
 def test_crash_at_any_point_of_the_steps_and_of_their_recovery_loses_nothing(power: bool, synced: bool) -> None:
     """Once the first commit has stored the version vector, its rows must survive even if the WAL was never synced."""
@@ -279,6 +280,7 @@ def test_corrupt_redo_run_is_refused(damage: str) -> None:
         open_store_on(disk, table, accept_damage=True)
 
 
+@pytest.mark.long
 def test_scattered_overwrites_reuse_pages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     growth = {}
     for name, paging in (("steps", Paging(step_min=1 << 15, span=64)), ("plain", None)):
@@ -307,7 +309,8 @@ def kill_between_steps(path: Path, patch: pytest.MonkeyPatch, commits: int) -> t
     return found
 
 
-@pytest.mark.parametrize("salvaged", first_few([False, True]))
+@pytest.mark.long
+@pytest.mark.parametrize("salvaged", [False, True])
 def test_files_with_pending_steps_pass_the_check_and_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, salvaged: bool
 ) -> None:

@@ -30,6 +30,7 @@ def test_a_cluster_is_a_sequence_of_members(crdtsync_cluster: Factory, size: int
     assert [node.bucket("other").gcounter("n").value for node in cluster] == [size] * size
 
 
+@pytest.mark.long
 def test_each_partition_replaces_the_last(crdtsync_cluster: Factory, caplog: pytest.LogCaptureFixture) -> None:
     rng, cluster = random.Random(1), crdtsync_cluster(4)
     for step in range(8):
@@ -85,6 +86,7 @@ def test_clusters_are_independent(crdtsync_cluster: Factory, crdtsync_node: crdt
         one.partition(other[0])
 
 
+@pytest.mark.long
 def test_bad_partitions_change_nothing(crdtsync_cluster: Factory) -> None:
     cluster = crdtsync_cluster(3)
     cluster.partition(2)

@@ -53,6 +53,7 @@ def test_acknowledgements_leave_in_one_frame(
     assert b.counters["frames_received"] == 2
 
 
+@pytest.mark.long
 def test_the_mailbox_runs_every_call_in_order_despite_an_error_and_a_full_pipe(net: Net) -> None:
     mailbox, ran, count = shared_mailbox(), list[int](), 70_000
     filled = threading.Event()

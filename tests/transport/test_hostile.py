@@ -197,6 +197,7 @@ def test_garbage_in_a_stream(target: Target) -> None:
     target.assert_healthy()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("compression", [grpc.Compression.NoCompression, grpc.Compression.Gzip])
 def test_oversized_frame(net: Net, compression: grpc.Compression) -> None:
     """Includes a frame that only exceeds the limit once it is decompressed."""

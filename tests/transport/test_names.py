@@ -67,6 +67,7 @@ def test_a_joiner_that_is_first_in_the_name_finds_the_member(records: list[str],
         assert joiner.join(f"{NAME}:{port}") == "member"
 
 
+@pytest.mark.long
 def test_three_nodes_found_a_cluster_through_one_name(records: list[str], port: int, tmp_path: Path) -> None:
     def start(number: int) -> crdtsync.Node:
         records.append(HOSTS[number])

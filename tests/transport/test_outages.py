@@ -85,6 +85,7 @@ def test_a_node_warns_of_a_peer_that_stays_away(
         until(lambda: f"Cannot connect to {address}" in caplog.text, 20)
 
 
+@pytest.mark.long
 def test_the_stores_example_is_silent_when_run_again(tmp_path: Path) -> None:
     page = (Path(__file__).parents[2] / "docs/guide/store.md").read_text()
     code = re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)[0]

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 LINKED = """
 import threading
 from crdtsync.config import Config
@@ -32,17 +34,20 @@ def run(program: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([sys.executable, "-W", "error", "-c", program], capture_output=True, text=True, timeout=60)
 
 
+@pytest.mark.long
 def test_process_exits_cleanly_without_calling_stop() -> None:
     result = run(LINKED)
     assert (result.returncode, result.stderr) == (0, "")
     assert result.stdout == "down\ndown\n"
 
 
+@pytest.mark.long
 def test_an_exception_ends_the_process_too() -> None:
     result = run(LINKED + "raise SystemExit(7)")
     assert (result.returncode, result.stderr) == (7, "")
 
 
+@pytest.mark.long
 def test_stop_from_within_an_event_is_refused() -> None:
     result = run(
         LINKED
@@ -90,6 +95,7 @@ node.close()
 """
 
 
+@pytest.mark.long
 def test_a_forked_child_of_a_process_with_grpc_is_refused_at_once() -> None:
     for program in (FORKED.replace("CLOSED", "False"), FORKED.replace("CLOSED", "True")):
         result = run(program)

@@ -20,7 +20,7 @@ from crdtsync.rows.packed import PackedRows
 from crdtsync.transport.field_codecs import DEFAULT_LIMITS, Limits, varint
 from crdtsync.transport.pb import replication_pb2 as pb
 from crdtsync.transport.wire import decode, decode_all, encode
-from tests.lengths import cases, first_few
+from tests.lengths import cases
 from tests.transport.strategies import ANY_MESSAGE, MESSAGES
 
 FULL_PART = m.Part(
@@ -49,6 +49,7 @@ def test_round_trip(kind: type[m.Message], data: st.DataObject) -> None:
     assert decode(encode(message)) == message
 
 
+@pytest.mark.long
 @given(st.lists(ANY_MESSAGE, min_size=1, max_size=6))
 @settings(max_examples=cases(60))
 def test_joined_frames_are_a_frame(messages: list[m.Message]) -> None:
@@ -87,6 +88,7 @@ def test_truncated_at_every_byte(message: m.Message) -> None:
         assert valid_or_bad(frame[:length]) is None  # the outermost length prefix never matches
 
 
+@pytest.mark.long
 @given(ANY_MESSAGE, st.randoms(use_true_random=False))
 @settings(max_examples=cases(200))
 def test_mutations(message: m.Message, rng: random.Random) -> None:
@@ -107,6 +109,7 @@ def test_mutations(message: m.Message, rng: random.Random) -> None:
     valid_or_bad(bytes(frame))
 
 
+@pytest.mark.long
 @given(ANY_MESSAGE, st.randoms(use_true_random=False))
 @settings(max_examples=cases(100))
 def test_mutations_inside_an_intact_frame(message: m.Message, rng: random.Random) -> None:
@@ -282,7 +285,7 @@ HUGE: dict[str, Callable[[], bytes]] = {
 }
 
 
-@pytest.mark.parametrize("name", first_few(HUGE, 3))
+@pytest.mark.parametrize("name", HUGE)
 @pytest.mark.long
 def test_memory_is_bounded_by_the_input(name: str) -> None:
     frame = HUGE[name]()

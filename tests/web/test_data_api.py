@@ -180,6 +180,7 @@ def test_sizes_are_bounded(api: httpx.Client, data: Bucket, monkeypatch: pytest.
     assert api.put("keys/d", json="x" * 100).status_code == 413
 
 
+@pytest.mark.long
 def test_a_key_larger_than_a_batch_can_be_deleted() -> None:
     with crdtsync.open(None, cluster={"batch_bytes_max": 256 * 1024, "value_bytes_max": 1024}) as node:
         for start in range(0, 20_000, 1000):

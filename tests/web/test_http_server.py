@@ -32,6 +32,7 @@ from tests.web.serving import client_of, error_of, ok, served
 DOCS = Path(__file__).parents[2] / "docs"
 
 
+@pytest.mark.long
 def test_the_openapi_document_is_valid_and_describes_the_responses(node: Node) -> None:
     node.map("k")["a"] = 1
     with served(node) as api:
@@ -156,6 +157,7 @@ def curl_has_json() -> bool:
     return bool(shutil.which("curl")) and "--json" in subprocess.check_output(["curl", "--help", "all"], text=True)
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not curl_has_json(), reason="needs curl 7.82 or later")
 def test_the_examples_of_the_guide_print_what_it_shows(tmp_path: Path) -> None:
     """In the expected output, ... stands for any text on that line."""

@@ -44,6 +44,7 @@ def test_without_a_hub_the_list_is_empty_and_views_say_how_to_start_one(node):
         assert (response.status_code, "--hub" in response.json()["error"]["hint"]) == (404, True)
 
 
+@pytest.mark.long
 def test_without_the_extra_the_routes_load_and_name_it():
     program = """
 import sys; sys.modules["msgpack"] = None
@@ -56,6 +57,7 @@ with crdtsync.open(None) as node, served(node) as api:
     assert "{'hubs': []}" in done.stdout and "crdtsync[hub]" in done.stdout, done.stderr
 
 
+@pytest.mark.long
 def test_the_views(world, api):
     conflict, letter = world.conflict("B/1 ?"), world.quarantined("E")
     assert ok(api.get("hub"))["hubs"] == [{"bucket": "shop", "open_conflicts": 1, "dead_letters": 1}]
@@ -94,6 +96,7 @@ def test_new_events_do_not_shift_the_next_page(world, api):
     assert (records, cursor) == ([f"customer:{key}" for key in "54321"], None)
 
 
+@pytest.mark.long
 def test_bad_requests_change_nothing(world, api):
     resolve = f"conflicts/{world.conflict('B')['id']}/resolve"
     for path, status in {
@@ -119,6 +122,7 @@ def test_bad_requests_change_nothing(world, api):
     assert "other" not in world.node.buckets()
 
 
+@pytest.mark.long
 def test_actions_need_the_permission_and_are_audited_in_the_callers_name(world, api):
     conflict, event, delivery = world.conflict("B"), world.quarantined("E"), world.refused("R")
     viewer, dana = token_for(world.node, "vic", "hub-viewer"), token_for(world.node, "dana", "hub-operator", "auditor")
@@ -147,6 +151,7 @@ def test_actions_need_the_permission_and_are_audited_in_the_callers_name(world, 
     assert "private" not in log.text and '"12.50"' not in log.text
 
 
+@pytest.mark.long
 def test_history_has_stable_pages_and_undo_needs_the_permission_and_is_audited(world, api):
     def rename(name):
         world.systems["erp"].put("A", name=name)
@@ -182,6 +187,7 @@ def test_history_has_stable_pages_and_undo_needs_the_permission_and_is_audited(w
     assert "private" not in log.text and "Secret" not in log.text
 
 
+@pytest.mark.long
 def test_personal_data_is_masked_and_a_new_value_is_encrypted(world, api):
     world.systems["crm"].put("7", email="ada@example.org")
     first(lambda: views.sync_state(world.store, key="7"))
@@ -199,6 +205,7 @@ def test_personal_data_is_masked_and_a_new_value_is_encrypted(world, api):
         assert "customer" in text and "example.org" not in text and "pii:" not in text
 
 
+@pytest.mark.long
 def test_a_node_that_runs_no_hub_resolves_a_conflict(tmp_path):
     with Cluster(2) as cluster, hub_world(cluster[0], tmp_path) as world, served(cluster[1]) as api:
         conflict = world.conflict("B")

@@ -16,6 +16,7 @@ from tests.web.reading import Scrape
 ERP = {"flow": "erp.item", "direction": "in"}
 
 
+@pytest.mark.long
 @pytest.mark.threads
 def test_held_deletions_degrade_the_hub_until_they_are_decided(start, systems):  # noqa: F811
     running, erp = start(OFTEN + "deletes_max = 3"), systems["erp"]

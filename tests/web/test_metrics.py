@@ -174,6 +174,7 @@ def test_every_metric_of_a_running_node_is_documented(pair: tuple[Node, Node, Me
     assert len(exported) > 40
 
 
+@pytest.mark.long
 def test_documented_events_are_counted_in_the_source() -> None:
     text = DOCS.read_text()
     table = text[text.index("Among the events:") : text.index("## Logs")]

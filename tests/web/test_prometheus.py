@@ -94,6 +94,7 @@ def test_metrics_follow_prometheus_conventions(server: MetricsServer) -> None:
     promtool("check", "metrics", stdin=get(server, "/metrics")[2])
 
 
+@pytest.mark.long
 def test_a_prometheus_scrapes_a_node(server: MetricsServer) -> None:
     config = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},

@@ -1,5 +1,7 @@
 """The list of tables, with the names that people know them by."""
 
+import pytest
+
 from crdtsync.access import guard_of
 from crdtsync.access.policy import Rule
 from tests.web.hub_world import hub_world, token_for
@@ -13,6 +15,7 @@ def test_a_bucket_without_a_hub_has_its_prefixes(node):
         assert api.get("tables").json()["items"] == [plain | {"purposes": []}]
 
 
+@pytest.mark.long
 def test_a_caller_learns_only_of_the_tables_that_it_may_read(node, tmp_path):
     with hub_world(node, tmp_path) as world, served(node, hub=world.hub) as api:
 

@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from crdtsync.daemon.workers.shares import divide, next_step, sizes
 
 
@@ -9,6 +11,7 @@ def test_the_node_gets_the_smaller_share():
     assert sizes(8, 3) == {1: 2, 2: 3, 3: 3}
 
 
+@pytest.mark.long
 def test_moves_in_any_order_end_at_even_shares_and_keep_a_copy():
     rng = random.Random(1)
     for _ in range(300):

@@ -59,6 +59,7 @@ def test_skipped_last_operations_are_noticed(
     assert check in failed(sample(name, system, tmp_path).checks)
 
 
+@pytest.mark.long
 def test_lost_increments_are_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = counter_calls.increment
     monkeypatch.setattr(counter_calls, "increment", lambda counters, *rest: real(counters[:-1], *rest))
@@ -80,18 +81,17 @@ def test_stale_read_in_ycsb_is_noticed(tmp_path: Path, monkeypatch: pytest.Monke
     assert failed(sample("ycsb-a", "sqlite-normal", tmp_path).checks) == ["every read gives what was written last"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "system", "figure"),
-    first_rows(
-        [
+    [
             ("record-writes", "crdtsync-records", "writes"),
             ("record-writes", "sqlite-records", "writes"),
             ("record-ycsb-a", "crdtsync-records", "rate"),
             ("record-feed", "crdtsync-records", "backlog"),
             ("durable-one", "sqlite", "rate"),
             ("ycsb-a", "sqlite-normal", "rate"),
-        ]
-    ),
+        ],
 )
 def test_closing_the_store_counts_as_writing(
     name: str, system: str, figure: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

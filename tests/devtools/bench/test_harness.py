@@ -328,6 +328,7 @@ def test_interrupted_and_timed_out_runs_keep_their_samples(monkeypatch: pytest.M
     assert (taken, late.ended, late.systems) == ([], runner.TIME_IS_UP, {})
 
 
+@pytest.mark.long
 def test_processes_started_by_a_sample_end_with_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Even after a timeout, the processes in the sample's session are gone before the next sample starts."""
     monkeypatch.setenv("BENCH_SAMPLE_OF", str(tmp_path))

@@ -133,6 +133,7 @@ def test_settled_store_is_measured_with_an_empty_event_log(tmp_path: Path) -> No
     assert found.figures["size"] > 0
 
 
+@pytest.mark.long
 def test_change_log_does_not_count_towards_the_size(tmp_path: Path) -> None:
     for name, changes in (("with", 3000), ("without", 1)):
         with crdtsync.open(tmp_path / name) as node:

@@ -236,6 +236,7 @@ def test_older_results_are_judged_by_the_current_targets(tmp_path: Path) -> None
     assert {row.target.id for row in verdicts(latest(tmp_path))} == {"P4"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("system", ["crdtsync-records", "sqlite-records"])
 def test_load_that_skips_a_record_is_noticed(system: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     kind: Any = adapter(system)
@@ -244,6 +245,7 @@ def test_load_that_skips_a_record_is_noticed(system: str, tmp_path: Path, monkey
     assert len(failed(sample("record-load", system, tmp_path).checks)) == 2
 
 
+@pytest.mark.long
 def test_large_store_that_lacks_its_last_writes_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = large_store.latest_values
     monkeypatch.setattr(large_store, "latest_values", lambda seed, params, killed: real(seed, params, True))

@@ -75,6 +75,7 @@ def one_workload_of_each_driver() -> list[object]:
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("found", one_workload_of_each_driver())
 def test_driver_measures_and_checks(found: workload.Workload, tmp_path_factory: pytest.TempPathFactory) -> None:
     """Run each driver in this process, on crdtsync, and with ALL_CASES on every installed peer system.
@@ -94,6 +95,7 @@ def test_driver_measures_and_checks(found: workload.Workload, tmp_path_factory: 
         assert sample.expected is None or adapter(system).survives_kill
 
 
+@pytest.mark.long
 def test_command_verifies_after_a_kill_and_saves_the_result(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     code = main(
         ["bench", "run", "hot-counters", "--size", "quick", "--system", "crdtsync", "--repetitions", "1", "--warm-up",
@@ -122,6 +124,7 @@ def test_lost_increment_is_detected(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert not sample.right
 
 
+@pytest.mark.long
 @pytest.mark.skipif(bool(RedisJoined.missing()), reason=RedisJoined.missing())
 def test_redis_catches_up_from_its_backlog_without_a_full_sync(tmp_path: Path) -> None:
     """A full sync would make Redis look unfairly slow. A replica that is missing data must fail the check."""
@@ -142,6 +145,7 @@ def test_redis_catches_up_from_its_backlog_without_a_full_sync(tmp_path: Path) -
         system.close()
 
 
+@pytest.mark.long
 def test_data_loss_after_a_kill_is_detected(tmp_path: Path) -> None:
     found = workload.find("hot-counters")
     task = Task(found.driver, "crdtsync", found.at("quick"), str(tmp_path), seed=1, expected={"total": 7})

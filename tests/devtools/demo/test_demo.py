@@ -106,6 +106,7 @@ def test_injected_difference_exits_1(january: Path, finished: tuple[Path, int, s
     assert "NOT EQUAL: 3 differences" in output  # on all three replicas
 
 
+@pytest.mark.long
 def test_unrelated_directory_is_left_untouched(january: Path, tmp_path: Path) -> None:
     (tmp_path / "thesis.txt").write_text("important")
     process = demo(january, "--rows", "2000", "--keep", str(tmp_path))
@@ -115,6 +116,7 @@ def test_unrelated_directory_is_left_untouched(january: Path, tmp_path: Path) ->
     assert [path.name for path in tmp_path.iterdir()] == ["thesis.txt"]
 
 
+@pytest.mark.long
 def test_stores_pass_the_integrity_check_afterwards(finished: tuple[Path, int, str, str]) -> None:
     for airport in flights.AIRPORTS:
         report = check(finished[0] / airport)
@@ -160,6 +162,7 @@ def test_unexpected_worker_exit_exits_1(january: Path, tmp_path: Path) -> None:
     wait_gone(children)
 
 
+@pytest.mark.long
 @needs_proc
 def test_killed_coordinator_leaves_no_process(january: Path, tmp_path: Path) -> None:
     process = demo(january, "--rows", "2000", "--keep", str(tmp_path))

@@ -45,6 +45,7 @@ def demo(*arguments, cwd):
     return done.stdout
 
 
+@pytest.mark.long
 def test_the_baskets_add_up_to_the_expected_stock(data):
     groceries, sold = Groceries(20_000, None), Counter()
     baskets = list(groceries.baskets())
@@ -150,6 +151,7 @@ def test_usage_error_exits_2(arguments):
     assert main(["demo", *arguments.split()]) == 2
 
 
+@pytest.mark.long
 def test_a_directory_in_use_is_refused(data, tmp_path, capsys):
     (tmp_path / "hub.toml").write_text("mine")
     assert main(["demo", "shop", "--lines", "1", "--keep", str(tmp_path)]) != 0
@@ -157,6 +159,7 @@ def test_a_directory_in_use_is_refused(data, tmp_path, capsys):
     assert (tmp_path / "hub.toml").read_text() == "mine"
 
 
+@pytest.mark.long
 @pytest.mark.timeout(240)
 def test_a_small_slice(data, tmp_path):
     output = demo("--lines", 200, "--products", 40, "--keep", tmp_path / "kept", cwd=tmp_path)

@@ -55,6 +55,7 @@ def test_workload_passes_under_a_partition(make: Callable[..., Bench], name: str
     assert bench.network.counts["cut off"] > 0
 
 
+@pytest.mark.long
 def test_echo_works_and_invalid_requests_get_error_codes(make: Callable[..., Bench]) -> None:
     bench = make("echo", 1, random.Random(1))
     assert bench.call("c1", "n1", {"type": "echo", "echo": [1, "x"]})["echo"] == [1, "x"]

@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = pytest.mark.long
+
 LONG = [pytest.mark.long, pytest.mark.timeout(3600)]
 APPLICATIONS = [
     pytest.param("sideshow", marks=pytest.mark.slow),
@@ -21,7 +23,6 @@ def test_from_an_empty_database(business, application):
 
 
 @pytest.mark.parametrize("application", APPLICATIONS)
-@pytest.mark.long
 def test_from_a_restored_dump(business, application):
     firm = business(application, "restored")
     firm.connect()

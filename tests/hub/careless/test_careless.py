@@ -39,7 +39,7 @@ def test_the_quick_seeds_have_every_action_of_a_round():
     assert actions(QUICK) == actions(range(100))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(("seed", "makes_mistakes"), seeds())
 def test_every_system_ends_up_right(seed, makes_mistakes, tmp_path, hosts, redis_server, opensearch_server):  # noqa: F811

@@ -186,6 +186,7 @@ def periods(dsn):
     return execute(dsn, "SELECT id, status, current FROM history ORDER BY id, valid_from")
 
 
+@pytest.mark.long
 def test_one_transaction_becomes_an_entry_and_a_period_for_each_of_its_changes(hub, postgres_dsn, orders):
     text, entries = orders
     running = ready(hub(text))

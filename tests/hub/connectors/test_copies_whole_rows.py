@@ -96,6 +96,7 @@ class TestOpenSearch:
     def server(self, opensearch_server):
         return opensearch_server
 
+    @pytest.mark.long
     def test_no_search_finds_a_mark_and_it_outlasts_the_index(self, server, index):
         mark = Mark("hub", "a/b", 3)
         with indexes.connect(server.url, index) as search:
@@ -123,6 +124,7 @@ class TestOpenSearch:
                 indexes.write(search, indexes.put("a"))
         assert server.documents(index) == {}
 
+    @pytest.mark.long
     def test_documents_come_back_whole_and_hold_up_no_later_write(self, server, index):
         theirs = {"title": "Theirs", "price": 2.5, "extra": {"tags": ["x"]}}
         for key in "ab":

@@ -174,6 +174,7 @@ def test_old_parts_are_merged_with_all_their_rows(tmp_path):
     assert lake.problems() == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", MODES)
 def test_a_failure_at_any_step_leaves_the_old_or_the_new_state(tmp_path, monkeypatch, mode):
     outcomes = set()

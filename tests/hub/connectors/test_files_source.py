@@ -131,6 +131,7 @@ def test_temporary_and_hidden_files_are_ignored(tmp_path):
     assert keys(drop.poll()) == ["a.csv"]
 
 
+@pytest.mark.long
 def test_poll_and_scan_resume_inside_a_file_and_still_see_duplicates(tmp_path):
     drop = Drop(tmp_path)
     drop.put("a.csv", numbered(0, 10), at=1)

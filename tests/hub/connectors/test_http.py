@@ -379,6 +379,7 @@ class TestWebhooksThroughTheHub(SourceContract, SinkContract):
         target.decode = lambda body, headers: post(source, body, "", headers).events
         return target
 
+    @pytest.mark.long
     def test_an_outage_and_a_tight_rate_limit_lose_nothing(self, hub, api, target):
         accept, numbers = api.answer, itertools.count()
         api.answer = lambda request: (429, {}, {}) if next(numbers) % 2 else accept(request)

@@ -161,6 +161,7 @@ SHOPS = [pytest.param("shopify", marks=pytest.mark.long), "woocommerce"]
 ALL = [*COPIES, *SHOPS]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ALL)
 def test_another_live_system_at_the_address_gets_nothing_until_the_address_is_back(start, erp, new_target, kind):
     ours, theirs = new_target(kind), new_target(kind)
@@ -231,13 +232,14 @@ def delete_index_and_marks(index):
     index.server.request("DELETE", f"{index.name},crdtsync-tombstones")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "accident"),
     [
         ("redis", flush),
         ("redis", restart_empty),
-        pytest.param("opensearch", delete_index, marks=pytest.mark.long),
-        pytest.param("opensearch", delete_index_and_marks, marks=pytest.mark.long),
+        ("opensearch", delete_index),
+        ("opensearch", delete_index_and_marks),
     ],
 )
 def test_a_cache_or_an_index_that_is_emptied_under_the_hub_is_refilled_unasked(start, erp, new_target, kind, accident):
@@ -271,6 +273,7 @@ def test_a_cluster_that_restarts_without_its_data_is_refilled_unasked(start, erp
     assert second_cluster.request("GET", "")["cluster_uuid"] != uuid and all_conflicts(running) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ALL)
 def test_a_restored_hub_brings_back_no_deleted_record_and_no_old_value(start, erp, new_target, kind, tmp_path):
     target, latest_state = new_target(kind), {"A": "New", "C": "Pan"}

@@ -8,6 +8,8 @@ import pytest
 from tests.hub.connectors.sql_contract import Items, SqlContract
 from tests.hub.servers.mysql import execute, purge_log
 
+pytestmark = pytest.mark.long
+
 
 class MySQLItems(Items):
     def __init__(self, url, relayed, port):
@@ -35,7 +37,6 @@ class TestMariaDB(SqlContract):
         return MySQLItems(mariadb_url, relayed, mariadb_server.port)
 
 
-@pytest.mark.long
 class TestMySQL(SqlContract):
     @pytest.fixture
     def table(self, mysql_server, mysql_url, relayed):

@@ -33,6 +33,8 @@ from tests.hub.servers.postgres import execute
 from tests.hub.servers.redis import redis_server  # noqa: F401
 from tests.system.integration.waiting import until
 
+pytestmark = pytest.mark.long
+
 NUMBERS = itertools.count()
 
 

@@ -13,6 +13,8 @@ from tests.hub.connectors.test_opensearch import connect, delete, hub_file, put,
 from tests.hub.contract import SECONDS
 from tests.system.integration.waiting import until
 
+pytestmark = pytest.mark.long
+
 NUMBERS = itertools.count()
 MAPPINGS = {"properties": {"id": {"type": "keyword"}, "title": {"type": "text", "analyzer": "plain"}}}
 DEFINITION = {"mappings": MAPPINGS, "settings": {"analysis": {"analyzer": {"plain": {"tokenizer": "standard"}}}}}
@@ -147,7 +149,6 @@ def test_deletions_work_on_a_server_that_refuses_settings_about_shards(server, i
     assert server.documents(index) == {} and len(server.documents(f"{index}-tombstones")) == 1
 
 
-@pytest.mark.long
 def test_a_hub_restores_an_index_that_was_deleted_while_it_was_stopped(hub, server, index):
     text = hub_file(server.url, index)
     running = hub(text)

@@ -218,6 +218,7 @@ def test_an_unchanged_toast_value_is_never_null(db, identity):
     assert len(moved.data["notes"]) == 16_000 and moved.previous == {"sku": "A"}
 
 
+@pytest.mark.long
 def test_a_huge_transaction_comes_in_pages_and_is_repeated_in_full(db, monkeypatch):
     monkeypatch.setattr(replication, "CONFIRM_SECONDS", 0)
     stream = db.stream()
@@ -244,6 +245,7 @@ def test_a_page_is_confirmed_only_after_it_was_stored(db, monkeypatch):
     stream.until(lambda _: db.confirmed() >= stored)
 
 
+@pytest.mark.long
 def test_a_backlog_is_confirmed_only_up_to_a_page_that_has_waited_for_the_disk(db, monkeypatch):
     monkeypatch.setattr(replication, "PAGE_EVENTS", 10)
     monkeypatch.setattr(replication, "CONFIRM_SECONDS", 600)
@@ -271,6 +273,7 @@ def test_an_idle_stream_releases_the_log(db, monkeypatch):
     assert not db.stream(stream.position).first.rescan
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "accident",
     [
@@ -393,6 +396,7 @@ def test_a_table_without_a_unique_index_is_scanned_in_full(db, monkeypatch):
     assert [event.data["n"] for event in db.scanned(resource="bare")] == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.long
 def test_a_commit_that_is_streamed_before_it_is_visible_beats_the_scan(db, monkeypatch):
     """Waiting for a standby that does not exist holds a commit between the two."""
     monkeypatch.setattr(snapshot, "PAGE_ROWS", 1)
@@ -432,6 +436,7 @@ def test_only_changed_columns_are_updated(db):
     assert str(results[0].event.data["price"]) == "2.50"
 
 
+@pytest.mark.long
 def test_own_writes_are_marked_but_not_their_effects_on_other_rows(db):
     db.run("""INSERT INTO products (sku) VALUES ('total');
               CREATE FUNCTION total() RETURNS trigger LANGUAGE plpgsql
@@ -470,6 +475,7 @@ def periods(db):
     return db.run(f"SELECT name, {seconds('valid_from')}, {seconds('valid_to')}, current FROM history ORDER BY 2")
 
 
+@pytest.mark.long
 def test_a_history_table_has_one_period_for_each_state(db):
     db.run(HISTORY)
     hat, cap = put("A", None, 1, 10, name="Hat"), put("A", None, 2, 20, name="Cap")
@@ -504,6 +510,7 @@ def apply_fixes(db, **flow):
     raise AssertionError(found)
 
 
+@pytest.mark.long
 def test_the_sql_of_the_findings_is_all_that_a_plain_role_needs(db):
     role = f"hub_{db.slot}"
     db.run(f"CREATE ROLE {role} LOGIN; CREATE SCHEMA shop; CREATE UNLOGGED TABLE shop.items (sku text)")
@@ -598,6 +605,7 @@ def erp(db, relayed, postgres_server):
     return f'type = "postgres"\ndsn = "{dsn}"', outage
 
 
+@pytest.mark.long
 def test_the_documented_setup_works_for_a_plain_role(db, hub):
     page = (Path(__file__).parents[3] / "docs/reference/connectors/postgres.md").read_text()
     setup, outbox, history, _ = re.findall(r"```sql\n(.*?)```", page, re.DOTALL)
@@ -615,6 +623,7 @@ def test_the_documented_setup_works_for_a_plain_role(db, hub):
     until(lambda: db.run("SELECT name FROM product_history WHERE current") == [("Kettle",)], SECONDS)
 
 
+@pytest.mark.long
 class TestTable(SqlContract):
     @pytest.fixture
     def table(self, db, erp):
@@ -652,6 +661,7 @@ class TestTable(SqlContract):
         until(lambda: items(node) == expected, SECONDS)
 
 
+@pytest.mark.long
 class TestIdentityBesideTheKey(SourceContract):
     @pytest.fixture
     def origin(self, db, erp):
@@ -685,6 +695,7 @@ class Outbox:
         self.db.run("INSERT INTO outbox (sku, type) VALUES (%s, 'Removed')", (key,))
 
 
+@pytest.mark.long
 class TestOutbox(SourceContract):
     @pytest.fixture
     def origin(self, db, erp):
@@ -710,12 +721,14 @@ class History(Items):
         return {key: tuple(rest) for key, *rest in self.run("SELECT sku, name, quantity FROM items WHERE current")}
 
 
+@pytest.mark.long
 class TestHistory(SinkContract):
     @pytest.fixture
     def target(self, db, erp):
         return History(db, erp)
 
 
+@pytest.mark.long
 def test_a_page_does_not_end_after_the_first_rows_of_a_transaction_because_its_time_is_up(db, monkeypatch):
     monkeypatch.setattr("crdtsync.hub.connectors.postgres.replication.IDLE_SECONDS", 0)
     stream = db.stream()
@@ -724,6 +737,7 @@ def test_a_page_does_not_end_after_the_first_rows_of_a_transaction_because_its_t
         assert len(stream.until(lambda page: page.events).events) == 900
 
 
+@pytest.mark.long
 def test_a_page_keeps_the_first_row_of_a_slow_transaction_with_the_others(db, monkeypatch):
     stream = db.stream()
     slow = db.begin("INSERT INTO products (sku) SELECT 'P' || n FROM generate_series(1, 900) n")

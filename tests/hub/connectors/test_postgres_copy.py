@@ -154,6 +154,7 @@ def test_after_a_duplicate_rows_are_looked_up_until_a_batch_is_all_new(db, copie
     assert copies == [10, 10] and db.run("SELECT count(*), sum(a) FROM items") == [(30, sum(range(30)))]
 
 
+@pytest.mark.long
 def test_a_trigger_that_changes_new_rows_does_not_double_those_that_exist(db, copies):
     db.run(f"""{ITEMS}; INSERT INTO items VALUES ('k0', 7);
                CREATE FUNCTION mark() RETURNS trigger LANGUAGE plpgsql AS

@@ -38,6 +38,7 @@ def statements(connector):
     return sent
 
 
+@pytest.mark.long
 def test_arrays_and_json_store_and_refuse_the_same_values(db, monkeypatch):
     columns = ", ".join(f"c{number} {kind}" for number, kind in enumerate(TYPES))
     db.run(f"CREATE TYPE mood AS ENUM ('calm'); CREATE TABLE typed (sku text PRIMARY KEY, {columns})")
@@ -101,6 +102,7 @@ def test_new_rows_are_not_updated_and_old_ones_not_inserted(db):
         assert re.findall("INSERT|UPDATE|FOR SHARE", " ".join(sent)) == [verb]
 
 
+@pytest.mark.long
 def test_the_result_shows_what_a_new_trigger_did_after_the_write(db):
     connector = db.connector()
     connector.write(connector.flows[0], [put("A", name="Hat")])

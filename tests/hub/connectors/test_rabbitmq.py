@@ -33,6 +33,8 @@ from tests.hub.helpers import rows, until
 from tests.hub.servers.rabbitmq import MESSAGE_BYTES_MAX, rabbitmq  # noqa: F401
 from tests.hub.servers.relay import Relay
 
+pytestmark = pytest.mark.long
+
 # ruff: noqa: F811
 
 
@@ -74,7 +76,6 @@ def test_a_page_is_acknowledged_only_after_its_yield(rabbitmq, connect):
     assert rabbitmq.take(queue) == []
 
 
-@pytest.mark.long
 def test_idle_connections_answer_heartbeats(rabbitmq, connect):
     queue, url = rabbitmq.queue(), rabbitmq.url + "?heartbeat=1"
     sink, pages = connect(text(url, flow("out", queue))), connect(text(url, flow("in", queue))).stream(None)
@@ -182,7 +183,6 @@ def test_a_broker_that_is_down(rabbitmq, connect):
         relay.kill()
 
 
-@pytest.mark.long
 def test_a_broker_that_hangs(rabbitmq, connect):
     sink = connect(text(rabbitmq.url, flow("out", rabbitmq.queue()), settings="timeout = 3"))
     assert write(sink, change("a")) == ["ok"]
@@ -227,6 +227,5 @@ class TestThroughTheHub(SourceContract, SinkContract):
         target.outage = outage
         return target
 
-    @pytest.mark.long
     def test_a_killed_broker_loses_nothing(self, hub, origin, target, rabbitmq):
         assert_outage_loses_nothing(hub, origin, target, rabbitmq)

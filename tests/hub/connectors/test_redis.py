@@ -362,6 +362,7 @@ def test_the_documented_example_works(hub, server):
     until(lambda: server.client.get("product:A-1") == '{"sku":"A-1","title":"Lamp"}', SECONDS)
 
 
+@pytest.mark.long
 def test_a_kill_of_the_server_loses_nothing(hub):
     def send(numbers):
         with server.client.pipeline() as batch:

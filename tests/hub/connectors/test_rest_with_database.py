@@ -94,6 +94,7 @@ def test_an_empty_or_repeated_value_pairs_nothing(shop):
     assert creations(shop.plan(shop.file(MATCH))) == {"shop": 5, "crm": 3}
 
 
+@pytest.mark.long
 def test_a_first_start_that_could_double_records_asks(shop):
     assert "Set `match`" in errors(shop.plan(shop.file()))
     assert creations(shop.plan(shop.file(options="shares_records = false"))) == {"shop": 2, "crm": 2}
@@ -251,6 +252,7 @@ def test_an_entity_from_init_does_not_silently_limit_the_fields_of_the_api(shop)
         shop.plan(text.replace(NAMES, ""))
 
 
+@pytest.mark.long
 def test_of_two_values_that_of_the_earlier_system_wins_and_another_spelling_is_no_change(shop):
     shop.run("ALTER TABLE customers ADD credit INTEGER")
     shop.run("UPDATE customers SET credit = 12")

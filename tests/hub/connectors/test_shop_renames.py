@@ -10,8 +10,9 @@ from tests.hub.connectors.shopify_support import stand_in
 from tests.hub.contract import SECONDS
 from tests.hub.helpers import ready, rows
 from tests.hub.renaming import QUICK, SQLite
-from tests.lengths import first_few
 from tests.system.integration.waiting import until
+
+pytestmark = pytest.mark.long
 
 
 class Shopify:
@@ -68,8 +69,7 @@ def titles(store):
     return {sku: product["title"] for sku, product in store.shop.products().items()}
 
 
-@pytest.mark.parametrize("direction", first_few(["both", "out"]))
-@pytest.mark.long
+@pytest.mark.parametrize("direction", ["both", "out"])
 def test_products_swap_their_skus(hub, erp, store, direction):
     running, before = start(hub, erp, store, direction), store.ids()
     for old, new in ("AX", "BA", "XB"):
@@ -96,7 +96,6 @@ def test_a_shops_new_skus_reach_the_same_rows(hub, erp, store):
     assert (titles(store), rows(running, state.DEAD_LETTERS)) == (erp.names(), [])
 
 
-@pytest.mark.long
 def test_a_product_takes_the_sku_of_one_that_vanished_without_an_event(hub, erp):
     with WooCommerceStandIn() as shop:
         store = WooCommerce(shop)

@@ -64,6 +64,7 @@ def test_mistakes_in_the_hub_file(settings, flow, message):
         config.parse(hub_file(base | settings, flow))
 
 
+@pytest.mark.long
 def test_a_variant_has_one_shape_in_webhooks_and_in_the_api(shop, connect):
     requests, connector = captured(shop), connect(location=None)
     shop.add_product("A", "Anvil", "25.0", 3)

@@ -108,6 +108,7 @@ def refusal(results):
     return result.reason
 
 
+@pytest.mark.long
 def test_a_parent_waits_for_its_variations(shop, erp):
     ok(erp.parents(record("TEE", **TEE)))
     assert shop.catalogue()["TEE"]["status"] == "draft"
@@ -118,6 +119,7 @@ def test_a_parent_waits_for_its_variations(shop, erp):
     assert shop.products()["S"] == {"title": "T-shirt", "price": 19, "stock": 5}
 
 
+@pytest.mark.long
 def test_variations_wait_for_their_parent(shop, erp):
     ok(erp.products(size("S")) + erp.products(size("M")))
     assert shop.catalogue()["TEE"]["status"] == "draft"
@@ -130,7 +132,8 @@ def test_variations_wait_for_their_parent(shop, erp):
     assert shop.catalogue() == {"TEE": WHOLE_TEE}
 
 
-@pytest.mark.parametrize("order", [pytest.param("parent first", marks=pytest.mark.long), "variations first"])
+@pytest.mark.long
+@pytest.mark.parametrize("order", ["parent first", "variations first"])
 def test_a_lost_answer_at_any_step_publishes_nothing_half_made_and_doubles_nothing(order, monkeypatch):
     monkeypatch.setattr(images, "PAUSES", (0, 0))
     parent, others = record("TEE", **TEE), (size("S", images=RED), size("M"))
@@ -172,6 +175,7 @@ def test_an_unchanged_record_sends_nothing(shop, erp, tee):
     assert (shop.writes, shop.media) == (writes, [FRONT, BACK])
 
 
+@pytest.mark.long
 def test_images_are_reordered_shared_and_removed_without_being_sent_again(shop, erp, tee):
     ok(erp.products(size("S", images=RED), size("M", images=BACK)))
     ok(erp.parents(record("TEE", images=f"{BACK} | {FRONT}")))
@@ -191,6 +195,7 @@ def test_a_failed_image_keeps_a_new_product_a_draft_until_it_is_corrected(shop, 
     assert (shop.catalogue()["MUG"]["status"], shop.media) == ("published", [FRONT, BROKEN, BACK])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("address", [BROKEN, "front.jpg"])
 def test_a_failed_image_leaves_the_old_ones_and_holds_up_no_other_field(shop, erp, tee, address):
     assert address in refusal(erp.parents(record("TEE", title="Tee", images=address)))
@@ -225,6 +230,7 @@ def test_a_refused_variation_keeps_its_product_a_draft(shop, erp, values, reason
     assert shop.catalogue()["TEE"]["status"] == "published"
 
 
+@pytest.mark.long
 def test_variations_change_their_options_one_by_one(shop, erp, tee):
     ok(erp.products(size("S", options="Fit: Slim")))
     assert [erp.read()[sku]["options"] for sku in "SM"] == ["Fit: Slim", "Size:M"]
@@ -234,6 +240,7 @@ def test_variations_change_their_options_one_by_one(shop, erp, tee):
     assert shop.catalogue()["TEE"]["variations"] == {"S": {"Fit": "Wide"}, "M": {"Fit": "Slim"}}
 
 
+@pytest.mark.long
 def test_a_variant_cannot_change_its_product(shop, erp, tee):
     shop.add_product("MUG", "Mug", 8, 1)
     assert "a product of its own" in refusal(erp.products(record("MUG", parent="TEE")))
@@ -242,6 +249,7 @@ def test_a_variant_cannot_change_its_product(shop, erp, tee):
     assert shop.catalogue()["TEE"] == WHOLE_TEE and "L" not in shop.products()
 
 
+@pytest.mark.long
 def test_a_parent_outlasts_its_last_variation_as_a_draft(shop, erp, tee):
     ok(erp.products(deletion("S"), deletion("M")))
     assert (shop.catalogue()["TEE"]["status"], list(erp.read())) == ("draft", ["TEE"])
@@ -249,6 +257,7 @@ def test_a_parent_outlasts_its_last_variation_as_a_draft(shop, erp, tee):
     assert shop.catalogue() == {"TEE": WHOLE_TEE}
 
 
+@pytest.mark.long
 def test_a_parent_is_withdrawn_published_and_renamed(shop, erp, tee):
     for status in ("draft", "published"):
         ok(erp.parents(record("TEE", status=status)))
@@ -259,6 +268,7 @@ def test_a_parent_is_withdrawn_published_and_renamed(shop, erp, tee):
     assert (shop.catalogue(), erp.read()["S"]["parent"]) == ({"SHIRT": WHOLE_TEE}, "SHIRT")
 
 
+@pytest.mark.long
 def test_deleted_records_are_put_back(shop, erp, tee):
     ok(erp.products(record("MUG", title="Mug", price=8, categories="Sale", images=RED)))
     before = shop.catalogue(), shop.products()
@@ -274,6 +284,7 @@ def test_deleted_records_are_put_back(shop, erp, tee):
         erp.call(lambda connector, *flows, index=index, sku=sku: delete_and_put_back(connector, flows[index], sku))
 
 
+@pytest.mark.long
 def test_collections_are_found_by_title_and_those_with_conditions_are_no_categories(shop, erp):
     for title in ("Kitchen", "Kitchen tools", "Twin", "Twin"):
         shop.admin.add_collection(title)
@@ -289,6 +300,7 @@ def test_collections_are_found_by_title_and_those_with_conditions_are_no_categor
     assert shop.catalogue()["MUG"]["categories"] == ["New"]
 
 
+@pytest.mark.long
 def test_an_edit_by_staff_that_the_hub_has_not_seen_is_not_overwritten(shop, erp, tee):
     shop.admin.edit("S", collections=["Sale"])
     known = {"catalogue": {"categories": TEE["categories"]}}
@@ -307,6 +319,7 @@ def test_an_edit_right_after_a_write_is_not_taken_for_its_stored_form(shop, erp,
     assert (result.status, result.overtaken) == ("stale", True)
 
 
+@pytest.mark.long
 def test_edits_by_staff_arrive_by_webhook_and_by_poll(shop, erp, tee, connect):
     connector, requests = connect(*FLOWS), captured(shop)
     position = start(connector)
@@ -323,6 +336,7 @@ def test_edits_by_staff_arrive_by_webhook_and_by_poll(shop, erp, tee, connect):
     assert list(shop.catalogue()["sun-hat"]["variations"]) == ["HAT-S", "HAT-M"]
 
 
+@pytest.mark.long
 def test_only_the_catalogue_needs_the_scope_to_publish(shop, erp, connect):
     shop.api.scopes.remove("write_publications")
     errors = [problem.message for problem in connect(*FLOWS).check() if not problem.warning]

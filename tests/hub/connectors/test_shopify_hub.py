@@ -71,6 +71,7 @@ class Items:
         return down(self.shop)
 
 
+@pytest.mark.long
 class TestShopify(SinkContract, SourceContract, TwoWayContract):
     @pytest.fixture
     def target(self, shop):
@@ -122,6 +123,7 @@ def test_edits_and_orders_travel_by_webhook(start, shop, systems, location):
     assert not list(running.node.keys("~hub/dead/"))
 
 
+@pytest.mark.long
 def test_nothing_is_lost_through_faults_and_an_outage(start, shop, systems):
     running, erp, chance = start(poll_interval="300ms"), systems["erp"], random.Random(1)
     shop.faults(duplicate=0.3, reorder=0.3, lose=0.3)
@@ -143,6 +145,7 @@ def test_nothing_is_lost_through_faults_and_an_outage(start, shop, systems):
     assert not list(running.node.keys("~hub/dead/"))
 
 
+@pytest.mark.long
 def test_variants_are_deleted_and_renamed_singly(hub, shop):
     shop.add_product("S", "Shirt", 1, 1)
     for sku in "ML":
@@ -174,6 +177,7 @@ def test_a_late_webhook_does_not_undo_a_deletion(hub, shop):
     assert running.node.get("product:A") is None
 
 
+@pytest.mark.long
 def test_redaction_erases_the_customer_and_orders_but_not_movements(hub, shop):
     shop.add_product("A", "Anvil", 1, 10)
     node = attach(shop, hub(hub_file(shop.settings, MOVEMENTS, ORDERS, CUSTOMERS))).node
@@ -186,6 +190,7 @@ def test_redaction_erases_the_customer_and_orders_but_not_movements(hub, shop):
     assert node.map("product:A").ledger("stock").value == -3
 
 
+@pytest.mark.long
 def test_a_deletion_outlasts_a_poll_that_was_under_way(hub, shop, monkeypatch):
     """All of it happens within one second of the shop's clock, so no version tells which came first."""
     second, hold, held, release = int(time.time()), Event(), Event(), Event()
@@ -215,6 +220,7 @@ def test_a_deletion_outlasts_a_poll_that_was_under_way(hub, shop, monkeypatch):
     assert set(shop.products()) == {"B"}
 
 
+@pytest.mark.long
 def test_a_read_from_the_second_of_a_deletion_does_not_bring_the_record_back(hub, shop, monkeypatch):
     """No poll reports the deletion here, so a record that came back would stay.  A new variant with the SKU counts."""
     second, late = int(time.time()), []
@@ -239,6 +245,7 @@ def test_a_read_from_the_second_of_a_deletion_does_not_bring_the_record_back(hub
         until(lambda: "product:A" in node and node.map("product:A").value["title"] == "Axe", SECONDS)
 
 
+@pytest.mark.long
 def test_a_one_way_flow_erases_only_values_that_it_has_written(hub, shop, systems):
     shop.add_product("A", "Anvil", 1, 1)
     (variant,) = shop._shop.variants.values()

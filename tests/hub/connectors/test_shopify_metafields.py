@@ -99,6 +99,7 @@ def test_those_of_orders_and_customers_are_read(shop, connect, flow):
     assert connector.complete_webhooks([pushed])[-1].data["metafields"] == {"custom": {"rank": 7}}
 
 
+@pytest.mark.long
 def test_they_travel_both_ways_and_outlast_webhooks_without_them(hub, shop, systems):
     erp = systems["erp"]
     erp.put("A", "products", title="Anvil", tags="Keep dry", price="2.5")

@@ -27,6 +27,7 @@ def status(connect):
     return events(connector.scan(connector.flows[0], None))[0].data["order"]["status"]
 
 
+@pytest.mark.long
 def test_the_sales_of_a_fulfillment_service_are_not_the_warehouses(shop, connect):
     shop.add_product("A", "Anvil", 1, 10)
     service = shop.add_location("Carrier", {"A": 5}, service=True)
@@ -72,6 +73,7 @@ def test_check_says_when_buyers_get_no_tracking_number(connect):
     assert connect(SHIPMENTS + NOTIFIED).check() == connect(f"{SHIPMENTS}\nnotify_customer = false").check() == []
 
 
+@pytest.mark.long
 def test_the_emails_that_are_announced_are_those_that_are_sent(shop, connect, order):
     def emails(flow, one):
         connector, writes, before = connect(flow), shop.writes, len(shop.emails())

@@ -67,12 +67,14 @@ def documents():
     return found
 
 
+@pytest.mark.long
 def test_no_query_of_the_connector_exceeds_the_cost_limit():
     for text, variables in documents().items():
         (operation,) = graphql.parse(text).definitions
         assert cost.requested(operation.selection_set, {}, variables) <= cost.QUERY_COST_MAX, text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("real", [True, False])
 def test_every_query_of_the_connector_is_valid_and_uses_nothing_deprecated(real):
     schema = introspected(sample(SCHEMA)) if real else subset()
@@ -151,6 +153,7 @@ def test_a_webhook_is_retried_with_its_original_payload(shop):
     assert attempts[0] == attempts[1]
 
 
+@pytest.mark.long
 def test_it_runs_as_a_program():
     command = [sys.executable, "-m", "crdtsync.testing.shopify", "--port", "0", "--products", "3"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:

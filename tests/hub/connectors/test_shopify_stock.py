@@ -114,6 +114,7 @@ def test_an_app_with_the_first_releases_scopes_goes_on_and_is_warned(shop, conne
     assert (returns.warning, routing.warning) == (True, True)
 
 
+@pytest.mark.long
 def test_an_app_that_may_not_read_the_names_of_locations_goes_on(shop, connect):
     shop.add_product("A", "Anvil", 1, 10)
     annex = shop.add_location("Annex", {"A": 5})
@@ -155,6 +156,7 @@ def test_a_creation_that_finds_a_variant_erases_nothing(shop, connect):
     assert variant.barcode is None
 
 
+@pytest.mark.long
 def test_an_order_takes_only_what_the_location_fulfils(shop, connect):
     for sku in "AB":
         shop.add_product(sku, sku, 1, 10)
@@ -262,6 +264,7 @@ def test_each_level_has_its_own_compare(shop, connect, monkeypatch):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 def test_an_orders_lines_explain_the_level_of_every_location(shop, seed):
     chance = random.Random(seed)
@@ -294,6 +297,7 @@ def test_an_orders_lines_explain_the_level_of_every_location(shop, seed):
             assert taken == Counter({(sku, id): 50 - level for sku in "AB" for id, level in shop.levels(sku).items()})
 
 
+@pytest.mark.long
 def test_a_hub_keeps_two_locations_in_step(hub, shop, systems):
     def settled(*levels):
         until(lambda: "A" in shop.products() and tuple(shop.levels("A").values()) == levels, SECONDS)
@@ -321,6 +325,7 @@ def test_a_hub_keeps_two_locations_in_step(hub, shop, systems):
     assert not list(running.node.keys("~hub/dead/"))
 
 
+@pytest.mark.long
 def test_a_hub_offers_no_unit_that_is_held_or_still_with_the_buyer(run, shop, systems):
     written, erp = run(poll_interval="1h"), systems["erp"]
     order = shop.sell({"A": 3})
@@ -336,6 +341,7 @@ def test_a_hub_offers_no_unit_that_is_held_or_still_with_the_buyer(run, shop, sy
     agree(shop, erp, "stock", {"A": 10})
 
 
+@pytest.mark.long
 def test_a_hub_takes_no_sale_of_another_location(run, shop, systems):
     for sku in "AB":
         shop.add_product(sku, sku, 1, 0)
@@ -348,6 +354,7 @@ def test_a_hub_takes_no_sale_of_another_location(run, shop, systems):
     assert (shop.levels("A"), set(written) - {8, 9}) == ({1001: 8, annex: 17}, set())
 
 
+@pytest.mark.long
 def test_a_hub_books_an_order_that_is_moved_here_after_a_count(run, shop, systems):
     for sku in "AB":
         shop.add_product(sku, sku, 1, 0)
@@ -363,6 +370,7 @@ def test_a_hub_books_an_order_that_is_moved_here_after_a_count(run, shop, system
     agree(shop, systems["erp"], "stock", {"A": 8})
 
 
+@pytest.mark.long
 def test_a_hub_books_the_restock_of_an_order_from_before_its_start(run, shop, systems):
     shop.add_product("A", "A", 1, 13)
     shop._shop.now = lambda: int(time.time()) - 86_400
@@ -373,6 +381,7 @@ def test_a_hub_books_the_restock_of_an_order_from_before_its_start(run, shop, sy
     agree(shop, systems["erp"], "stock", {"A": 13})
 
 
+@pytest.mark.long
 def test_a_hub_does_not_undo_a_sale_that_the_search_does_not_show_yet(run, shop, systems):
     written, erp = run(overlap="1h", poll_interval="100ms"), systems["erp"]
     shop.topics -= {"orders/create", "orders/updated"}

@@ -95,6 +95,7 @@ class TestShopify:
             (row,), _ = destroy(connector, change("A", is_first=True, title="Lamp", vendor=None))
         assert row.data["vendor"] is None
 
+    @pytest.mark.long
     @pytest.mark.parametrize("deleted", [["A-2"], ["A-1", "A-2"]])
     def test_deleted_variants_come_back_in_one_product_with_what_no_flow_maps(self, shop, deleted):
         shop.add_product("A-1", "Lamp", "5", 10)
@@ -115,6 +116,7 @@ class TestShopify:
         assert everything() == before
         assert len(events) == 2 and len({event.data["product_id"] for event in events}) == 1
 
+    @pytest.mark.long
     def test_a_repeat_creates_no_second_product_while_the_search_lags(self, shop, monkeypatch):
         shop.add_product("A", "Lamp", "5", None)
         with connect(shop, self.TITLES) as connector:
@@ -133,6 +135,7 @@ class TestShopify:
             (result,) = connector.put_back(connector.flows[0], contents)
         assert result.status == "rejected" and "deleted in Shopify" in result.reason and shop.products() == {}
 
+    @pytest.mark.long
     def test_customers_come_back_unless_shopify_has_erased_them(self, shop):
         ids = [shop.add_customer(f"{name}@shop.example", name) for name in ("ada", "bob", "cyd")]
         shop.set_metafield(ids[1], "crm.tier", "single_line_text_field", "Gold")
@@ -215,6 +218,7 @@ class TestWooCommerce:
         assert shop.products()["A-S"] == {"title": "Small", "price": Decimal(6), "stock": 3}
         assert [each.description for each in shop.shop.skus["A"].variations.values()] == ["Tight"]
 
+    @pytest.mark.long
     def test_customers_come_back(self, shop):
         for name in ("ada", "bob"):
             shop.add_customer(f"{name}@shop.example", name, "Example")

@@ -170,6 +170,7 @@ def test_a_part_of_a_column_cannot_be_written(db):
         db.connector(flow='map = { colour = "extra.colour" }')
 
 
+@pytest.mark.long
 class TestInAHub(SqlContract):
     @pytest.fixture
     def table(self, db):

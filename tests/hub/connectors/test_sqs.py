@@ -23,6 +23,8 @@ from tests.hub.connectors.messaging import (
 )
 from tests.hub.servers.sqs import sqs  # noqa: F401
 
+pytestmark = pytest.mark.long
+
 # ruff: noqa: F811
 
 ClientError = pytest.importorskip("botocore.exceptions").ClientError
@@ -145,6 +147,5 @@ class TestThroughTheHub(SourceContract, SinkContract):
 
         return Channel("sqs", sqs.settings, "out", queue, receive=receive, relay=sqs.relay)
 
-    @pytest.mark.long
     def test_an_outage_loses_nothing(self, hub, origin, target, sqs):
         assert_outage_loses_nothing(hub, origin, target, sqs.relay)

@@ -133,6 +133,7 @@ def test_scan_skips_nothing_when_products_vanish_and_resumes(shop, connect):
     assert not list(woo.scan(woo.flows[0], rest[-1].position))
 
 
+@pytest.mark.long
 def test_poll_reads_crowded_seconds_while_they_change(shop, connect, backdate):
     for n in range(420):
         backdate(100 - n // 140)

@@ -57,6 +57,7 @@ def never_half_made(world):
     return lambda: [each for each in seen if each["status"] != "draft" and each != WHOLE_TEE] == []
 
 
+@pytest.mark.long
 @both_directions
 @pytest.mark.parametrize("first, second", [(TEE, SIZES), (SIZES, TEE)], ids=["parent first", "variations first"])
 def test_a_product_with_options_is_published_whichever_row_comes_first(world, shop, direction, first, second):
@@ -89,6 +90,7 @@ def test_a_kill_after_any_request_publishes_nothing_half_made_and_copies_no_imag
     world.assert_at_rest()
 
 
+@pytest.mark.long
 @both_directions
 def test_a_refused_variation_keeps_its_parent_a_draft(world, shop, direction):
     world.add_usual_tables(direction).start()
@@ -107,6 +109,7 @@ def test_a_refused_variation_keeps_its_parent_a_draft(world, shop, direction):
     world.assert_at_rest()
 
 
+@pytest.mark.long
 @mainly_one_way
 def test_an_unchanged_image_is_not_sent_again(world, shop, direction):
     world.add_usual_tables(direction).start()
@@ -121,6 +124,7 @@ def test_an_unchanged_image_is_not_sent_again(world, shop, direction):
     world.assert_at_rest()
 
 
+@pytest.mark.long
 @both_directions
 def test_a_bad_image_stops_neither_a_price_nor_is_it_published(world, shop, direction):
     world.add_usual_tables(direction).start()
@@ -150,6 +154,7 @@ def test_a_draft_is_published_once_its_refused_value_is_corrected(world, shop):
     world.assert_at_rest()
 
 
+@pytest.mark.long
 @both_directions
 def test_a_category_is_found_or_created_and_a_doubtful_one_removes_none(world, shop, direction):
     for path in ("Clothing > Hats & caps", "Clothing > Sale", "Home > Sale"):
@@ -166,6 +171,7 @@ def test_a_category_is_found_or_created_and_a_doubtful_one_removes_none(world, s
     world.assert_at_rest()
 
 
+@pytest.mark.long
 def test_the_staffs_edits_come_back_without_a_write_to_the_shop(world, shop):
     world.add_usual_tables("both").start()
     world.run(TEE, SIZES)
@@ -238,6 +244,7 @@ def test_an_erp_with_columns_of_its_own(world, shop):
     world.assert_at_rest()
 
 
+@pytest.mark.long
 def test_a_poll_between_trash_and_undo_keeps_the_rows(world, shop):
     world.add_usual_tables("both").start()
     world.run(TEE, SIZES, "UPDATE products SET bin = 'A1'")
@@ -331,6 +338,7 @@ def start_with_json(world, direction):
     world.start()
 
 
+@pytest.mark.long
 @mainly_one_way
 def test_json_images_are_copied_once_and_categories_found_by_name(world, shop, direction):
     start_with_json(world, direction)
@@ -349,6 +357,7 @@ def test_json_images_are_copied_once_and_categories_found_by_name(world, shop, d
     assert "9999" in world.letters()["TOTE"] and BACK in world.letters()["TOTE"]
 
 
+@pytest.mark.long
 @both_directions
 def test_json_columns_make_a_variable_product_and_its_variations(world, shop, direction):
     start_with_json(world, direction)

@@ -10,6 +10,8 @@ from email.utils import parsedate_to_datetime
 from urllib.parse import parse_qsl, urlencode, urlsplit
 from zoneinfo import ZoneInfo
 
+import pytest
+
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from crdtsync.testing.woocommerce.shop import Product
 from tests.hub.connectors.woocommerce_order_replay import OrderReplay
@@ -158,6 +160,7 @@ class Replay:
         return headers["x-wc-webhook-resource"], headers["x-wc-webhook-topic"], read_part(json.loads(body))
 
 
+@pytest.mark.long
 def test_the_stand_in_repeats_the_recorded_run():
     parts = {name: recording(f"contract-{name}")["steps"] for name in PARTS}
     creation, listing = parts["1-webhooks"]
@@ -182,6 +185,7 @@ def test_the_stand_in_repeats_the_recorded_run():
                         raise
 
 
+@pytest.mark.long
 def test_the_stand_in_repeats_the_recorded_order_cycle():
     with WooCommerceStandIn() as shop, closing((api := client(shop.settings)).http):
         OrderReplay(shop, api).run()

@@ -116,6 +116,7 @@ def prices(shop, sku):
 # -- stock
 
 
+@pytest.mark.long
 def test_a_sale_is_booked_on_the_product_that_holds_the_stock(world, shop):
     shop.add_product("TEE", "Tee", "", 50)
     shop.add_variation("TEE", "TEE-RED", "Red", "20", None)
@@ -130,6 +131,7 @@ def test_a_sale_is_booked_on_the_product_that_holds_the_stock(world, shop):
     assert ("stock" in world.record("TEE-RED"), world.letters(), world.differences()) == (False, {}, [])
 
 
+@pytest.mark.long
 def test_a_variation_that_hands_its_stock_to_its_product(world, shop):
     shop.add_product("TEE", "Tee", "", 50)
     shop.add_variation("TEE", "TEE-RED", "Red", "20", 10)
@@ -167,6 +169,7 @@ def test_orders_in_the_trash_hold_what_they_have_taken(world, shop, by_poll):
     assert world.levels("MUG") == (45, 45)
 
 
+@pytest.mark.long
 def test_a_new_sku_does_not_book_old_sales_again(world, shop):
     shop.add_product("OLD", "Tea", "1", 50)
     world.start()
@@ -178,6 +181,7 @@ def test_a_new_sku_does_not_book_old_sales_again(world, shop):
     assert (world.levels("NEW"), world.erp_keys()) == ((45, 45), {"NEW"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shop", ["posts"], indirect=True)
 def test_an_edit_of_an_order_that_keeps_its_date(world, shop):
     shop.add_product("TEA", "Tea", "1", 50)
@@ -190,6 +194,7 @@ def test_an_edit_of_an_order_that_keeps_its_date(world, shop):
     assert (world.levels("TEA"), world.levels("MUG")) == ((43, 43), (50, 50))
 
 
+@pytest.mark.long
 def test_lines_that_took_no_stock_are_not_booked(world, shop):
     shop.add_product("TEA", "Tea", "1", None)
     early = shop.sell({"TEA": 5})
@@ -202,6 +207,7 @@ def test_lines_that_took_no_stock_are_not_booked(world, shop):
     assert world.levels("TEA") == (50, 50)
 
 
+@pytest.mark.long
 def test_the_restock_of_an_order_that_the_hub_has_never_seen(world, shop):
     shop.add_product("TEA", "Tea", "1", 50)
     world.now -= 3 * 86_400
@@ -214,6 +220,7 @@ def test_the_restock_of_an_order_that_the_hub_has_never_seen(world, shop):
     assert world.levels("TEA") == (48, 48)
 
 
+@pytest.mark.long
 def test_the_sale_of_a_variation_that_is_deleted_later_stays(world, shop):
     shop.add_product("TEE", "Tee", "", None)
     shop.add_variation("TEE", "TEE-RED", "Red", "20", 10)
@@ -226,6 +233,7 @@ def test_the_sale_of_a_variation_that_is_deleted_later_stays(world, shop):
     assert (world.levels("TEE-BLUE"), world.record("TEE-RED")["stock"], world.record("TEE")) == ((10, 10), 6, {})
 
 
+@pytest.mark.long
 def test_backorders_are_counted(world, shop):
     shop.add_product("TEA", "Tea", "1", 1, backorders="yes")
     world.start()
@@ -236,6 +244,7 @@ def test_backorders_are_counted(world, shop):
 # -- deletions and keys
 
 
+@pytest.mark.long
 def test_trash_followed_by_undo_deletes_nothing(world, shop):
     shop.add_product("TEA", "Tea", "1", 50)
     shop.add_product("TEE", "Tee", "", None)
@@ -257,6 +266,7 @@ def test_trash_followed_by_undo_deletes_nothing(world, shop):
     until(lambda: world.erp_keys() == {"TEA", "TEE-RED"})
 
 
+@pytest.mark.long
 def test_rows_stay_whose_skus_the_shop_stores_in_another_form(world, shop):
     shop.add_product("woo-cap", "Cap", "18", None)
     world.start()
@@ -275,6 +285,7 @@ def test_rows_stay_whose_skus_the_shop_stores_in_another_form(world, shop):
     assert "woo-cap" in shop.products()
 
 
+@pytest.mark.long
 def test_a_deleted_product_can_be_created_again(world, shop):
     shop.add_product("TEA", "Tea", "10", 50, sale_price="8", description="Old.")
     world.start(TEXTS.format('"lww"'))
@@ -288,6 +299,7 @@ def test_a_deleted_product_can_be_created_again(world, shop):
     assert (world.letters(), world.differences()) == ({}, [])
 
 
+@pytest.mark.long
 def test_a_product_that_is_created_again_during_its_deletion_has_no_old_stock(world, shop, monkeypatch):
     send = Delivery.send
 
@@ -306,6 +318,7 @@ def test_a_product_that_is_created_again_during_its_deletion_has_no_old_stock(wo
     assert shop.products()["TEA"]["stock"] is None
 
 
+@pytest.mark.long
 def test_a_row_with_the_sku_of_a_variable_product_erases_nothing(world, shop):
     shop.add_product("TEE", "Tee", "", None, description="Soft.", weight="1.5")
     shop.add_variation("TEE", "TEE-RED", "Red", "20", None)
@@ -315,6 +328,7 @@ def test_a_row_with_the_sku_of_a_variable_product_erases_nothing(world, shop):
     assert (shop.writes, world.row("TEE-RED", "weight")) == (0, ("1.5",))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_there_at_the_start", [False, True])
 def test_two_products_with_one_sku_are_a_dead_letter(world, shop, is_there_at_the_start):
     shop.add_product("DUP", "First", "10", None)
@@ -332,6 +346,7 @@ def test_two_products_with_one_sku_are_a_dead_letter(world, shop, is_there_at_th
 # -- values
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ['"lww"', RANK])
 def test_a_description_is_written_once_and_the_erp_keeps_its_text(world, shop, policy):
     shop.add_product("CAP", "Cap", "18", 5, description="Hello\n\n[products limit=1]")
@@ -354,6 +369,7 @@ def test_a_description_is_written_once_and_the_erp_keeps_its_text(world, shop, p
     assert (shop.writes - writes, world.differences()) == (1, [])
 
 
+@pytest.mark.long
 def test_a_sale_price_waits_for_a_regular_price_that_allows_it(world, shop):
     shop.add_product("TEA", "Tea", "25", None)
     shop.add_product("MUG", "Mug", "20", None, sale_price="18")
@@ -372,6 +388,7 @@ def test_a_sale_price_waits_for_a_regular_price_that_allows_it(world, shop):
     assert (world.row("TEA", "price, sale_price"), world.differences()) == (("40", "30"), [])
 
 
+@pytest.mark.long
 def test_a_new_product_with_a_sale_price_that_is_too_high(world, shop):
     world.start()
     world.erp.run("INSERT INTO products (id, title, price, sale_price) VALUES ('TEA ', 'Tea', '25', '30')")
@@ -382,6 +399,7 @@ def test_a_new_product_with_a_sale_price_that_is_too_high(world, shop):
     assert world.erp_keys() == {"TEA "}
 
 
+@pytest.mark.long
 def test_values_that_the_shop_ignores_are_dead_letters_and_names_stay_text(world, shop):
     shop.add_product("SET", "Set", "", None, type="grouped")
     shop.add_product("TEE", "Tee", "", None)
@@ -421,6 +439,7 @@ def test_plain_permalinks_are_named(shop, connect):  # noqa: F811
         connect().check()
 
 
+@pytest.mark.long
 def test_a_one_way_flow_erases_only_values_that_it_has_written(hub, world, shop):
     shop.add_product("CAP", "Cap", "18", None, description="A plain cap.", sale_price="15")
     entity = FILE.format(fields="description = {}", settings=table(shop.settings), quick="").split("[[flows]]")[0]

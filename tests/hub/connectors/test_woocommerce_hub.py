@@ -75,6 +75,7 @@ class Items:
         return down(self.shop)
 
 
+@pytest.mark.long
 class TestWooCommerce(SinkContract, SourceContract, TwoWayContract):
     @pytest.fixture
     def target(self, shop):
@@ -101,6 +102,7 @@ def test_webhooks_alone(hub, shop):
     until(lambda: not list(node.keys("product:")), SECONDS)
 
 
+@pytest.mark.long
 def test_a_late_webhook_does_not_delete_a_product_that_was_restored(hub, shop):
     for sku in ("TEA", "JAM"):
         shop.add_product(sku, "Food", "4.50", 1)
@@ -119,6 +121,7 @@ def test_a_late_webhook_does_not_delete_a_product_that_was_restored(hub, shop):
     assert list(running.node.keys("product:")) == ["product:TEA"]
 
 
+@pytest.mark.long
 def test_stock_and_prices_survive_faults_an_outage_and_a_restart(hub, shop):
     shop.add_product("TEA", "Tea", "4.50", 100)
     text = hub_file(shop.settings | POLLING, PRODUCTS, ORDERS)
@@ -143,6 +146,7 @@ def test_stock_and_prices_survive_faults_an_outage_and_a_restart(hub, shop):
     assert not list(first.node.keys("~hub/dead/"))
 
 
+@pytest.mark.long
 def test_staff_can_restock_with_the_first_example_of_the_page(hub, shop):
     page = Path(__file__).parents[3] / "docs/reference/connectors/woocommerce.md"
     text = page.read_text().split("```toml")[1].split("```")[0].replace(":7430", ":0")
@@ -158,6 +162,7 @@ def test_staff_can_restock_with_the_first_example_of_the_page(hub, shop):
     assert not shop.writes
 
 
+@pytest.mark.long
 def test_variations_both_ways(hub, shop):
     shop.add_product("TEE", "Shirt", "", None)
     shop.add_variation("TEE", "TEE-S", "Small", "10", 5)

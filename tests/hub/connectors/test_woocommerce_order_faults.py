@@ -227,6 +227,7 @@ def test_a_refund_has_its_lines_and_taxes(shop, connect, send, by_line, by_amoun
 # -- counting emails
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_fulfillments", [False, True])
 def test_the_emails_that_are_counted_are_those_that_are_sent(shop, connect, has_fulfillments):
     shop.has_fulfillments, ann = has_fulfillments, shop.add_customer("ann@example.com")

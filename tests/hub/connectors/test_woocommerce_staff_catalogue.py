@@ -3,6 +3,8 @@
 import time
 from types import SimpleNamespace
 
+import pytest
+
 from crdtsync.hub.commerce.preset import section
 from crdtsync.hub.store import state
 from tests.hub.connectors.test_woocommerce import connect, webhook  # noqa: F401
@@ -13,6 +15,7 @@ from tests.hub.helpers import rows
 # ruff: noqa: F811
 
 
+@pytest.mark.long
 def test_a_deleted_variation_leaves_the_option_that_the_others_offer_any_value_of(world, shop):
     colours = {"name": "Colour", "options": ["Red", "Blue", "Gold"], "variation": True}
     shop.add_product("TEE", "Tee", "", None, type="variable", attributes=[colours])
@@ -24,6 +27,7 @@ def test_a_deleted_variation_leaves_the_option_that_the_others_offer_any_value_o
     assert offered == {"Colour": ["Red", "Blue", "Gold"], "Size": ["M"]}
 
 
+@pytest.mark.long
 def test_a_slug_in_another_script_is_a_readable_key(world, shop):
     shop.add_product("COAT", "Плащ", "", None, type="variable")
     shop.add_variation("COAT", "COAT-S", {"Size": "S"}, "50", None)
@@ -34,6 +38,7 @@ def test_a_slug_in_another_script_is_a_readable_key(world, shop):
     assert shop.shop.skus["COAT-M"].parent is shop.shop.skus["COAT-S"].parent
 
 
+@pytest.mark.long
 def test_a_row_keeps_its_category_if_that_is_the_shops_default(world, shop):
     terms = shop.shop.terms
     terms.default_category = terms.categories[shop.add_category("Clothing")]
@@ -61,6 +66,7 @@ def test_a_webhook_between_trash_and_undo_deletes_nothing(shop, connect, monkeyp
     assert [event.deleted for event in woo.complete_webhooks(events)] == [True]
 
 
+@pytest.mark.long
 def test_options_that_the_shop_drops_are_a_dead_letter(world, shop, monkeypatch):
     """Some versions cannot find a shared attribute whose slug is in another script, and report success."""
     monkeypatch.setattr(shop.shop.terms, "given_options", lambda entries, of_parent: {})
@@ -77,6 +83,7 @@ def start_as_init_does(world, settings=""):
     world.start(settings)
 
 
+@pytest.mark.long
 def test_a_product_without_a_sku_is_reported_once_or_skipped(world, shop):
     shop.add_product("TEE", "Tee", "", None)
     shop.add_variation("TEE", "", {"Size": "S"}, "19", 5)
@@ -93,6 +100,7 @@ def test_a_product_without_a_sku_is_reported_once_or_skipped(world, shop):
     assert world.rows("products", "stock") == {"TEE-L": (5,)} and len(rows(world.running, state.DEAD_LETTERS)) == 1
 
 
+@pytest.mark.long
 def test_a_first_count_makes_the_shop_manage_stock_and_a_sale_does_not(world, shop, monkeypatch):
     monkeypatch.setattr(section, "WOOCOMMERCE", f"{InProcess.__module__}:InProcess")
     shop.add_product("CARD", "Gift card", "10", None)

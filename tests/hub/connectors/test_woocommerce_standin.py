@@ -149,6 +149,7 @@ def test_a_write_without_changes_echoes(shop, api, received):
     assert shop.ping() == 200
 
 
+@pytest.mark.long
 def test_faults(shop, received):
     shop.faults(duplicate=0.3, reorder=0.3, lose=0.2, seed=1)
     for n in range(60):
@@ -173,6 +174,7 @@ def test_limits_and_site_time(shop, api):
     assert api.page("products", {"modified_after": since, "dates_are_gmt": "true"})[1] == 101
 
 
+@pytest.mark.long
 def test_the_command_serves_a_shop():
     command = [sys.executable, "-m", "crdtsync.testing.woocommerce"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:

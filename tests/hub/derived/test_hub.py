@@ -61,7 +61,8 @@ def names(hub, systems):
     return running
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 8))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(8))
 @pytest.mark.threads
 def test_targets_have_the_result_of_the_query_under_random_changes_and_restarts(hub, systems, seed):
     chance, erp, text = random.Random(seed), systems["erp"], hub_file(QUERIES)
@@ -105,6 +106,7 @@ def test_a_change_whose_recomputation_was_lost_is_made_up_for(hub, systems, name
     assert running.pipeline.state.rows.packed("~hub/e/names/m/", ["C"]) == unchanged
 
 
+@pytest.mark.long
 def test_a_new_query_replaces_fields_and_keys_unless_it_names_an_unknown_field(hub, systems, names):
     names.stop()
     running = hub(hub_file({"names": (["id"], NAMES.replace("= p.category", "= p.catgory"))}))
@@ -133,6 +135,7 @@ def test_a_new_query_waits_for_its_new_sources(hub, systems, names):
     assert not any(write.deleted for write in systems["out"].writes)
 
 
+@pytest.mark.long
 def test_rows_that_cannot_be_records_hold_up_no_others(hub, systems):
     erp, sql = systems["erp"], "select code as id, tags ->> 0 as tag from product"
     erp.put("good", "product", code="G", tags="[1]")
@@ -168,6 +171,7 @@ def test_a_query_that_takes_long_degrades_the_status_and_can_be_stopped(hub, sys
     until(lambda: "hub derived/slow" not in [thread.name for thread in threading.enumerate()])
 
 
+@pytest.mark.long
 @pytest.mark.threads
 def test_why_names_the_records_behind_a_derived_one(hub, systems):
     erp = systems["erp"]
@@ -258,6 +262,7 @@ def test_another_node_takes_over_and_hands_back(crdtsync_cluster, hub, systems):
     until(lambda: all(node.get("names:A") == expected for node in nodes))
 
 
+@pytest.mark.long
 def test_the_examples_of_the_reference(hub, systems):
     first, *others = fenced(REFERENCE, "toml")
     assert parse(first).flows[0].key == "sku"

@@ -48,7 +48,8 @@ def erp(tmp_path):
     return database
 
 
-@pytest.mark.parametrize("options", [(), pytest.param(["--two-way"], marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("options", [(), ["--two-way"]])
 def test_it_reads_the_databases_own_names_and_reaches_only_the_target_that_asks(hub, tmp_path, erp, options):
     copy, text = SQLite(tmp_path / "copy.db"), written_file(tmp_path, erp, options)
     text += entity("shops", '"shop"', SHOPS) + DELIVERY + COLUMNS

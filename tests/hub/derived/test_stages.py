@@ -12,7 +12,7 @@ from crdtsync.query.views.names import Schema
 from crdtsync.query.views.view import View
 from tests.hub.derived import chinook
 from tests.hub.derived.test_views import finish
-from tests.lengths import long_seeds
+from tests.lengths import long_share
 
 SCHEMA = Schema({}, {"a": "id", "b": "id"})
 # Over the tables a and b, which have the columns id, x and y.
@@ -110,7 +110,8 @@ class Followed:
         self.database.close()
 
 
-@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 5))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [0, *long_share(range(1, 5))])
 def test_each_result_is_that_of_sqlite_under_random_changes_and_restarts(seed, monkeypatch):
     monkeypatch.setattr("crdtsync.query.views.view.WINDOW_ROWS_AT_ONCE", 3)
     chance, database, with_rows = random.Random(seed), sqlite3.connect(":memory:"), set()
@@ -164,12 +165,13 @@ def loaded():
         yield load
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name",
     [
         *("total", "grouped join", "key not in", "in", "window", "later key"),
         *(
-            pytest.param(name, marks=pytest.mark.long)
+            name
             for name in ("distinct total", "not in", "window of groups", "with")
         ),
     ],
@@ -192,6 +194,7 @@ def test_the_work_for_a_change_does_not_grow_with_the_tables(loaded, name, monke
     assert instructions(1600) < 2.5 * instructions(200)
 
 
+@pytest.mark.long
 def test_a_total_of_floats_does_not_depend_on_earlier_changes(loaded):
     chance, sql = random.Random(2), "select 1 as k, sum(x) as s from a"
     rows = {str(n): {"x": chance.random() * 10 ** chance.randrange(12)} for n in range(300)}

@@ -9,7 +9,7 @@ import crdtsync
 from crdtsync.query.views.definition import Definition
 from crdtsync.query.views.view import View
 from tests.hub.derived.queries import QUERIES, TABLES, from_scratch, random_change
-from tests.lengths import long_seeds
+from tests.lengths import long_share
 
 
 def view_of(name):
@@ -30,7 +30,8 @@ def finish(view, result):
     return [key for step in iter(lambda: take_step(view, result), None) for key in step.rows]
 
 
-@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 30))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [0, *long_share(range(1, 30))])
 def test_each_result_is_that_of_the_query_under_random_changes_and_restarts(seed, monkeypatch):
     monkeypatch.setattr("crdtsync.query.views.view.PARTITIONS_AT_ONCE", 2)
     chance, names = random.Random(seed), [name for name in QUERIES if name != "low"]

@@ -40,7 +40,8 @@ def warnings_of(running):
     return " ".join(status_of(running)["warnings"])
 
 
-@pytest.mark.parametrize("options", [pytest.param([], marks=long), ["--two-way"]], ids=["one way", "two ways"])
+@long
+@pytest.mark.parametrize("options", [[], ["--two-way"]], ids=["one way", "two ways"])
 def test_every_kind_of_object_is_copied(pair, connect, caplog, options):
     source, target = pair
     source.run(EVERY_OBJECT)

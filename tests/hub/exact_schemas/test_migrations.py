@@ -200,6 +200,7 @@ def test_a_hub_that_stops_does_not_wait_for_an_index(copied):
     has(target, sleepers, [(0,)])
 
 
+@long
 def test_the_version_of_a_schema_changes_with_each_migration_and_nothing_else(pair):
     source, _ = pair
     source.run(SCHEMA)

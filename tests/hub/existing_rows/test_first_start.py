@@ -20,6 +20,8 @@ from tests.hub.servers import mysql, postgres, sample
 from tests.hub.whole_databases.comparison import await_equal, sizes_of
 from tests.hub.whole_databases.databases import Postgres, SQLite, has, status_of
 
+pytestmark = pytest.mark.long
+
 long = pytest.mark.long
 PAIRS = [
     ("sqlite", "sqlite"),
@@ -74,7 +76,6 @@ def test_both_have_gone_on_since_the_dump(database, write_file, start, tmp_path,
     assert questions(running) == rows(running, state.DEAD_LETTERS) == []
 
 
-@long
 def test_tables_keep_their_local_ids_when_init_adds_a_database(database, write_file, start, tmp_path):
     office, branch, depot = shop(database("postgres")), shop(database("postgres")), database("postgres")
     sell_in_both(office, branch)
@@ -122,7 +123,7 @@ def test_both_have_run_the_same_migrations(database, write_file, start, tmp_path
     assert questions(running) == rows(running, state.DEAD_LETTERS) == []
 
 
-@pytest.mark.parametrize("are_same", [pytest.param(True, marks=long), False])
+@pytest.mark.parametrize("are_same", [True, False])
 def test_a_person_decides_about_a_last_row_that_differs(database, write_file, start, tmp_path, are_same):
     office, branch = shop(database("sqlite")), shop(database("sqlite"))
     branch.run("UPDATE orders SET note = 'other' WHERE id = 5")
@@ -141,7 +142,6 @@ def test_a_person_decides_about_a_last_row_that_differs(database, write_file, st
     until(lambda: status_of(running)["healthy"])
 
 
-@long
 def test_rows_that_come_to_differ_after_init_wait_for_a_person(database, write_file, start, tmp_path):
     office, branch = shop(database("postgres")), shop(database("postgres"))
     office.run("UPDATE items SET amount = 0 WHERE id = 1")  # init tells of this one
@@ -162,7 +162,6 @@ def test_rows_that_come_to_differ_after_init_wait_for_a_person(database, write_f
     assert questions(running) == []
 
 
-@long
 def test_a_pairing_that_was_interrupted_goes_on(database, write_file, start, monkeypatch):
     office, branch = shop(database("sqlite")), shop(database("sqlite"))
     write_file(office, branch)
@@ -187,7 +186,6 @@ def test_a_pairing_that_was_interrupted_goes_on(database, write_file, start, mon
         has(each, SALES, OLD_SALES + NEW_SALES)
 
 
-@long
 def test_a_third_database_shares_rows_with_each_of_the_others(database, write_file, start):
     office, branch, till = (shop(database("sqlite")) for _ in range(3))
     sell_in_both(office, branch)
@@ -214,7 +212,6 @@ def restore(source, target):
         run(["mariadb", *server, second.path[1:]], input=dump, check=True, capture_output=True)
 
 
-@long
 @pytest.mark.threads
 @pytest.mark.parametrize("keeps_state", [True, False], ids=["joins the hub", "new hub"])
 @pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
@@ -241,7 +238,6 @@ def test_a_dump_has_the_tables_of_a_hub(database, write_file, start, tmp_path, k
         running.stop()
 
 
-@long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", ["postgres", "mariadb"])
 def test_chinook_on_both_sides(database, write_file, start, written, kind):

@@ -43,6 +43,7 @@ def test_they_are_copied_one_way_to_a_new_database_and_left_out_for_a_migrated_o
     assert [each.run("SELECT * FROM alembic_version") for each in (office, migrated)] == [[("a2",)], [("b2",)]]
 
 
+@pytest.mark.long
 def test_init_says_what_it_found_in_a_few_lines(database, write_file):
     both = database("sqlite"), database("sqlite")
     for each, name in zip(both, ("Ida", "Tom"), strict=True):

@@ -154,6 +154,7 @@ def test_equal_replies_to_different_new_comments_stay_apart(compare):
     assert compare(t=(columns, office, branch)) == ({1: 1, 2: 2}, [])
 
 
+@pytest.mark.long
 def test_tables_that_refer_to_each_other_are_paired(compare):
     stores = ("id INTEGER PRIMARY KEY, manager INT REFERENCES t", [(1, 1), (2, 2)], [(1, 1), (2, 2)])
     columns = "id INTEGER PRIMARY KEY, name TEXT, store INT REFERENCES s"
@@ -161,6 +162,7 @@ def test_tables_that_refer_to_each_other_are_paired(compare):
     assert compare(s=stores, t=(columns, office, branch)) == ({1: 2, 2: 1, 3: 3}, [])
 
 
+@pytest.mark.long
 def test_the_work_grows_in_step_with_the_rows(compare, monkeypatch):
     steps, connect = [], sqlite3.connect
 

@@ -15,8 +15,9 @@ TWO_WAY = ("both", "both")
 BRAKE = "explicit_deletes_share = 0.5"
 
 
+@long
 @pytest.mark.parametrize("target", KINDS)
-@pytest.mark.parametrize("answer", [None, "hub", pytest.param("shop", marks=long)])
+@pytest.mark.parametrize("answer", [None, "hub", "shop"])
 def test_a_typo_in_a_targets_where_waits(site, target, answer):
     site = site(target=target).filled(20, reviews=True, shop='where = "kind >= `0`"')
     site.start(shop='where = "knid >= `0`"')
@@ -35,6 +36,7 @@ def test_a_typo_in_a_targets_where_waits(site, target, answer):
     assert count(site.shop, "review") == (0 if answer == "hub" else 19)
 
 
+@long
 def test_a_slightly_narrower_where_passes(site):
     site = site().filled(20, shop='where = "kind >= `0`"')
     site.start(shop='where = "kind > `0`"')
@@ -43,6 +45,7 @@ def test_a_slightly_narrower_where_passes(site):
     assert not site.conflicts()
 
 
+@long
 def test_a_typo_in_a_sources_where_withdraws_no_record_that_changes(site):
     site = site().filled(20, erp='where = "kind >= `0`"')
     site.start(erp='where = "kind >= `4`"')
@@ -54,7 +57,8 @@ def test_a_typo_in_a_sources_where_withdraws_no_record_that_changes(site):
     site.await_equal()
 
 
-@pytest.mark.parametrize("directions", [("in", "out"), pytest.param(TWO_WAY, marks=long)])
+@long
+@pytest.mark.parametrize("directions", [("in", "out"), TWO_WAY])
 @pytest.mark.parametrize("keys", ['resource = "other"', 'key = "kind"'])
 def test_a_source_with_a_wrong_resource_or_key_is_not_read(site, keys, directions):
     site = site()
@@ -72,6 +76,7 @@ def test_a_source_with_a_wrong_resource_or_key_is_not_read(site, keys, direction
     assert (count(site.erp), [row["status"] for row in site.conflicts()]) == (19, ["lapsed"])
 
 
+@long
 def test_a_renamed_source_table_passes(site):
     site = site().filled(20)
     site.stop()
@@ -82,6 +87,7 @@ def test_a_renamed_source_table_passes(site):
     assert not site.conflicts()
 
 
+@long
 def test_a_changed_query_does_not_empty_its_target(site):
     def derived(condition):
         return (
@@ -100,6 +106,7 @@ def test_a_changed_query_does_not_empty_its_target(site):
     assert count(site.shop, "cheap") == 20
 
 
+@long
 def test_many_rows_of_deleted_records_that_reappear_in_a_target_wait(site):
     site = site().filled(30)
     site.erp.run("DELETE FROM item WHERE id > 5")
@@ -113,6 +120,7 @@ def test_many_rows_of_deleted_records_that_reappear_in_a_target_wait(site):
     site.await_equal()
 
 
+@long
 @pytest.mark.parametrize("side", ["shop", "hub"])
 def test_an_undo_that_would_cascade_waits(site, side):
     site = site().filled(2, directions=TWO_WAY)
@@ -131,6 +139,7 @@ def test_an_undo_that_would_cascade_waits(site, side):
     site.await_equal()
 
 
+@long
 @pytest.mark.parametrize("source", KINDS)
 def test_the_brake_holds_a_whole_deletion_of_most_rows_and_an_answer_can_release_it_for_good(site, source):
     site = site(source).filled(2500, erp=BRAKE)
@@ -145,7 +154,7 @@ def test_the_brake_holds_a_whole_deletion_of_most_rows_and_an_answer_can_release
     assert len(site.conflicts()) == 1
 
 
-@pytest.mark.parametrize("where", ["", pytest.param('where = "kind >= `0`"', marks=long)])
+@pytest.mark.parametrize("where", ["", 'where = "kind >= `0`"'])
 @pytest.mark.parametrize("source", KINDS)
 @pytest.mark.long
 def test_a_nightly_deletion_and_a_reload_in_one_transaction_pass_the_brake(site, source, where):

@@ -24,6 +24,7 @@ def await_name(database, id, name):
     has(database, f"SELECT name FROM item WHERE id = {id}", [(name,)])
 
 
+@long
 @TARGETS
 @pytest.mark.parametrize("side", ["hub", "shop"])
 def test_a_first_copy_asks_about_rows_that_differ_and_adopts_equal_ones(site, target, side):
@@ -47,6 +48,7 @@ def test_a_first_copy_asks_about_rows_that_differ_and_adopts_equal_ones(site, ta
     assert [name_of(site.shop, id) for id in (1, 2, 3, 50)] == [*expected, "Own 3", "Own 50"]
 
 
+@long
 @TARGETS
 def test_without_that_key_a_first_copy_overwrites_and_an_undo_puts_the_rows_back(site, target):
     site = site(target=target)
@@ -61,6 +63,7 @@ def test_without_that_key_a_first_copy_overwrites_and_an_undo_puts_the_rows_back
     assert [name_of(site.shop, id) for id in (1, 2, 3)] == ["Own 1", "Own 2", "Lamp 3"]
 
 
+@long
 @TARGETS
 def test_a_row_that_the_target_has_just_added_is_not_overwritten(site, target):
     site = site(target=target).filled(3, shop=ASK)
@@ -74,6 +77,7 @@ def test_a_row_that_the_target_has_just_added_is_not_overwritten(site, target):
     site.await_equal()
 
 
+@long
 def test_a_new_target_keeps_its_rows_under_the_keys_of_deleted_records(site):
     site = site().filled(5)
     site.erp.run("DELETE FROM item WHERE id = 2")
@@ -88,6 +92,7 @@ def test_a_new_target_keeps_its_rows_under_the_keys_of_deleted_records(site):
     assert items(site.shop, "other")[1] == (2, "Own 2", 2)
 
 
+@long
 def test_a_target_that_was_filled_from_a_dump_still_gets_deletions(site):
     site = site()
     insert(site.erp, range(1, 6)), insert(site.shop, range(1, 6))
@@ -102,6 +107,7 @@ def test_a_target_that_was_filled_from_a_dump_still_gets_deletions(site):
     site.await_equal()
 
 
+@long
 @pytest.mark.parametrize("keys", ['resource = "other"', 'key = "kind"\nmap = { name = "name" }'])
 def test_a_wrong_resource_or_key_overwrites_nothing_and_its_correction_needs_no_answer(site, keys):
     site = site().filled(4)
@@ -119,6 +125,7 @@ def test_a_wrong_resource_or_key_overwrites_nothing_and_its_correction_needs_no_
     site.await_equal()
 
 
+@long
 def test_swapped_directions_do_not_overwrite_the_source(site):
     site = site().filled(5)
     site.stop()
@@ -128,6 +135,7 @@ def test_swapped_directions_do_not_overwrite_the_source(site):
     assert name_of(site.erp, 1) == "New"
 
 
+@long
 def test_a_row_that_is_corrected_is_adopted_and_so_are_all_once_the_flow_is_two_way(site):
     site = site()
     insert(site.erp, range(1, 4)), insert(site.shop, [1], "Own")
@@ -146,6 +154,7 @@ def test_a_row_that_is_corrected_is_adopted_and_so_are_all_once_the_flow_is_two_
     site.await_equal()
 
 
+@long
 def test_a_row_from_an_unconfirmed_attempt_is_the_hubs(site):
     site = site().filled(3, shop=ASK)
     actions.pause(site.store, "shop")
@@ -168,6 +177,7 @@ def test_forget_says_that_a_targets_own_row_stays(site):
     assert (places["shop.item"], name_of(site.shop, 1)) == ("manual", "Own 1")
 
 
+@long
 def test_nothing_is_remembered_of_a_row_that_the_target_has_deleted_again(site):
     site = site().filled(3)
     claims = Claims(site.store, site.running.config.flows[1])

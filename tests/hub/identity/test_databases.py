@@ -91,6 +91,7 @@ def copying(hub, erp, copy):
     return running
 
 
+@long
 def test_swapped_addresses_change_nothing(site, hub):
     erp, copy = site.new("erp"), site.new("copy")
     copying(hub, erp, copy).stop()
@@ -105,6 +106,7 @@ def test_swapped_addresses_change_nothing(site, hub):
     until_healthy(running)
 
 
+@long
 def test_a_move_by_dump_takes_one_answer_and_copies_nothing_twice(site, hub):
     office, till = site.new("office").create(), site.new("till").create()
     office.add("Ada")
@@ -128,6 +130,7 @@ def test_a_move_by_dump_takes_one_answer_and_copies_nothing_twice(site, hub):
     assert office("SELECT email FROM customers WHERE name = 'Ben'") == [("ben@example.org",)]
 
 
+@long
 def test_an_older_dump_in_a_running_source_is_a_restore(site, hub):
     erp, copy = site.new("erp"), site.new("copy")
     erp.settings = erp.settings.partition("\nslot = ")[0]  # the hub replaces only a slot that it has named itself
@@ -144,6 +147,7 @@ def test_an_older_dump_in_a_running_source_is_a_restore(site, hub):
     assert "Ben" in copy.names()
 
 
+@long
 def test_a_restored_hub_reverts_nothing(site, hub, tmp_path):
     both = office, till = site.new("office").create(), site.new("till").create()
     text = hub_file(*both)
@@ -167,6 +171,7 @@ def test_a_restored_hub_reverts_nothing(site, hub, tmp_path):
         until_names(both, "Ida", "Cleo", "Dev", "Eve")
 
 
+@long
 def test_after_the_hubs_restore_an_edit_in_a_log_wins_against_a_value_that_only_a_row_shows(site, hub, tmp_path):
     both = office, till = site.new("office").create(), site.new("till").create()
     text = hub_file(*both)
@@ -220,6 +225,7 @@ def test_check_reports_one_database_under_two_names_and_a_targets_own_rows(site,
     assert "error: copy and erp are the same database" in findings(one_way(erp, copy))
 
 
+@long
 def test_the_rows_of_a_target_without_the_mark_are_not_the_hubs(hub, tmp_path):
     erp, copy, new = (SQLite(name, tmp_path) for name in ("erp", "copy", "new"))
     copying(hub, erp, copy).stop()
@@ -318,6 +324,7 @@ def test_a_hub_without_identities_notices_swapped_addresses_by_its_position(hub,
         running.stop()
 
 
+@long
 @pytest.mark.parametrize("mode", ["transaction", "session"])
 def test_a_pooler_that_shares_sessions_is_refused_before_anything_is_set(hub, postgres_server, tmp_path, mode):
     name, settings = postgres_server.create_database(), "SELECT name, setting FROM pg_settings"

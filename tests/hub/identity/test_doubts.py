@@ -66,6 +66,7 @@ def test_an_address_that_changes_under_a_running_hub_is_noticed(hub, systems):
     assert systems["other"].writes == []
 
 
+@pytest.mark.long
 @pytest.mark.threads
 def test_a_second_hub_and_a_restart_ask_nothing(hub, systems, crdtsync_node):
     copied(hub, systems).stop()
@@ -77,6 +78,7 @@ def test_a_second_hub_and_a_restart_ask_nothing(hub, systems, crdtsync_node):
     assert all_conflicts(running) == [] and len(systems["erp"].marks) == 2
 
 
+@pytest.mark.long
 def test_the_partitions_of_a_hub_share_one_question(hub, systems):
     copied(hub, systems, entity="partitions = 2").stop()
     systems["new"].put("z", n=5)

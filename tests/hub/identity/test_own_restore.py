@@ -10,6 +10,8 @@ from crdtsync.hub.operations import actions
 from tests.hub.helpers import flow, ready, until
 from tests.hub.identity.support import all_conflicts, server, until_healthy
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("kind", ["Server", "Unmarked"])
 def test_a_restored_hub_does_not_deliver_its_old_backlog(hub, systems, tmp_path, kind):

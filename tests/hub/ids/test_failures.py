@@ -21,6 +21,8 @@ from tests.hub.identity.support import confirm, questions
 from tests.hub.ids.databases import Database, errors, hub_file, letters, until_all, until_names
 from tests.hub.test_kills import HubProcess
 
+pytestmark = pytest.mark.long
+
 TABLES = ("customers", "orders")
 
 
@@ -42,7 +44,6 @@ def copy(source, target):
         one.backup(other)
 
 
-@pytest.mark.long
 def test_a_kill_just_after_an_insert_does_not_repeat_it(hub, office, till, tmp_path):
     both = [db.create(*TABLES) for db in (office, till)]
     till.add("Ada")
@@ -78,7 +79,6 @@ def test_a_hub_that_takes_over_with_an_old_state_inserts_nothing_twice(hub, offi
         assert letters(running) == []
 
 
-@pytest.mark.long
 def test_an_insert_that_the_log_shows_before_queries_do_is_not_a_new_record(hub, office, branch):
     both = [office.create(), branch.create()]
     office.add("Ada")
@@ -122,7 +122,6 @@ def test_after_a_restore_new_rows_do_not_overwrite_the_lost_ones(hub, office, ti
     assert letters(running) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("name", "match"), [("branch", ""), ("depot", 'match = "email"')])
 def test_after_a_truncation_only_a_reloaded_row_is_the_old_record(hub, office, request, name, match):
     both = [office, emptied := request.getfixturevalue(name)]
@@ -139,7 +138,6 @@ def test_after_a_truncation_only_a_reloaded_row_is_the_old_record(hub, office, r
     assert office.ids()["Zed"] > office.ids()["Benno"] == 2
 
 
-@pytest.mark.long
 def test_a_database_without_its_pairs_is_matched_again_under_another_name(hub, office, till):
     both = [office.create(), till.create()]
     office.add("Ada")
@@ -157,7 +155,6 @@ def test_a_database_without_its_pairs_is_matched_again_under_another_name(hub, o
     until_names(both, "Ada", "Ben", "Cleo")
 
 
-@pytest.mark.long
 def test_undo_and_reconcile_work_with_the_keys_of_the_hub(hub, office, other):
     both = [db.create(*TABLES) for db in (office, other)]
     office.add("Ada")
@@ -182,7 +179,6 @@ def test_undo_and_reconcile_work_with_the_keys_of_the_hub(hub, office, other):
     until(lambda: findings() == [(2, 0), (1, 0)] * 2)
 
 
-@pytest.mark.long
 def test_two_creations_are_a_conflict_also_on_different_nodes(virtual_cluster, hub, office, till):
     nodes, both = list(virtual_cluster(2)), [office.create(), till.create()]
     for db, node in zip(both, nodes, strict=True):
@@ -201,7 +197,6 @@ def test_two_creations_are_a_conflict_also_on_different_nodes(virtual_cluster, h
     assert office.names() == ["Ada L", "Ben"]
 
 
-@pytest.mark.long
 def test_rows_come_and_go_in_every_database_while_the_hub_is_killed(office, till, branch, depot, tmp_path):
     databases, chance, numbers = [db.create(*TABLES) for db in (office, till, branch, depot)], random.Random(1), count()
     (tmp_path / "hub.toml").write_text(hub_file(*databases, tables=TABLES))

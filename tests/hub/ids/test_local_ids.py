@@ -20,7 +20,8 @@ def friends(db):
     return sorted(db("SELECT x.name, y.name FROM friends JOIN customers x ON x.id = a JOIN customers y ON y.id = b"))
 
 
-@pytest.mark.parametrize("other", ["till", "branch", pytest.param("depot", marks=pytest.mark.long)], indirect=True)
+@pytest.mark.long
+@pytest.mark.parametrize("other", ["till", "branch", "depot"], indirect=True)
 def test_rows_with_the_same_id_stay_apart_and_keep_their_references(hub, office, other):
     both = [db.create(*TABLES) for db in (office, other)]
     office.add("Ada")
@@ -66,6 +67,7 @@ def chain_of(db):
     return sorted(db("SELECT c.name, r.name FROM customers c LEFT JOIN customers r ON r.id = c.referrer"), key=str)
 
 
+@pytest.mark.long
 def test_a_long_chain_of_rows_is_not_inserted_one_by_one(hub, office, other, monkeypatch):
     both, calls, apply = [office.create(), other.create()], [], Writer._apply
     monkeypatch.setattr(Writer, "_apply", lambda self, *batch: (calls.append(batch), apply(self, *batch))[1])
@@ -76,6 +78,7 @@ def test_a_long_chain_of_rows_is_not_inserted_one_by_one(hub, office, other, mon
     assert len(calls) < 40
 
 
+@pytest.mark.long
 def test_a_refused_row_in_a_chain_holds_up_just_those_after_it(hub, office, till):
     office.create()
     till("CREATE TABLE customers (id INTEGER PRIMARY KEY, name CHECK (name != 'c9'), email, referrer)")
@@ -88,6 +91,7 @@ def test_a_refused_row_in_a_chain_holds_up_just_those_after_it(hub, office, till
     until_all([till], chain_of, chain_of(office))
 
 
+@pytest.mark.long
 def test_a_reference_to_no_record_is_not_copied_as_a_number(hub, office, till):
     both = [office.create(), till.create()]
     office.add("Ada", "Ben")
@@ -107,6 +111,7 @@ def test_a_first_copy_keeps_the_ids_and_new_rows_follow_them(hub, office, other)
     until_names(both, "Ada", "Ben", "Cleo", "Dev")
 
 
+@pytest.mark.long
 def test_a_first_copy_leaves_out_an_id_that_the_application_has_taken(hub, office, branch):
     both = [office.create(), branch.create()]
     office.add("Ada", "Ben")
@@ -118,6 +123,7 @@ def test_a_first_copy_leaves_out_an_id_that_the_application_has_taken(hub, offic
     assert branch.ids() == {"Cleo": 1, "Ben": 2, "Ada": 3}
 
 
+@pytest.mark.long
 def test_match_pairs_existing_rows_unless_the_value_is_null_or_ambiguous(hub, office, till, branch):
     databases = [db.create("customers", "orders") for db in (office, till, branch)]
     insert = "INSERT INTO customers (name, email) VALUES "
@@ -132,6 +138,7 @@ def test_match_pairs_existing_rows_unless_the_value_is_null_or_ambiguous(hub, of
     until_all(databases, Database.orders, [("Ada", "tea"), ("Ben", "jam")])
 
 
+@pytest.mark.long
 def test_a_row_that_gets_the_id_of_a_deleted_one_is_a_new_record(hub, office, till):
     both = [office.create(), till.create()]
     office.add("Ada", "Ben")
@@ -215,6 +222,7 @@ def test_a_target_that_is_only_written_has_its_own_ids_or_the_keys(hub, office, 
     assert not office("SELECT 1 FROM sqlite_master WHERE name = 'crdtsync_office_ids'")
 
 
+@pytest.mark.long
 def test_shared_keys_can_become_local_but_not_the_other_way(hub, office, till):
     both = [office.create(), till.create()]
     office.add("Ada")
@@ -236,6 +244,7 @@ def test_shared_keys_can_become_local_but_not_the_other_way(hub, office, till):
         hub(hub_file(*both, entity=""))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("loss", ["DROP TABLE", "DELETE FROM"])
 def test_a_lost_pair_table_is_reported_and_nothing_is_guessed(hub, office, till, loss):
     both = [office.create(), till.create()]
@@ -255,6 +264,7 @@ def test_a_lost_pair_table_is_reported_and_nothing_is_guessed(hub, office, till,
     until_names(both, "Ada L", "Ben")
 
 
+@pytest.mark.long
 def test_a_change_does_not_make_the_stream_ask_about_every_table(hub, office, branch, monkeypatch):
     both = [db.create(*TABLES) for db in (branch, office)]
     branch.add("Ada")

@@ -52,6 +52,7 @@ def is_healthy(running):
     return status_of(running)["healthy"] and not status_of(running)["warnings"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("source", "target"), PAIRS)
 def test_a_note_stays_with_the_row_that_its_type_names(database, connect, hub, tmp_path, source, target):
     office, branch = database(source), database(target)
@@ -74,6 +75,7 @@ def test_a_note_stays_with_the_row_that_its_type_names(database, connect, hub, t
     running.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("source", "target"), PAIRS)
 def test_a_first_copy_changes_no_id(database, connect, source, target):
     office, branch = database(source), database(target)
@@ -102,7 +104,8 @@ def test_a_row_from_a_database_without_sequences_gets_its_number_from_the_source
     until(lambda: is_healthy(running))
 
 
-@pytest.mark.parametrize("target", ["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("target", ["sqlite", "postgres"])
 def test_the_type_may_refer_to_a_table_of_types_with_local_ids(database, connect, hub, target):
     office, branch = database("sqlite"), database(target)
     create(
@@ -134,6 +137,7 @@ def test_the_type_may_refer_to_a_table_of_types_with_local_ids(database, connect
     running.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("key", [", PRIMARY KEY (tag, taggable_type, taggable_id)", ""])
 def test_a_key_may_depend_on_a_type(database, connect, hub, key):
     office, branch = database("sqlite"), database("sqlite")
@@ -158,6 +162,7 @@ def test_a_key_may_depend_on_a_type(database, connect, hub, key):
         has(db, tagged, [("new", "Eve"), ("old", "Ida")])
 
 
+@pytest.mark.long
 def test_notes_that_both_databases_have_under_other_ids_are_not_doubled(database, connect):
     office, branch = database("sqlite"), database("sqlite")
     for db, names in ((office, ["Ida", "Tom"]), (branch, ["Tom", "Ida"])):
@@ -171,6 +176,7 @@ def test_notes_that_both_databases_have_under_other_ids_are_not_doubled(database
     until(lambda: is_healthy(running))
 
 
+@pytest.mark.long
 def test_existing_notes_are_paired_after_a_table_that_only_their_type_names(database, hub, tmp_path, caplog):
     office, branch = database("sqlite"), database("sqlite")
     for db, names in ((office, ["Ida", "Tom"]), (branch, ["Tom", "Ida"])):
@@ -187,6 +193,7 @@ def test_existing_notes_are_paired_after_a_table_that_only_their_type_names(data
     assert "KeyError" not in caplog.text
 
 
+@pytest.mark.long
 def test_a_reference_may_outlast_its_row_and_never_names_another(database, connect, hub):
     office, branch = database("sqlite"), database("sqlite")
     shop(office)
@@ -207,6 +214,7 @@ def test_a_reference_may_outlast_its_row_and_never_names_another(database, conne
     until(lambda: is_healthy(running))
 
 
+@pytest.mark.long
 def test_a_row_with_an_unknown_type_waits_until_the_file_names_it(database, connect, hub, tmp_path):
     office, branch = database("sqlite"), database("sqlite")
     shop(office)

@@ -44,6 +44,7 @@ def test_only_a_key_that_can_be_spelled_again_joins_a_block(key):
     assert (7, 0, key) in blocks.packed(ids)
 
 
+@pytest.mark.long
 def test_blocks_answer_as_single_pairs_do(pairs_in, other):
     connector, packed = pairs_in(other)
     _, single = pairs_in(other, "single", takes_blocks=False)
@@ -103,6 +104,7 @@ def sample_of_spelling(db):
     return db(f"SELECT hub_key FROM crdtsync_{db.name}_ids WHERE since = {SET_UP}")[0][0]
 
 
+@pytest.mark.long
 def test_blocks_wait_for_the_last_old_hub_and_then_keep_it_out(hub, office, till):
     both, names = [office.create(), till.create()], [f"customer {number}" for number in range(30)]
     office.add(names[0])

@@ -52,6 +52,7 @@ def warnings_of(running):
     return " ".join(status_of(running)["warnings"])
 
 
+@pytest.mark.long
 def test_notes_stay_with_their_orders_and_invoices_get_numbers_of_their_own(database, connect, hub):
     office, branch = database("postgres"), database("postgres")
     office.run(
@@ -137,6 +138,7 @@ def test_a_range_fits_checks_partitions_and_generated_columns(restored, connect)
     assert not warnings_of(running)
 
 
+@pytest.mark.long
 def test_a_sequence_that_a_framework_resets_is_put_back(restored, connect):
     office, branch = restored(*ORDERS)
     connect(office, branch, options=["--two-way"])

@@ -35,6 +35,7 @@ def collided(hub, office, other):
     return running
 
 
+@pytest.mark.long
 def test_two_creations_of_one_key_wait_for_a_person(hub, office, other):
     running = collided(hub, office, other)
     other("UPDATE customers SET email = 'cleo@example.com' WHERE id = 2")
@@ -52,6 +53,7 @@ def test_two_creations_of_one_key_wait_for_a_person(hub, office, other):
     assert conflicts(running) == letters(running) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mover", ["office", "till"])
 def test_both_rows_stay_if_one_gets_another_id(hub, office, till, mover):
     running = collided(hub, office, till)
@@ -61,6 +63,7 @@ def test_both_rows_stay_if_one_gets_another_id(hub, office, till, mover):
     assert conflicts(running) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_running", [True, False])
 def test_deleting_one_of_the_rows_does_not_delete_the_other(hub, office, till, is_running):
     running = collided(hub, office, till) if is_running else started(hub, office, till)
@@ -75,6 +78,7 @@ def test_deleting_one_of_the_rows_does_not_delete_the_other(hub, office, till, i
     assert conflicts(running) == []
 
 
+@pytest.mark.long
 def test_a_row_that_is_not_committed_yet_is_not_overwritten(hub, office, branch):
     running = started(hub, office, branch)
     with closing(psycopg2.connect(branch.dsn)) as application:
@@ -86,6 +90,7 @@ def test_a_row_that_is_not_committed_yet_is_not_overwritten(hub, office, branch)
     assert (office.names(), branch.names()) == (["Ada", "Ben"], ["Ada", "Cleo"])
 
 
+@pytest.mark.long
 def test_old_rows_and_equal_new_rows_are_one_record(hub, office, till):
     office.create().add("Ada")
     till.create().add("Ada Lovelace")
@@ -175,6 +180,7 @@ def test_a_like_table_that_is_only_read_overwrites_no_new_row(hub, office, till)
     until_names([office], "Ada", "Cleo")
 
 
+@pytest.mark.long
 def test_sequences_move_past_what_the_hub_writes_and_never_back(hub, office, branch):
     office("CREATE TABLE customers (id INTEGER PRIMARY KEY, name, number, ticket)")
     branch("CREATE SEQUENCE tickets INCREMENT 2 MAXVALUE 100")
@@ -187,6 +193,7 @@ def test_sequences_move_past_what_the_hub_writes_and_never_back(hub, office, bra
     assert branch("INSERT INTO customers DEFAULT VALUES RETURNING id, number, ticket") == [(5000000001, 501, 11)]
 
 
+@pytest.mark.long
 def test_a_sequence_stays_out_of_another_databases_range(hub, office, branch):
     office("CREATE TABLE customers (id INTEGER PRIMARY KEY, name)")
     branch("CREATE TABLE customers (id serial PRIMARY KEY, name text)")

@@ -116,6 +116,7 @@ def test_an_undos_own_deletion_is_announced_and_can_be_undone(start, erp, shop):
     assert (shop.run(ITEMS), shop.run(NOTES)) == (items, notes)
 
 
+@pytest.mark.long
 def test_rows_that_a_first_copy_has_overwritten_come_back_and_stay(start, erp, shop, caplog):
     shop.run("INSERT INTO item VALUES (1, 'own', 'top'), (2, 'mine', 'low')")
     began, running = clock.time(), start()
@@ -142,6 +143,7 @@ def test_rows_that_a_first_copy_has_overwritten_come_back_and_stay(start, erp, s
         preview(running, change="kept-0")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_corrected", [False, True])
 def test_rows_that_a_changed_filter_has_removed_come_back(start, erp, shop, is_corrected):
     start()
@@ -159,6 +161,7 @@ def test_rows_that_a_changed_filter_has_removed_come_back(start, erp, shop, is_c
     assert (shop.run(ITEMS), shop.run(NOTES)) == (items, notes) and is_untroubled(running)
 
 
+@pytest.mark.long
 def test_rows_come_back_to_a_table_that_no_flow_names_any_more(start, shop):
     shop.run("CREATE TABLE other (id int PRIMARY KEY, name text)", "INSERT INTO other VALUES (1, 'own')")
     start(resource="other")
@@ -168,6 +171,7 @@ def test_rows_come_back_to_a_table_that_no_flow_names_any_more(start, shop):
     assert shop.run("SELECT name FROM other WHERE id = 1") == [("own",)]
 
 
+@pytest.mark.long
 def test_a_refused_row_is_reported_with_advice_that_works(start, erp, shop):
     running = start()
     _, notes = stock(shop)
@@ -183,6 +187,7 @@ def test_a_refused_row_is_reported_with_advice_that_works(start, erp, shop):
 
 @pytest.mark.parametrize("shop", ["sqlite"], indirect=True)
 class TestStore:
+    @pytest.mark.long
     def test_large_rows_are_sealed_in_pieces_and_expire(self, start, erp, shop, monkeypatch):
         top = f'[hub]\npii_key = "{base64.b64encode(bytes(32)).decode()}"'
         running = start(top=top)
@@ -200,6 +205,7 @@ class TestStore:
             lambda: not [key for prefix in ("kept", "put-back", state.PIECES) for key in store.logs.bucket.keys(prefix)]
         )
 
+    @pytest.mark.long
     def test_what_is_too_large_is_said_in_the_log(self, start, erp, shop, caplog):
         start(top="[hub.retention]\nchanges_bytes_max = 100_000")
         stock(shop)
@@ -209,6 +215,7 @@ class TestStore:
         has(shop, ITEMS, [])
         assert "the row 3 is too large to keep" in caplog.text and "a cascade is too large to keep" in caplog.text
 
+    @pytest.mark.long
     def test_a_write_that_fails_again_and_again_is_kept_once(self, start, erp, shop):
         running = start()
         stock(shop)
@@ -217,6 +224,7 @@ class TestStore:
         until(lambda: rows(running, state.DEAD_LETTERS))
         assert len(list(pages.names(running.pipeline.state))) == 1
 
+    @pytest.mark.long
     def test_forget_erases_a_persons_rows_also_within_a_cascade(self, start, erp, shop):
         erp.run(
             "CREATE TABLE person (id int PRIMARY KEY, item int)", "INSERT INTO person VALUES (7, 1), (8, 1), (9, 3)"
@@ -246,6 +254,7 @@ class TestStore:
         take_back(running, change=latest(running, "delete")["id"])
         assert shop.run("SELECT * FROM person, address") == [(8, 1, "phone 8", 8, "street 8")]
 
+    @pytest.mark.long
     def test_forget_erases_the_examples_of_a_question(self, start, shop):
         shop.run("INSERT INTO item VALUES (1, 'own', 'top'), (2, 'mine', 'low')")
         running = start('existing = "ask"')
@@ -255,12 +264,13 @@ class TestStore:
         assert "'own'" not in repr(rows(running, state.OPEN_CONFLICTS) + rows(running, state.CLOSED_CONFLICTS))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "kinds",
     [
         ("postgres", "mariadb"),
-        pytest.param(("mariadb", "postgres"), marks=pytest.mark.long),
-        pytest.param(("sqlite", "sqlite"), marks=pytest.mark.long),
+        ("mariadb", "postgres"),
+        ("sqlite", "sqlite"),
     ],
     ids="-".join,
 )
@@ -309,6 +319,7 @@ def test_two_ways_with_local_ids_double_nothing(database, hub, tmp_path, request
     assert office.run("SELECT count(*) FROM sale") == [(2,)] and is_untroubled(running)
 
 
+@pytest.mark.long
 def test_a_row_that_needs_an_unmapped_column_comes_back(start, erp, shop):
     shop.run(
         "CREATE TABLE strict (id int PRIMARY KEY, name text, shelf varchar(9) NOT NULL)",
@@ -370,6 +381,7 @@ def test_a_row_that_was_overwritten_twice_gets_its_first_state(start, shop):
     assert shop.run(name) == [("own",)]
 
 
+@pytest.mark.long
 def test_local_ids_are_translated_and_no_pair_is_made(database, hub, request):
     office, till = database("sqlite", "office"), database("sqlite", "till")
     for db in (office, till):

@@ -65,6 +65,7 @@ def statuses(connector, flow, contents):
 OK = {("ok", "")}
 
 
+@pytest.mark.long
 def test_a_cascade_is_counted_and_comes_back(db, connect):
     tables = {
         "item": f"id int PRIMARY KEY, up int, note text, {child('up', 'item (id)')}",
@@ -138,6 +139,7 @@ COLUMNS = {
 }
 
 
+@pytest.mark.long
 def test_values_come_back_exactly(db, connect):
     columns = COLUMNS["mariadb" if db.kind == "mysql" else db.kind]
     given = {name[: name.rfind('"') + 1] or name.split()[0]: value for name, value in columns.items() if value}
@@ -174,6 +176,7 @@ def test_rows_that_refer_to_each_other_come_back(db, connect):
     assert dump(db, "item", "worker") == before
 
 
+@pytest.mark.long
 def test_a_new_foreign_key_is_seen_and_a_large_cascade_comes_in_pages(db, connect):
     db.run("CREATE TABLE item (id int PRIMARY KEY)", "INSERT INTO item VALUES (1)")
     connector, flow = connect(db)
@@ -228,6 +231,7 @@ def test_a_refused_row_holds_up_no_other(db, connect):
     assert sorted(db.run("SELECT * FROM item")) == [(2, 2), (3, 1)]
 
 
+@pytest.mark.long
 def test_postgres_follows_partitions_other_schemas_and_defaults(database, connect):
     db = database("postgres")
     db.run(f"""
@@ -292,6 +296,7 @@ def test_postgres_gives_a_row_that_was_created_again_its_old_identity(database, 
     assert db.run("SELECT * FROM item, part") == [(1, "a", "new", 1)]
 
 
+@pytest.mark.long
 def test_postgres_keeps_bytes_that_are_no_characters(database, connect):
     db = database("postgres")
     db.run(f"CREATE DATABASE {urlsplit(db.url).path[1:]}_win ENCODING 'WIN1252' LOCALE 'C' TEMPLATE template0")

@@ -82,6 +82,7 @@ def is_healthy(running):
     return status["state"] in ("healthy", "degraded") and all("`latency_max`" in text for text in status["warnings"])
 
 
+@long
 @pytest.mark.parametrize(("first", "second"), PAIRS)
 def test_the_copy_answers_and_refuses_like_its_source(database, connect, first, second):
     source, target = accounts(database, first), database(second)

@@ -64,7 +64,8 @@ def test_the_groups_of_a_graph_come_parents_first():
     assert cycles_in_need({"a": [("b", True)], "b": [("a", False)]}) == []
 
 
-@pytest.mark.parametrize("options", [pytest.param([], marks=long), ["--two-way"]], ids=["shared ids", "local ids"])
+@long
+@pytest.mark.parametrize("options", [[], ["--two-way"]], ids=["shared ids", "local ids"])
 @pytest.mark.parametrize(("first", "second"), PAIRS)
 def test_rows_that_need_each_other_arrive_and_go(database, connect, first, second, options):
     source, target = database(first), database(second)
@@ -95,7 +96,8 @@ def test_rows_that_need_each_other_arrive_and_go(database, connect, first, secon
     until(lambda: status_of(running)["state"] == "healthy" and not letters(running))
 
 
-@pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgres", marks=long), pytest.param("mariadb", marks=long)])
+@long
+@pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
 def test_a_pair_that_is_refused_leaves_no_half_and_holds_up_no_other(database, connect, kind):
     source, target = database("sqlite"), database(kind)
     create(source)

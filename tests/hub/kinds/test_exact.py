@@ -77,6 +77,7 @@ def await_same_schema(source, target):
         assert schema_of(target) == schema_of(source)
 
 
+@long
 @pytest.mark.parametrize(
     ("first", "second"), [("sqlite", "sqlite"), *(pytest.param(*each, marks=long) for each in SERVERS)]
 )
@@ -127,6 +128,7 @@ def test_migrations_follow_on_a_server(database, connect, kind):
     assert target.run("SELECT * FROM best") == [("a", 4)]
 
 
+@long
 def test_migrations_follow_in_a_file(database, connect):
     source, target = shop(database, "sqlite"), database("sqlite")
     running = connect(source, target, options=["--two-way"])

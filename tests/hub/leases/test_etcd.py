@@ -16,6 +16,8 @@ from tests.hub.leases.support import BOTH, NONE, await_roles, finding, flows, hu
 from tests.hub.servers.etcd import Etcd
 from tests.hub.servers.relay import Relay
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def relay(etcd):
@@ -40,7 +42,6 @@ def test_two_nodes_fail_over_without_a_witness(etcd, crdtsync_cluster, hub, syst
     until(lambda: token(second) > before)
 
 
-@pytest.mark.long
 def test_a_node_that_cannot_renew_stops_and_says_so(etcd, relay, crdtsync_cluster, hub, systems):
     nodes = list(crdtsync_cluster(2))
     urls = [f"http://127.0.0.1:{relay.port}", etcd.url]
@@ -56,7 +57,6 @@ def test_a_node_that_cannot_renew_stops_and_says_so(etcd, relay, crdtsync_cluste
     until(lambda: not reported(hubs[1], "problems"))
 
 
-@pytest.mark.long
 def test_nothing_runs_without_etcd_and_tokens_rise_in_a_new_one(etcd, hub, systems, monkeypatch):
     running = hub(hub_file(in_etcd([f"http://127.0.0.1:{free_port()}", etcd.url])))
     flows(systems, 1)
@@ -77,7 +77,6 @@ class StoppedWallClock:
         return 0
 
 
-@pytest.mark.long
 def test_between_equal_sides_the_roles_stay(etcd, crdtsync_cluster, hub, systems):
     cluster = crdtsync_cluster(2)
     nodes = list(cluster)
@@ -89,7 +88,6 @@ def test_between_equal_sides_the_roles_stay(etcd, crdtsync_cluster, hub, systems
     assert hubs[1].roles == NONE
 
 
-@pytest.mark.long
 def test_a_holder_that_is_cut_off_yields_to_the_larger_side(etcd, crdtsync_cluster, hub, systems):
     cluster = crdtsync_cluster(3)
     nodes = list(cluster)
@@ -104,7 +102,6 @@ def test_a_holder_that_is_cut_off_yields_to_the_larger_side(etcd, crdtsync_clust
     flows(systems, 3)
 
 
-@pytest.mark.long
 def test_the_majority_rule_holds_until_every_hub_has_leases(etcd, crdtsync_cluster, hub, systems):
     cluster = crdtsync_cluster(3)
     nodes = list(cluster)
@@ -122,7 +119,6 @@ def test_the_majority_rule_holds_until_every_hub_has_leases(etcd, crdtsync_clust
     flows(systems, 1)
 
 
-@pytest.mark.long
 def test_two_clusters_with_one_name_are_told_so(etcd, crdtsync_cluster, hub, systems):
     first = hub(hub_file(in_etcd(etcd.url)))
     await_roles([first], BOTH)
@@ -132,7 +128,6 @@ def test_two_clusters_with_one_name_are_told_so(etcd, crdtsync_cluster, hub, sys
     assert second.roles == NONE
 
 
-@pytest.mark.long
 def test_a_password_and_permissions(etcd, hub, systems, tmp_path, caplog):
     caplog.set_level(logging.DEBUG)
     for command in ("user add root:root", "user add hub:sesame", "role add hub", "user grant-role hub hub"):
@@ -156,7 +151,6 @@ def test_a_password_and_permissions(etcd, hub, systems, tmp_path, caplog):
     assert "sesame" not in caplog.text
 
 
-@pytest.mark.long
 def test_a_json_web_token_is_replaced_after_a_change_of_users(tmp_path):
     """etcd 3.4 reports the outdated token as an error of its own."""
     (tmp_path / "key").write_text("secret")
@@ -174,7 +168,6 @@ def test_a_json_web_token_is_replaced_after_a_change_of_users(tmp_path):
             assert coordinator.replace("shop", Lease())
 
 
-@pytest.mark.long
 def test_an_etcd_without_its_gateway_is_told_to_enable_it(tmp_path):
     etcd = Etcd()
     etcd.options.append("--enable-grpc-gateway=false")
@@ -182,7 +175,6 @@ def test_an_etcd_without_its_gateway_is_told_to_enable_it(tmp_path):
         assert "enable-grpc-gateway: true" in finding(tmp_path, in_etcd(etcd.url))
 
 
-@pytest.mark.long
 def test_tls_with_a_client_certificate(hub, systems, tmp_path):
     with Etcd(tls=True) as etcd:
         trust = f'ca_file = "{etcd.certificate}"\n'

@@ -49,6 +49,7 @@ def everything_in(node):
     return repr([(item.key, item.value) for name in ("default", "~hub") for item in node.bucket(name).items()])
 
 
+@pytest.mark.long
 def test_tokens_rotate_through_a_restart_and_show_nowhere(hub, provider, caplog):
     caplog.set_level(logging.DEBUG)
     running = hub(FILE, environment={"REFRESH": provider.log_in()})

@@ -47,6 +47,7 @@ def test_an_old_row_of_a_flow_without_a_backfill_does_not_revive_a_deleted_recor
     site.until(lambda: rows(erp) == [("1", "Lamp", 11)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("direction", "setting"), [("out", ""), ("out", 'map = { name = "name", price = "price" }'), ("both", "")]
 )
@@ -64,6 +65,7 @@ def test_a_system_that_misses_a_deletion_loses_the_fields_that_the_new_record_la
     site.until(lambda: rows(copy) == [("1", "Desk", None)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("direction", ["out", "both"])
 def test_a_system_that_has_got_the_deletion_keeps_its_defaults_for_the_new_record(site, direction):
     broker = site.broker("queue")

@@ -4,7 +4,6 @@ import pytest
 
 from crdtsync.hub import Unavailable
 from tests.hub.losses.site import execute, flow, rows
-from tests.lengths import first_few
 
 NUMBERED = "CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, price INTEGER, colour TEXT)"
 FLOWS = flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0")
@@ -44,8 +43,9 @@ def start_with_late(site, database):
     database.come_up()
 
 
-@pytest.mark.parametrize("late", first_few(["erp", "branch"]))
-@pytest.mark.parametrize("how", first_few(["unnoticed restore", "restore", "takeover"]))
+@pytest.mark.long
+@pytest.mark.parametrize("late", ["erp", "branch"])
+@pytest.mark.parametrize("how", ["unnoticed restore", "restore", "takeover"])
 def test_the_echo_of_a_forgotten_insert_is_no_second_creation(site, pair, how, late):
     erp, branch = pair
 
@@ -61,7 +61,8 @@ def test_the_echo_of_a_forgotten_insert_is_no_second_creation(site, pair, how, l
     assert not site.conflicts()
 
 
-@pytest.mark.parametrize("how", first_few(["takeover", "restore"]))
+@pytest.mark.long
+@pytest.mark.parametrize("how", ["takeover", "restore"])
 def test_the_deletion_of_a_forgotten_copy_counts_although_it_is_read_before_the_original(site, pair, how):
     erp, branch = pair
 
@@ -75,6 +76,7 @@ def test_the_deletion_of_a_forgotten_copy_counts_although_it_is_read_before_the_
     site.until(lambda: rows(erp) == rows(branch) == [])
 
 
+@pytest.mark.long
 def test_an_update_of_a_failed_node_that_has_met_a_deleted_row_does_not_bring_it_back(site, pair):
     erp, branch = pair
 
@@ -118,6 +120,7 @@ def edit_all_but_the_name_unseen(site, erp, branch, *, ids, loss, is_answered):
     site.wait(10)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("ids", "loss", "is_answered"),
     [("local", "fail_over", True), ("local", "lose_log", False), ("shared", "fail_over", True)],

@@ -29,6 +29,7 @@ def after_the_hubs_commit(site, database, accident):
     site.network.after_call = hook
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("side", "expected"), [("erp", [LAMP]), ("hub", [LAMP, DESK])])
 @pytest.mark.parametrize("gap", ["a failover", "a lost answer and log"])
 def test_a_new_row_that_is_deleted_within_a_gap_returns_only_if_a_person_says_so(site, pair, gap, side, expected):
@@ -51,6 +52,7 @@ def test_a_new_row_that_is_deleted_within_a_gap_returns_only_if_a_person_says_so
     site.until(lambda: rows(erp) == rows(branch) == expected and not site.status(), 60)
 
 
+@pytest.mark.long
 def test_an_older_row_that_is_deleted_within_a_failovers_gap_needs_no_answer(site, pair):
     erp, branch = pair
 
@@ -66,6 +68,7 @@ def test_an_older_row_that_is_deleted_within_a_failovers_gap_needs_no_answer(sit
     site.until(lambda: rows(erp) == rows(branch) == [LAMP, DESK])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("side", "name"), [("erp", "Earlier"), ("branch", "Later")])
 def test_a_missed_edit_does_not_win_against_one_that_may_be_later(site, pair, side, name):
     erp, branch = pair
@@ -82,6 +85,7 @@ def test_a_missed_edit_does_not_win_against_one_that_may_be_later(site, pair, si
     site.until(lambda: rows(erp) == rows(branch) == [("1", name, 10)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("side", "price"), [("erp", 10), ("hub", 12)])
 @pytest.mark.parametrize("when", ["before the question", "after it"])
 def test_a_write_to_a_reverted_row_brings_only_what_it_has_changed(site, pair, when, side, price):
@@ -101,6 +105,7 @@ def test_a_write_to_a_reverted_row_brings_only_what_it_has_changed(site, pair, w
     site.until(lambda: rows(erp) == rows(branch) == [("1", "Light", price)])
 
 
+@pytest.mark.long
 def test_a_reverted_value_does_not_spread_from_a_row_that_has_refused_a_write(site):
     erp = site.database("erp", ITEMS.replace("name TEXT", "name TEXT CHECK (name <> 'Bad')"))
     branch = site.database("branch")
@@ -117,6 +122,7 @@ def test_a_reverted_value_does_not_spread_from_a_row_that_has_refused_a_write(si
     site.until(lambda: rows(erp) == rows(branch) == [("1", "Light", 12)])
 
 
+@pytest.mark.long
 def test_a_write_to_a_row_that_a_restore_has_brought_back_does_not_revive_its_record(site, pair):
     erp, branch = pair
     backup = erp.back_up()
@@ -144,6 +150,7 @@ def test_an_update_of_a_row_that_has_taken_a_lost_records_key_overwrites_nothing
     assert (rows(branch), len(site.letters())) == ([LAMP, DESK], 2)
 
 
+@pytest.mark.long
 def test_a_restored_hub_names_the_rows_of_a_target_whose_records_it_has_forgotten(site):
     erp, copy = site.database("erp"), site.database("copy")
     execute(erp, f"INSERT INTO items VALUES {LAMP}")

@@ -3,7 +3,6 @@
 import pytest
 
 from tests.hub.losses.site import execute, flow, rows
-from tests.lengths import first_few
 
 PEOPLE = "CREATE TABLE people (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, city TEXT)"
 ORDERS = "CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT, person INTEGER REFERENCES people, item TEXT)"
@@ -36,7 +35,8 @@ def offices(site):
     return office, till
 
 
-@pytest.mark.parametrize("restored", first_few(["office", "till"]))
+@pytest.mark.long
+@pytest.mark.parametrize("restored", ["office", "till"])
 @pytest.mark.parametrize("keeps", [True, False], ids=["the lost row is kept", "it is deleted"])
 def test_an_id_that_is_reused_before_the_hub_is_back_is_a_new_record(site, offices, restored, keeps):
     database = site.network[restored]
@@ -58,6 +58,7 @@ def test_an_id_that_is_reused_before_the_hub_is_back_is_a_new_record(site, offic
     site.until(lambda: all((names(each), orders(each)) == (expected, [("Dev", "tea")]) for each in offices))
 
 
+@pytest.mark.long
 def test_a_kept_row_whose_parent_was_deleted_waits_as_a_dead_letter_until_its_record_is_deleted(site, offices):
     office, till = offices
     add(office, "Bea", "Hull")
@@ -81,6 +82,7 @@ def test_a_kept_row_whose_parent_was_deleted_waits_as_a_dead_letter_until_its_re
     assert orders(office) == orders(till) == []
 
 
+@pytest.mark.long
 def test_a_system_with_local_ids_is_not_copied_again_under_another_name(site, offices):
     office, till = offices
     add(till, "Ben", "York")
@@ -113,6 +115,7 @@ def test_a_row_with_the_same_generated_key_is_not_overwritten_before_it_is_read(
     assert (names(office), names(till)) == (["Ada"], ["Ben"])
 
 
+@pytest.mark.long
 def test_a_row_that_the_flow_leaves_out_is_not_overwritten_by_another_with_its_generated_key(site):
     office, till = (site.database(name, PEOPLE) for name in ("office", "till"))
     add(till, "Ben", "Rye"), add(till, "Cleo", "Rye")

@@ -36,6 +36,7 @@ def test_a_missed_edit_does_not_win_against_a_later_one_that_is_still_in_its_log
     site.until(lambda: rows(erp) == rows(branch) == [("1", "Later", 10)])
 
 
+@pytest.mark.long
 def test_a_missed_edit_is_taken_although_another_log_stays_behind(site):
     erp, branch = site.database("erp"), site.database("branch")
     execute(erp, LAMP)

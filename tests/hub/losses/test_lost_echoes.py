@@ -5,7 +5,6 @@ import pytest
 from crdtsync.hub import Unavailable
 from crdtsync.hub.inbound.streams import PageReader
 from tests.hub.losses.site import execute, flow, rows
-from tests.lengths import first_few
 
 LAMP = ("1", "Lamp", 10)
 
@@ -41,6 +40,7 @@ def test_an_edit_of_a_row_that_the_hub_has_just_created_is_kept(site, pair, is_a
     site.until(lambda: rows(erp) == rows(branch) == [LAMP, ("2", "Desk", 80)] and not site.status())
 
 
+@pytest.mark.long
 def test_such_an_edit_does_not_bring_a_deleted_record_back(site, pair):
     erp, branch = pair
     lose_the_echo(site, branch, [(erp, "DELETE FROM items WHERE id = '2'")], is_answered=True)
@@ -69,6 +69,7 @@ def refuse_writes(call, database):
         raise Unavailable("The database is read-only.")
 
 
+@pytest.mark.long
 def test_a_missed_edit_is_not_overwritten_if_its_record_is_renamed_during_the_verification(site, pair):
     erp, branch = pair
 
@@ -98,6 +99,7 @@ def test_a_missed_edit_of_a_row_whose_move_was_not_answered_is_kept(site, pair):
     site.until(lambda: rows(erp) == rows(branch) == [("3", "Lamp", 12)] and not site.status())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_answered", [True, False])
 def test_a_row_that_was_deleted_under_its_old_key_is_not_missed_for_the_next_record(site, pair, is_answered):
     erp, branch = pair
@@ -165,6 +167,7 @@ def test_a_page_that_arrives_late_does_not_vouch_for_the_time_that_it_took(site,
     assert readers[-1].read_until <= erp.journal[-1].time
 
 
+@pytest.mark.long
 def test_a_reverted_value_does_not_spread_while_a_write_of_its_field_is_under_way(site, pair):
     erp, branch = pair
     backup = erp.back_up()
@@ -182,6 +185,7 @@ def test_a_reverted_value_does_not_spread_while_a_write_of_its_field_is_under_wa
     assert rows(erp) == rows(branch) == [("1", "Torch", 11), ("2", "Desk", 90)]
 
 
+@pytest.mark.long
 def test_a_restored_hub_takes_an_edit_for_no_echo_of_its_own_delivery(site, pair):
     erp, branch = pair
     execute(branch, "UPDATE items SET name = 'Bulb'")
@@ -206,6 +210,7 @@ def test_a_restored_hub_takes_an_edit_for_no_echo_of_its_own_delivery(site, pair
     assert rows(erp) == rows(branch) == [("1", "Torch", 25)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", ["erp", "branch"])
 def test_an_edit_that_a_restored_hub_finds_in_its_backfill_beats_the_echo_of_an_older_value(site, first):
     databases = erp, branch = site.database("erp"), site.database("branch")
@@ -227,6 +232,7 @@ def test_an_edit_that_a_restored_hub_finds_in_its_backfill_beats_the_echo_of_an_
     assert rows(erp) == rows(branch) == [("1", "Light", 10)]
 
 
+@pytest.mark.long
 def test_the_second_of_two_edits_that_a_restored_hub_reads_again_is_no_echo(site):
     erp, branch = site.database("erp"), site.database("branch")
     flows = flow("erp") + flow("branch")
@@ -252,7 +258,8 @@ def test_the_second_of_two_edits_that_a_restored_hub_reads_again_is_no_echo(site
     assert rows(erp) == rows(branch) == [("1", "Torch", 11)]
 
 
-@pytest.mark.parametrize("undelivered", first_few(["Beacon", None]))
+@pytest.mark.long
+@pytest.mark.parametrize("undelivered", ["Beacon", None])
 def test_the_first_of_two_echoes_that_a_restored_hub_has_yet_to_read_is_no_edit(site, pair, undelivered):
     """Nor does the second win against an edit that has followed it."""
     erp, branch = pair

@@ -1,7 +1,11 @@
 """The hub moves a target's rows after changes of keys."""
 
+import pytest
+
 from crdtsync.hub.operations import views
 from tests.hub.losses.site import execute, flow, rows
+
+pytestmark = pytest.mark.long
 
 
 def test_the_row_of_a_deleted_record_makes_room_although_a_busier_record_has_a_higher_version(site):

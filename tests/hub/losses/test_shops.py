@@ -12,6 +12,8 @@ from crdtsync.hub import parse, run
 from crdtsync.hub.store import state
 from tests.hub.losses.site import execute
 
+pytestmark = pytest.mark.long
+
 ORDERS = orders_file.FLOWS % {"shops": ["woo"]}
 STOCK = stock.FLOWS % {"direction": "in", "unexplained": "correct", "dates": ""}
 
@@ -78,7 +80,6 @@ def test_a_line_that_is_removed_in_the_second_of_a_forgotten_insert_leaves_the_e
 
 
 @pytest.mark.parametrize("log", ["is still there", "was acknowledged"])
-@pytest.mark.long
 def test_a_restored_hub_does_not_send_a_tracking_number_that_has_been_replaced(business, log):
     business.start(orders_file.SCHEMA, ORDERS)
     order = business.site.sell({"A": 1})
@@ -110,8 +111,8 @@ def test_a_restored_hub_does_not_send_a_tracking_number_that_has_been_replaced(b
     [
         ([], [3], [0]),
         ([3], [2], [0]),
-        pytest.param([], [3, 0], [], marks=pytest.mark.long),
-        pytest.param([3], [0], [2], marks=pytest.mark.long),
+        ([], [3, 0], []),
+        ([3], [0], [2]),
     ],
 )
 def test_an_order_counts_as_the_successor_has_read_it(business, known, seen_by_failing_node, seen_by_successor):

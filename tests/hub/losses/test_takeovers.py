@@ -17,6 +17,7 @@ from tests.hub.losses.site import execute, flow, rows
 THREE_NODES = 'nodes = ["a", "b", "c"]'
 
 
+@pytest.mark.long
 def test_a_message_is_acknowledged_only_once_a_standby_has_it(site):
     broker = site.broker("queue")
     site.start(flow("queue", "in"), systems=THREE_NODES, nodes="abc")
@@ -30,6 +31,7 @@ def test_a_message_is_acknowledged_only_once_a_standby_has_it(site):
     site.until(lambda: site.record("1") and site.record("2") and not broker.waiting)
 
 
+@pytest.mark.long
 def test_a_standby_that_cannot_be_called_confirms_by_its_heartbeats(site, monkeypatch):
     def refuse(*_, **__):
         raise errors.Unreachable("A firewall is in the way.")
@@ -41,6 +43,7 @@ def test_a_standby_that_cannot_be_called_confirms_by_its_heartbeats(site, monkey
     site.until(lambda: not broker.waiting, 10)
 
 
+@pytest.mark.long
 def test_an_edit_that_a_node_takes_while_it_is_cut_off_survives_a_rename_by_its_successor(site):
     broker, erp = site.broker("queue"), site.database("erp")
     execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
@@ -56,6 +59,7 @@ def test_an_edit_that_a_node_takes_while_it_is_cut_off_survives_a_rename_by_its_
     assert (site.record("1"), site.record("2")) == (None, {"name": "Lamp", "price": 11})
 
 
+@pytest.mark.long
 def test_a_row_that_an_unheard_successor_has_copied_does_not_return_after_its_deletion(site):
     erp, branch = site.database("erp"), site.database("branch")
     flows = flow("erp") + flow("branch")
@@ -90,6 +94,7 @@ def test_a_successor_finds_the_log_that_a_node_has_read_while_it_was_cut_off(sit
     assert "is verified at once" not in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("systems", ["", THREE_NODES, "quorum = false"])
 def test_the_status_names_a_system_that_both_sides_of_a_partition_would_write(site, systems):
     site.database("erp")
@@ -109,6 +114,7 @@ def test_a_term_ends_while_the_machine_is_suspended(site):
     assert term.is_over
 
 
+@pytest.mark.long
 def test_a_node_that_wakes_after_it_has_planned_a_batch_does_not_send_it(site, monkeypatch):
     erp, cache = site.database("erp"), Cache(site.network)
     site.network["cache"] = cache
@@ -127,6 +133,7 @@ def test_a_node_that_wakes_after_it_has_planned_a_batch_does_not_send_it(site, m
     assert late == [False]
 
 
+@pytest.mark.long
 def test_a_webhook_is_accepted_only_once_a_standby_has_it(crdtsync_cluster, hub, systems):
     """With real threads, as the listener has."""
     cluster = crdtsync_cluster(2)

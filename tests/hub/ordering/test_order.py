@@ -56,6 +56,7 @@ def test_parents_are_written_first_and_deleted_last(source, target, hub, no_lett
     await_equal(source, target, TABLES)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("checked", ["", DEFERRED], ids=["at once", "at the commit"])
 def test_a_table_that_refers_to_itself(source, target, hub, no_letters, checked):
     source.run("CREATE TABLE staff (id integer PRIMARY KEY, boss integer)")
@@ -69,6 +70,7 @@ def test_a_table_that_refers_to_itself(source, target, hub, no_letters, checked)
     await_equal(source, target, ["staff"])
 
 
+@pytest.mark.long
 @all_targets
 @both_ways
 def test_tables_that_refer_to_each_other(source, target, hub, no_letters, two_way):
@@ -88,6 +90,7 @@ def test_tables_that_refer_to_each_other(source, target, hub, no_letters, two_wa
         assert source.rows("SELECT * FROM shops") == [(2, 3)]
 
 
+@pytest.mark.long
 @all_targets
 @both_ways
 def test_rows_exchange_unique_values(source, target, hub, no_letters, two_way):
@@ -116,6 +119,7 @@ def test_rows_exchange_unique_values(source, target, hub, no_letters, two_way):
     until(is_copied)
 
 
+@pytest.mark.long
 @all_targets
 def test_a_value_that_a_foreign_row_holds_leaves_no_spare_value_behind(source, target, hub):
     source.run("CREATE TABLE items (id integer PRIMARY KEY, code text)")
@@ -131,6 +135,7 @@ def test_a_value_that_a_foreign_row_holds_leaves_no_spare_value_behind(source, t
     until(lambda: not letters(running))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("checked", "two_way"), [("", True), (DEFERRED, False)], ids=["at once", "at the commit"])
 def test_a_row_waits_for_its_parent_across_a_restart(source, target, hub, monkeypatch, checked, two_way):
     monkeypatch.setattr(retries, "PAUSE_MIN", 0.05)
@@ -172,6 +177,7 @@ def test_the_foreign_keys_of_an_entity_order_a_table_that_declares_none(source, 
     await_equal(source, target, TABLES)
 
 
+@pytest.mark.long
 def test_a_flow_that_fails_is_paused_or_has_its_own_pace_stops_no_other(source, target, hub):
     tables = ["missing", "paused", "limited", "nightly", "tried", "plain"]
     for table in tables:
@@ -212,6 +218,7 @@ def test_a_locked_table_is_set_apart(source, database, hub, monkeypatch):
     await_equal(source, target, tables)
 
 
+@pytest.mark.long
 def test_a_flow_waits_while_a_related_one_has_to_read_first(source, database, hub, no_letters, monkeypatch):
     target, tables = database("sqlite"), [*TABLES, "notes"]
     for each in source, target:
@@ -268,6 +275,7 @@ def test_many_waiting_rows_are_written_once_their_parents_are_there(source, targ
     until(lambda: not letters(running))
 
 
+@pytest.mark.long
 def test_a_sequence_does_not_follow_the_spare_key_of_a_swap(source, database, hub):
     target = database("postgres")
     source.run("CREATE TABLE items (id integer PRIMARY KEY, name text); INSERT INTO items VALUES (1, 'a'), (2, 'b')")

@@ -90,6 +90,7 @@ def order_with_lines(number, count):
     return f"INSERT INTO orders VALUES ({number}, 'new'); {lines}"
 
 
+@pytest.mark.long
 def test_a_backlog_is_delivered_as_the_states_that_the_source_had(copy, monkeypatch):
     monkeypatch.setattr(window, "CHANGES_MIN", 1)
     copy.start()
@@ -112,6 +113,7 @@ def test_a_backlog_is_delivered_as_the_states_that_the_source_had(copy, monkeypa
     assert len(set(copy.check())) > 5
 
 
+@pytest.mark.long
 @both_sources
 @pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])
 def test_a_transaction_of_several_pages_arrives_whole(copy, monkeypatch, two_way):
@@ -142,6 +144,7 @@ def test_rewinding_sees_a_record_that_is_created_again_in_a_page_of_only_creatio
     assert copy.check() == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.long
 @both_sources
 def test_a_page_that_was_stored_in_part_is_held_back_across_a_restart(copy, monkeypatch):
     copy.start()
@@ -183,6 +186,7 @@ def test_the_rest_of_a_transaction_is_not_awaited_for_ever(copy, monkeypatch):
     until(lambda: copy.target.rows("SELECT status FROM orders") == [("from a service",)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("module", "limit", "size"), [(window, "RECORDS_MAX", 20), (finder, "BYTES_MAX", 2000)])
 def test_a_transaction_beyond_the_limit_is_split_in_order(copy, monkeypatch, caplog, module, limit, size):
     monkeypatch.setattr(module, limit, size)
@@ -230,6 +234,7 @@ def test_the_copy_stays_whole_across_an_outage_and_a_pause(copy, monkeypatch):
     until(lambda: all(copy.running.workers()[name]["state"] == "running" for name in workers))
 
 
+@pytest.mark.long
 def test_a_flow_that_is_far_behind_does_not_hold_up_the_others(copy, monkeypatch):
     monkeypatch.setattr(window, "CHANGES_MIN", 1)
     copy.start()

@@ -66,6 +66,7 @@ def test_elements_come_change_and_go_with_their_document(node, header):
     assert till.send(Event("receipts", {"id": 1}, deleted=True, version=7), receipt(6, b=2, e=1)) == {}
 
 
+@pytest.mark.long
 def test_the_order_of_arrival_makes_no_difference(tmp_path):
     states = [("open", {"a": 1, "b": 1}), ("edited", {"a": 2}), ("paid", {"b": 3, "c": 1})]
     for number, order in enumerate(itertools.permutations(range(3))):

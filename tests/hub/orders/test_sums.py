@@ -59,6 +59,7 @@ def recorded(name):
     return [*recorded_orders(name)][-1]
 
 
+@pytest.mark.long
 def test_every_recorded_order_adds_up(node):
     books, seen = Books(node, WOO), set()
     for path in sorted(sample("woocommerce/recorded/orders-fees.json").parent.glob("orders-*.json")):
@@ -161,6 +162,7 @@ def test_a_released_file_gets_no_new_fields(left_out, unlisted):
     assert maps == {entity: fields - set(unlisted.split()) for entity, fields in released.items()}
 
 
+@pytest.mark.long
 def test_the_status_shows_a_report_until_the_file_reads_the_fees(hub, shop):
     order = shop.sell({"B": 1}, fee="2.50")
     settings = {key: value for key, value in shop.settings.items() if key != "webhook_secret"}

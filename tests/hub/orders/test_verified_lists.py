@@ -43,6 +43,7 @@ def differences(running):
     return Counter((each["field"], each["found"], each["expected"]) for each in result["differences"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("by", ["verification", "reconcile"])
 def test_a_refund_that_staff_have_deleted_goes(start, woo, by):
     """The file does not map `refunded`, which would show the deletion in the order itself."""
@@ -56,6 +57,7 @@ def test_a_refund_that_staff_have_deleted_goes(start, woo, by):
     assert (len(records(running.node, "refund_line")), differences(running)) == (1, {})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("by", ["verification", "reconcile"])
 def test_an_edit_of_a_shopify_order_that_was_missed(start, shopify, by):
     order = shopify.sell({"A": 4})

@@ -12,10 +12,11 @@ from crdtsync.hub.partitions.layout import buckets_by_partition
 from crdtsync.hub.runtime.runner import run_partitions
 from tests.system.integration.waiting import until
 
+pytestmark = pytest.mark.long
+
 TABLE = "CREATE TABLE items (id integer PRIMARY KEY, name varchar(40), notes text)"
 ALL = "SELECT id, name, notes FROM items ORDER BY id"
 SECONDS = 60
-LONG = pytest.mark.long
 
 
 def file(a, b, direction="both", extra=""):
@@ -42,8 +43,8 @@ def until_equal(a, b):
     "kinds",
     [
         ("postgres", "postgres"),
-        pytest.param(("mariadb", "sqlite"), marks=LONG),
-        pytest.param(("sqlite", "mariadb"), marks=LONG),
+        ("mariadb", "sqlite"),
+        ("sqlite", "mariadb"),
     ],
     ids="-".join,
 )
@@ -89,7 +90,6 @@ def test_a_foreign_key_or_another_key_than_the_primary_one_stops_the_flow(databa
     assert b.rows(ALL) == []
 
 
-@LONG
 def test_partitions_move_between_nodes_under_load(database, tmp_path):
     a, b = pair(database)
     config = crdtsync.hub.parse(file(a, b), tmp_path / "hub.toml")
@@ -132,7 +132,6 @@ def test_partitions_move_between_nodes_under_load(database, tmp_path):
         assert status.status(store)["dead_letters"] == 0
 
 
-@LONG
 def test_keys_that_the_target_takes_for_the_same_do_not_share_a_row(database, hub):
     a, b = database("sqlite"), database("sqlite")
     a.run(TABLE.replace("integer", "text") + "; INSERT INTO items VALUES ('7', 'seven', NULL)")

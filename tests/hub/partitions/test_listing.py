@@ -134,6 +134,7 @@ def test_every_row_reaches_its_partition(server, kind, types, rows, is_divided):
     assert sent == kept or not is_divided
 
 
+@pytest.mark.long
 def test_collations_and_types_that_ignore_case_do_not_matter(database):
     db = database("postgres")
     if not db.rows("SELECT FROM pg_collation WHERE collprovider = 'i' LIMIT 1"):

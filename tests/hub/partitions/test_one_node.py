@@ -39,6 +39,7 @@ def keys_in(partition):
     return [key for key in KEYS if partition_of(key, 3) == partition]
 
 
+@pytest.mark.long
 def test_each_record_is_stored_and_delivered_by_one_partition(systems, hub):
     running = copied(systems, hub, file())
     systems["a"].put("31", "items", name="new")
@@ -51,6 +52,7 @@ def test_each_record_is_stored_and_delivered_by_one_partition(systems, hub):
         assert buckets == [crdtsync.hub.bucket_of(running.config, "item", key)]
 
 
+@pytest.mark.long
 def test_edits_go_both_ways_and_do_not_echo(systems, hub):
     copied(systems, hub, file("both", "both"))
     for number, key in enumerate(KEYS):
@@ -59,6 +61,7 @@ def test_edits_go_both_ways_and_do_not_echo(systems, hub):
     assert sorted(write.key for write in systems["a"].writes) == sorted(KEYS[1::2])
 
 
+@pytest.mark.long
 def test_changes_of_one_record_keep_their_order(systems, hub):
     changes = system("c") + flow("c", "out", 'deliver = "changes"')
     copied(systems, hub, file(extra=changes))
@@ -71,6 +74,7 @@ def test_changes_of_one_record_keep_their_order(systems, hub):
         assert sent[-20:] == [f"step {step}" for step in range(20)]
 
 
+@pytest.mark.long
 def test_whole_entities_run_beside_them_on_the_same_stream(systems, hub):
     extra = "[entities.note]\n" + flow("a", "in", 'resource = "notes"', "note")
     extra += "[entities.name]\n" + flow("a", "in", 'resource = "items"', "name")
@@ -81,6 +85,7 @@ def test_whole_entities_run_beside_them_on_the_same_stream(systems, hub):
     until(lambda: names(systems["b"])["1"] == "second")
 
 
+@pytest.mark.long
 def test_a_change_of_key_moves_the_record_to_its_new_partition(systems, hub):
     copied(systems, hub, file())
     old, new = keys_in(0)[0], next(key for key in map(str, range(100, 200)) if partition_of(key, 3) == 1)
@@ -90,6 +95,7 @@ def test_a_change_of_key_moves_the_record_to_its_new_partition(systems, hub):
     until(lambda: names(systems["b"]) == names(systems["a"]))
 
 
+@pytest.mark.long
 def test_the_position_waits_for_a_partition_that_is_down(systems, hub):
     running = copied(systems, hub, file())
     rows, position = running.pipeline.state.rows, f"{state.POSITIONS}a/stream"
@@ -107,6 +113,7 @@ def test_the_position_waits_for_a_partition_that_is_down(systems, hub):
     until(lambda: names(systems["b"]) == dict.fromkeys(KEYS, "second"))
 
 
+@pytest.mark.long
 def test_a_partition_that_has_lost_parcels_is_verified(systems, hub, caplog):
     running = copied(systems, hub, file())
     key = keys_in(2)[0]
@@ -125,6 +132,7 @@ def test_a_partition_that_has_lost_parcels_is_verified(systems, hub, caplog):
     ]
 
 
+@pytest.mark.long
 def test_operations_cover_all_partitions(systems, hub):
     store = description.find(copied(systems, hub, file()).node)
     assert actions.pause(store, "a") == ["a.items"]

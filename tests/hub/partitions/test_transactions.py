@@ -14,10 +14,11 @@ from crdtsync.hub.partitions.layout import buckets_by_partition
 from crdtsync.hub.runtime.runner import run_partitions
 from tests.system.integration.waiting import until
 
+pytestmark = pytest.mark.long
+
 ACCOUNTS = 30
 ALL = "SELECT id, balance FROM accounts ORDER BY id"
 SECONDS = 60
-LONG = pytest.mark.long
 
 
 def bank(database, kind="postgres", constraint=""):
@@ -78,9 +79,9 @@ def see_more(states, count=15):
     ("kind", "direction"),
     [
         ("postgres", "both"),
-        pytest.param("postgres", "out", marks=LONG),
-        pytest.param("mariadb", "out", marks=LONG),
-        pytest.param("sqlite", "both", marks=LONG),
+        ("postgres", "out"),
+        ("mariadb", "out"),
+        ("sqlite", "both"),
     ],
 )
 def test_every_state_of_the_copy_has_all_the_money(database, hub, kind, direction):
@@ -97,7 +98,6 @@ def test_every_state_of_the_copy_has_all_the_money(database, hub, kind, directio
     assert set(map(sum, states)) == {100 * ACCOUNTS}
 
 
-@LONG
 def test_partitions_that_write_by_themselves_divide_transactions(database, hub):
     a, b = bank(database)
     hub(file(a, b, "out", "atomic = false"))
@@ -107,7 +107,6 @@ def test_partitions_that_write_by_themselves_divide_transactions(database, hub):
     until_equal(a, b)
 
 
-@LONG
 @pytest.mark.parametrize("constraint", ["CHECK (balance > 0)", ", UNIQUE (balance) DEFERRABLE INITIALLY DEFERRED"])
 def test_a_refused_row_holds_up_no_other_partition(database, hub, constraint):
     a, b = bank(database, constraint=constraint)
@@ -121,7 +120,6 @@ def test_a_refused_row_holds_up_no_other_partition(database, hub, constraint):
     until(lambda: status.status(store)["dead_letters"] == 1, SECONDS)
 
 
-@LONG
 @pytest.mark.parametrize("direction", ["out", "both"])
 def test_transactions_stay_whole_on_two_nodes(database, tmp_path, monkeypatch, direction):
     monkeypatch.setattr(remote, "PIECE_BYTES", 1500)

@@ -40,6 +40,7 @@ def copied(site, database):
     return source, target
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [(), ("--two-way",)], ids=["one-way", "two-way"])
 @pytest.mark.parametrize(("first", "second"), PAIRS)
 def test_a_first_start_creates_tables_and_rows(site, database, first, second, options):
@@ -53,6 +54,7 @@ def test_a_first_start_creates_tables_and_rows(site, database, first, second, op
     assert found["first_start"] and not site.plan()["first_start"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("first", "second"), PAIRS)
 def test_the_rows_of_a_full_target_are_adopted_or_wait(site, database, first, second):
     source, full = shop(database, first, "a", range(12)), shop(database, second, "b", range(8), orders=False)
@@ -88,6 +90,7 @@ def test_two_full_databases_with_local_ids_are_paired_and_merged(site, database,
     assert counted(site.start()) == expected
 
 
+@pytest.mark.long
 def test_changes_since_the_stop_are_planned_with_their_cascades(site, copied):
     copied[0].run(
         "DELETE FROM customer WHERE id <= 2",
@@ -101,6 +104,7 @@ def test_changes_since_the_stop_are_planned_with_their_cascades(site, copied):
     }  # fmt: skip
 
 
+@pytest.mark.long
 def test_a_narrower_filter_waits(site, copied):
     site.edit(TARGET_FLOW, f"{TARGET_FLOW}\nwhere = \"city == 'Roma'\"")
     found = site.start(answer="hub")
@@ -158,6 +162,7 @@ def test_a_two_way_table_that_has_vanished_deletes_nothing_unasked(site, databas
     assert kinds(found) == ["restore"] and counted(found, waiting=True) == {("a", "sale", "delete"): 3}
 
 
+@pytest.mark.long
 def test_a_new_column_is_planned(site, database):
     source = shop(database, "sqlite", "a", range(3))
     site.init(source, database("sqlite", "b"))
@@ -167,6 +172,7 @@ def test_a_new_column_is_planned(site, database):
     assert counted(site.plan()) == {("b", "customer", "change"): 1}
 
 
+@pytest.mark.long
 def test_another_database_at_an_address_waits(site, copied, database):
     site.databases["other"] = shop(database, "sqlite", "other", range(50, 60))
     site.edit("b.db", "other.db")

@@ -113,6 +113,7 @@ def test_edits_that_collide_would_open_conflicts(tmp_path, systems, hub):
     assert question["kind"] == "fields" and "name of item:1" in question["reason"]
 
 
+@pytest.mark.long
 def test_the_records_of_all_partitions_are_planned(tmp_path, systems, hub):
     running = partitions.copied(systems, hub, partitions.file())
     until(lambda: not planned(tmp_path, partitions.file(), running.node)["effects"])

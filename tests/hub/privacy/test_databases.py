@@ -28,6 +28,7 @@ def person(n):
     return f"c{n}@example.com", f"555-{n}", f"{n} High Street"
 
 
+@pytest.mark.long
 @LONG_WAYS
 def test_rows_and_their_children_follow_the_consent(shop, options):
     site = shop(*options).start(CONSENT)
@@ -50,6 +51,7 @@ def test_rows_and_their_children_follow_the_consent(shop, options):
     has(site.crm, "SELECT count(*) FROM line", [(0,)])
 
 
+@pytest.mark.long
 def test_a_removal_loses_no_edit_of_the_target_and_its_own_deletions_still_count(shop):
     site = shop(TWO_WAY, on_delete="CASCADE").start(CONSENT)
     site.delivers(1, 3)
@@ -123,6 +125,7 @@ def test_rows_that_a_person_has_kept_stay_in_a_two_way_target(shop):
     site.delivers(*range(1, 13))
 
 
+@pytest.mark.long
 @LONG_WAYS
 def test_personal_fields_stay_in_their_region(shop, options):
     site = shop(*options).start(REGIONS)

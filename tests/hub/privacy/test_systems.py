@@ -40,6 +40,7 @@ def holds(crm, *people):
     until(lambda: crm.records.keys() == wanted)
 
 
+@pytest.mark.long
 def test_a_stream_sends_one_deletion_without_values_and_the_record_again_later(hub, systems):
     erp, crm = systems["erp"], systems["crm"]
     running = ready(hub(hub_file(CHANGES + PURPOSE + "deletes = false")))
@@ -115,7 +116,8 @@ def test_taking_a_rule_back_loses_no_edit_of_the_system_that_it_had_emptied(hub,
     assert erp.get("ada", "email", "person") == crm.get("ada", "email", "person") == "new@example.com"
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize(
     ("keys", "kind", "ways"),
     [

@@ -109,6 +109,7 @@ def test_a_withdrawal_leaves_a_lake_with_the_next_run_and_an_erasure_at_once(lak
     lake.is_healthy()
 
 
+@pytest.mark.long
 def test_a_withdrawal_leaves_a_database_with_the_next_run(database, monkeypatch):
     database.begin(customers=5)
     monkeypatch.setattr(dues, "RECORDS_MAX", 1)
@@ -129,6 +130,7 @@ def test_a_lake_loses_the_rows_of_all_who_have_withdrawn_in_one_run(lake, monkey
     assert (lake.ids("customer"), lake.ids("invoice"), lake.ids("line")) == ([1], [10], [100])
 
 
+@pytest.mark.long
 def test_an_erasure_between_runs_brings_no_row_before_its_parent(database):
     database.begin()
     database.change("UPDATE customer SET agreed = 1")

@@ -38,6 +38,7 @@ def amounts(site, query):
     return [Decimal(str(value)) for value in site(query)[0]]
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("site", SITES, indirect=True)
 def test_a_t_shirt_is_published_ordered_and_shipped(site, hub):

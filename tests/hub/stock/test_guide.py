@@ -15,6 +15,8 @@ from tests.hub.connectors.test_woocommerce import table
 from tests.hub.helpers import ready, rows
 from tests.system.integration import waiting
 
+pytestmark = pytest.mark.long
+
 PAGE = Path(__file__).parents[3] / "docs/guide/hub-stock.md"
 SIMPLE, LOCATED = re.findall(r"^```toml\n(.*?)^```$", PAGE.read_text(), re.MULTILINE | re.DOTALL)
 POLLING = {"poll_interval": 0.3, "overlap": 1}
@@ -70,7 +72,6 @@ def run(hub, woo, text):
     return ready(hub(text, environment=names))
 
 
-@pytest.mark.long
 def test_counts_receipts_sales_and_a_restock_in_the_shop(hub, erp, woo):
     running = run(hub, woo, SIMPLE)
     until(lambda: woo.products()["A"]["stock"] == 50)

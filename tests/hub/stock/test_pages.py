@@ -106,8 +106,9 @@ class Books:
         }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", FIELDS)
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 30))])
+@pytest.mark.parametrize("seed", range(1, 30))
 def test_the_shortcuts_agree_with_the_general_path(systems, monkeypatch, kind, seed):
     taken = {"documents": 0, "merges": 0, "rows": 0}
 

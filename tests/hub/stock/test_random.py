@@ -128,6 +128,7 @@ class Day:
 SEEDS = [*range(3), *long_seeds(range(3, 200))]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_shop_is_raised_without_a_cause_and_all_ends_equal(start, shop, other, seed):
     rng, policy, margin = random.Random(seed), ("correct", "adjust", "conflict")[seed % 3], seed % 2

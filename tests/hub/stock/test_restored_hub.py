@@ -37,6 +37,7 @@ def erp(request, tmp_path):
     return SQLite("erp", tmp_path)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("was_written", [False, True])
 def test_its_own_level_supersedes_no_offline_sale(erp, hub, tmp_path, was_written):
     erp("CREATE TABLE products (sku varchar(20) PRIMARY KEY, stock integer)")

@@ -11,6 +11,8 @@ from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite
 
+pytestmark = pytest.mark.long
+
 FILE = """
 [hub]
 failover_after = {failover_after}
@@ -29,7 +31,6 @@ resource = "products"
 key = "sku"
 map = {{ title = "title", stock = "stock", points = "points" }}
 """
-long = pytest.mark.long
 
 
 class Takeover:
@@ -103,9 +104,9 @@ def day(request, tmp_path, crdtsync_cluster):
 
 
 @pytest.mark.parametrize(
-    "day", ["sqlite", pytest.param("postgres", marks=long), pytest.param("mariadb", marks=long)], indirect=True
+    "day", ["sqlite", "postgres", "mariadb"], indirect=True
 )
-@pytest.mark.parametrize("was_written", [False, pytest.param(True, marks=long)])
+@pytest.mark.parametrize("was_written", [False, True])
 def test_the_successor_tells_the_hubs_level_from_a_count(day, was_written):
     if was_written:
         day.a.map("product:sold").update({"title": "Newer", "points": 4})
@@ -151,7 +152,7 @@ def in_doubt(day, monkeypatch):
     return day
 
 
-@pytest.mark.parametrize("day", ["sqlite", pytest.param("postgres", marks=long)], indirect=True)
+@pytest.mark.parametrize("day", ["sqlite", "postgres"], indirect=True)
 def test_where_the_log_is_gone_a_person_decides(in_doubt):
     day = in_doubt
     sides = {sku: [side["value"] for side in row["sides"]] for sku, row in day.conflicts().items()}
@@ -170,7 +171,6 @@ def test_where_the_log_is_gone_a_person_decides(in_doubt):
     assert not day.conflicts()
 
 
-@long
 def test_the_doubt_ends_when_the_node_returns_with_its_writes(in_doubt):
     day = in_doubt
     day.cluster.partition(day.till)
@@ -180,7 +180,6 @@ def test_the_doubt_ends_when_the_node_returns_with_its_writes(in_doubt):
     day.until_stock(sold=88, counted=50)
 
 
-@long
 def test_a_new_count_ends_the_doubt(in_doubt):
     day = in_doubt
     day.erp("UPDATE products SET stock = 51 WHERE sku = 'counted'")

@@ -28,6 +28,7 @@ STAMP = "SELECT name, stamp FROM product WHERE sku = 'lamp'"
 PERMISSION = "guard_triggers = true"
 
 
+@long
 @pytest.mark.parametrize("kind", KINDS)
 def test_stock_is_lowered_once_in_the_first_copy_and_in_both_directions(database, write_file, start, kind):
     office, branch = shops(database, kind, kind)
@@ -60,6 +61,7 @@ def test_triggers_of_two_kinds_are_known_for_twins_by_their_effect(database, wri
     assert is_healthy(running)
 
 
+@long
 @pytest.mark.parametrize("kind", CHEAP_KINDS)
 def test_a_stamp_ends_equal_and_is_not_echoed(database, write_file, start, kind):
     office, branch = shops(database, kind, kind)
@@ -72,6 +74,7 @@ def test_a_stamp_ends_equal_and_is_not_echoed(database, write_file, start, kind)
         assert in_all(STAMP, office, branch) == [(f"n{number}", number)]
 
 
+@long
 @pytest.mark.parametrize("kind", CHEAP_KINDS)
 def test_the_trigger_of_one_side_serves_both(database, write_file, start, kind):
     office, branch = shops(database, kind, "sqlite")
@@ -132,6 +135,7 @@ def test_a_column_with_on_update_ends_equal(database, write_file, start, other):
     has(branch, "SELECT changed < '2002-01-01' FROM product", is_old)
 
 
+@long
 def test_a_first_copy_does_not_set_off_the_trigger_that_only_the_target_has(database, write_file, start):
     office, branch = shops(database, "sqlite", "sqlite")
     sell(office, 8)
@@ -155,6 +159,7 @@ def test_a_one_way_copy_equals_its_source_which_is_not_altered(database, write_f
     assert copy.run(STOCK) == [(100,)] and office.definitions() == before and is_healthy(running)
 
 
+@long
 @pytest.mark.parametrize("kind", CHEAP_KINDS)
 def test_own_tables_are_still_filled_and_cascades_still_run(database, write_file, start, kind):
     office, branch = shops(database, kind, kind)
@@ -186,6 +191,7 @@ def test_a_trigger_in_sqlite_keeps_its_own_way_with_conflicts(database, write_fi
         has(branch, "SELECT amount FROM last_sale", [(amount,)])
 
 
+@long
 @pytest.mark.parametrize("kind", CHEAP_KINDS)
 def test_a_trigger_that_a_migration_adds_or_replaces_is_guarded_before_the_next_write(
     database, write_file, start, monkeypatch, kind
@@ -239,6 +245,7 @@ def test_a_plan_lists_the_guards_that_the_source_gets_once_its_triggers_are_copi
     assert f"sale.lower_stock in {office.path.stem} gets a guard" in plan
 
 
+@long
 def test_without_permission_the_hub_runs_and_names_the_trigger_and_the_cure(database, write_file, start):
     office, branch = shops(database, "sqlite", "sqlite")
     lower_stock(office, branch)
@@ -344,8 +351,9 @@ def test_check_says_what_a_user_without_super_needs_for_copies_of_triggers(datab
     assert "cannot be copied" not in findings()
 
 
+@long
 @pytest.mark.threads
-@pytest.mark.parametrize("overtaken", [pytest.param("1", marks=long), "2", pytest.param("12", marks=long)])
+@pytest.mark.parametrize("overtaken", ["1", "2", "12"])
 def test_a_stamp_of_one_side_stands_if_the_echo_overtakes_the_answer(
     database, write_file, start, monkeypatch, overtaken
 ):

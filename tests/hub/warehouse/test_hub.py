@@ -51,6 +51,7 @@ def test_a_database_is_copied_and_followed_through_migrations(hub, written, shop
     assert is_in_step(running)
 
 
+@pytest.mark.long
 def test_a_history_begins_with_the_rows_that_exist_and_has_every_version(hub, written, shop, lake, tmp_path):
     text = written(shop, lake, "history")
     with hub(text.replace('entity = "*"\ndirection = "out"', 'entity = "*"\nexcept = ["customer"]\ndirection = "out"')):
@@ -88,7 +89,8 @@ def test_a_version_that_does_not_fit_is_the_only_dead_letter(hub, written, shop,
     assert "decimal(8,2)" in letter["reason"]
 
 
-@pytest.mark.parametrize("mode", [pytest.param("current", marks=pytest.mark.long), "history"])
+@pytest.mark.long
+@pytest.mark.parametrize("mode", ["current", "history"])
 def test_verification_repairs_a_table_and_forget_reaches_its_old_files(hub, written, shop, lake, tmp_path, mode):
     shop.run("INSERT INTO customer VALUES (3, 'Gone', 0)")
     running = hub(written(shop, lake, mode))
@@ -132,6 +134,7 @@ def forgotten(running, **options):
     return {name: each["status"] for each in places if (name := each["flow"].rpartition(".")[2]) in ("names", "first")}
 
 
+@pytest.mark.long
 def test_forget_reaches_the_old_files_of_derived_entities(hub, written, shop, lake):
     running = hub(with_derived(written(shop, lake)))
     has(lake, "first", "name", [("Ada",)])
@@ -181,6 +184,7 @@ def test_init_refuses_to_read_a_lake(shop, lake, tmp_path):
         assert done.code and "only written" in done.err
 
 
+@pytest.mark.long
 def test_a_withdrawal_of_consent_erases_the_versions_before_it(hub, written, shop, lake):
     shop.run("ALTER TABLE customer ADD COLUMN agrees BOOLEAN", "UPDATE customer SET agrees = 1")
     text = written(shop, lake, "history").replace('every = "500ms"', 'every = "500ms"\npurpose = "analytics"')

@@ -96,6 +96,7 @@ def test_a_value_that_does_not_fit_is_refused_and_its_row_stays(tmp_path):
     assert direct.lake.rows("item", "id", "price") == [(1, Decimal("1.25")), (7, Decimal(2))]
 
 
+@pytest.mark.long
 def test_a_change_rewrites_only_its_own_file_and_small_files_are_joined(tmp_path, monkeypatch):
     monkeypatch.setattr(rows, "FILE_BYTES", 4000)
     direct = Direct(tmp_path, 'columns = { id = "integer" }')
@@ -130,6 +131,7 @@ def test_a_history_has_a_period_for_each_version_and_ignores_repeats(tmp_path):
     assert direct.scan() == {"a": {"id": "a", "name": "slow clock"}}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("keys", ["", HISTORY])
 def test_an_erasure_leaves_nothing_in_any_file_even_after_a_failure(tmp_path, monkeypatch, keys):
     direct = Direct(tmp_path, keys)

@@ -65,8 +65,9 @@ def rows_of(database):
     return {(table, *row) for table in ("shelf", "box", "part") for row in database.run(f"SELECT * FROM {table}")}
 
 
+@pytest.mark.long
 @DATABASES
-@pytest.mark.parametrize("is_stopped", [True, pytest.param(False, marks=pytest.mark.long)], ids=["stopped", "running"])
+@pytest.mark.parametrize("is_stopped", [True, False], ids=["stopped", "running"])
 def test_carried_rows_get_their_writes(databases, connect, hub, first, second, options, is_stopped):  # noqa: F811
     source, target = databases
     fill(source)

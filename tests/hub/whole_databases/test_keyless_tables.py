@@ -48,6 +48,7 @@ def run_despite_deadlocks(database, statement):
     return database.run(statement)
 
 
+@long
 @cases(
     "postgres postgres one way",
     "postgres postgres two ways",
@@ -94,6 +95,7 @@ def test_equal_rows_are_counted(databases, connect, hub, first, second, options)
     running.stop()
 
 
+@long
 @cases("postgres postgres two ways", "mariadb postgres two ways", quick=["sqlite sqlite two ways"])
 def test_a_join_table_refers_to_the_rows_of_each_database(databases, connect, hub, first, second, options):  # noqa: F811
     source, target = databases
@@ -141,6 +143,7 @@ def test_verification_corrects_the_number_of_copies(databases, connect, first, s
     has(target, LEVELS, [(1, 2), (2, 1), (3, 1)])
 
 
+@long
 @cases("postgres postgres two ways", quick=["sqlite sqlite two ways"])
 def test_rows_that_both_sides_have_are_not_doubled(databases, connect, first, second, options):  # noqa: F811
     for database, own in zip(databases, (3, 4), strict=True):
@@ -151,6 +154,7 @@ def test_rows_that_both_sides_have_are_not_doubled(databases, connect, first, se
     assert is_in_step(running)
 
 
+@long
 @cases("postgres postgres two ways", quick=["sqlite sqlite two ways"])
 def test_the_application_can_still_migrate_the_table(databases, connect, first, second, options):  # noqa: F811
     source, target = databases

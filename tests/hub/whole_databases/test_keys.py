@@ -1,5 +1,7 @@
 """Keys that are neither a number nor ordinary text, and the references to them."""
 
+import pytest
+
 from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step  # noqa: F401
 from tests.hub.whole_databases.databases import has
 
@@ -53,6 +55,7 @@ def test_binary_keys(databases, connect, first, second, options):  # noqa: F811
     become_equal(source, target)
 
 
+@pytest.mark.long
 @cases(
     "postgres mariadb one way",
     "postgres mariadb two ways",

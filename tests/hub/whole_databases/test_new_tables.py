@@ -123,6 +123,7 @@ def site(database, hub, tmp_path, request):
     return Site(database, hub, tmp_path, request)
 
 
+@long
 @PAIRS
 def test_a_new_table_follows_both_ways_with_its_references(site, kinds):
     source, target = site.prepare(kinds)
@@ -140,6 +141,7 @@ def test_a_new_table_follows_both_ways_with_its_references(site, kinds):
     assert site.file.read_text() == text
 
 
+@long
 @pytest.mark.parametrize("has_run", [False, True], ids=["before the first start", "while stopped"])
 def test_a_table_that_no_hub_has_seen_arrive_follows(site, has_run):
     source, target = site.prepare(options=[])
@@ -152,7 +154,8 @@ def test_a_table_that_no_hub_has_seen_arrive_follows(site, has_run):
     has(target, NAMES, [("a", "ann")])
 
 
-@pytest.mark.parametrize("hubs", [1, pytest.param(2, marks=long)])
+@long
+@pytest.mark.parametrize("hubs", [1, 2])
 def test_the_page_that_is_under_way_when_the_tasks_end_arrives_whole(virtual_cluster, hub, site, monkeypatch, hubs):
     source, target = site.prepare(options=[])
     nodes = list(virtual_cluster(hubs))
@@ -196,6 +199,7 @@ def test_the_commands_see_the_added_entities(site):
     ]
 
 
+@long
 def test_what_was_left_out_stays_out(site):
     secret = "CREATE TABLE {} (id int PRIMARY KEY, {} text)"
     source, target = site.prepare(("sqlite", "sqlite"), [], secret.format("secret", "hash"))

@@ -40,7 +40,8 @@ def slow_scans(monkeypatch):
     monkeypatch.setattr(Worker, "yield_to_critical", give_way)
 
 
-@pytest.mark.parametrize("options", [[], pytest.param(["--two-way"], marks=pytest.mark.long)], ids=["one", "two"])
+@pytest.mark.long
+@pytest.mark.parametrize("options", [[], ["--two-way"]], ids=["one", "two"])
 def test_all_tables_are_counted_together_until_the_copy_ends(database, connect, slow_scans, caplog, options):
     caplog.set_level(logging.INFO, "crdtsync.hub")
     running, seen = connect(fill(database("sqlite", "main")), database("sqlite"), options=options), []
@@ -62,6 +63,7 @@ def test_all_tables_are_counted_together_until_the_copy_ends(database, connect, 
     assert not rows(running, state.PROGRESS)
 
 
+@pytest.mark.long
 def test_the_end_of_reading_is_reported_before_that_of_writing(database, connect, slow_scans, caplog):
     caplog.set_level(logging.INFO, "crdtsync.hub")
     running = connect(fill(database("sqlite", "main"), {"a": 3}), target := database("sqlite"))
@@ -74,6 +76,7 @@ def test_the_end_of_reading_is_reported_before_that_of_writing(database, connect
     assert caplog.text.index("all 3 rows read") < caplog.text.index("all 3 rows written")
 
 
+@pytest.mark.long
 def test_a_copy_that_stands_still_keeps_its_rows_over_a_restart(database, connect, hub, slow_scans):
     target = database("sqlite")
     running = connect(fill(database("sqlite", "main")), target)

@@ -153,6 +153,7 @@ def test_answers_are_those_of_the_database(database, connect, kind):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [[], ["--two-way"]], ids=["one way", "two ways"])
 def test_a_link_table_follows_its_changes(database, connect, options):
     source, running = open_shop(database, connect, options=options)
@@ -168,6 +169,7 @@ def test_a_link_table_follows_its_changes(database, connect, options):
     becomes(running, 'select tag_id, "weight" from product_tag where product_id = 2 order by 1', [(1, None), (3, 5)])
 
 
+@pytest.mark.long
 def test_queries_from_before_the_columns_keep_their_answers(database, connect, hub):
     _, running = open_shop(database, connect)
     running.stop()
@@ -197,6 +199,7 @@ def test_queries_from_before_the_columns_keep_their_answers(database, connect, h
     assert "without the columns of keys" in running.node.sql(queries[-1]).warnings[0]
 
 
+@pytest.mark.long
 def test_naming_the_key_does_not_give_a_subquery_the_outer_column(database, connect):
     _, running = open_shop(database, connect)
     running.node.update_many({"sale:1": {"product_id": 10}, "sale:2": {"product_id": 2}})

@@ -19,6 +19,7 @@ def resources(folder):
     return {entity.resource for entity in crdtsync.hub.load(folder / "hub.toml").entities.values()}
 
 
+@pytest.mark.long
 def test_another_schema_is_named_and_taken_only_as_advised(database, tmp_path):
     source, target = database("postgres"), database("sqlite")
     source.run(HOSTED)

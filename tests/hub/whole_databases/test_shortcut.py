@@ -32,6 +32,7 @@ ROWS = """
 """
 
 
+@pytest.mark.long
 @cases("postgres postgres two ways", quick=["postgres postgres one way"])
 def test_rows_and_changes_of_all_types_take_the_shortcut(databases, connect, options, monkeypatch):  # noqa: F811
     take, taken, left = Express.take, Counter(), []

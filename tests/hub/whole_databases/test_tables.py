@@ -33,6 +33,7 @@ def warnings_of(running):
     return " ".join(status_of(running)["warnings"])
 
 
+@long
 @WAYS
 @pytest.mark.parametrize(("first", "second"), PAIRS)
 def test_a_new_column_arrives_with_the_values_of_old_rows(database, connect, caplog, first, second, options):
@@ -45,6 +46,7 @@ def test_a_new_column_arrives_with_the_values_of_old_rows(database, connect, cap
     assert "dead letter" not in caplog.text
 
 
+@long
 @pytest.mark.parametrize("migrated", ["source", "target"])
 def test_a_new_column_arrives_for_a_row_that_was_once_deleted(database, connect, migrated):
     source, target, running = filled(database, connect, ("sqlite", "sqlite"), ["--two-way"])
@@ -57,6 +59,7 @@ def test_a_new_column_arrives_for_a_row_that_was_once_deleted(database, connect,
     until(lambda: running.node.get("item:2") == {"name": "again", "size": 7})
 
 
+@long
 def test_a_new_column_comes_back_to_a_source_whose_own_keeper_is_late(database, connect, monkeypatch):
     source, target, _ = filled(database, connect, ("sqlite", "sqlite"), ["--two-way"])
     look = TableKeeper._look
@@ -70,6 +73,7 @@ def test_a_new_column_comes_back_to_a_source_whose_own_keeper_is_late(database, 
     has(source, "SELECT size FROM item WHERE id = 4", [(9,)])
 
 
+@long
 @WAYS
 @pytest.mark.parametrize(("first", "second"), PAIRS)
 def test_a_renamed_column_is_reported_and_stays(database, connect, first, second, options):
@@ -85,7 +89,8 @@ def test_a_renamed_column_is_reported_and_stays(database, connect, first, second
     until(lambda: status_of(running)["state"] == "healthy")
 
 
-@pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgres", marks=long)])
+@long
+@pytest.mark.parametrize("kind", ["sqlite", "postgres"])
 def test_the_default_of_a_column_that_the_hub_has_not_seen_replaces_no_value(database, connect, monkeypatch, kind):
     source, target, running = filled(database, connect, ("sqlite", kind), ["--two-way"])
     with monkeypatch.context() as patch:
@@ -103,7 +108,8 @@ def test_the_default_of_a_column_that_the_hub_has_not_seen_replaces_no_value(dat
         has(each, "SELECT size FROM item WHERE id = 3", [(8,)])
 
 
-@pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgres", marks=long)])
+@long
+@pytest.mark.parametrize("kind", ["sqlite", "postgres"])
 def test_the_default_of_a_new_column_replaces_no_value_that_is_still_unread(database, connect, kind):
     source, target, running = filled(database, connect, ("sqlite", kind), ["--two-way"])
     target.run("ALTER TABLE item ADD size int DEFAULT 7")
@@ -169,6 +175,7 @@ def test_a_handwritten_flow_gets_only_the_columns_that_it_maps(database, hub):
     assert target.run("SELECT name, pk FROM pragma_table_info('b')") == [("code", 1), ("label", 0), ("width", 0)]
 
 
+@long
 def test_a_column_of_the_target_alone_troubles_no_other_system(database, connect, caplog):
     source, target, _ = filled(database, connect, ("sqlite", "sqlite"), ["--two-way"])
     target.run("ALTER TABLE item ADD shelf int", "INSERT INTO item VALUES (3, 'c', 5)")
@@ -188,6 +195,7 @@ def test_a_table_that_the_hub_did_not_create_is_not_altered(database, connect):
     has(target, "SELECT * FROM item", [(1, "a", 7)])
 
 
+@long
 @WAYS
 @pytest.mark.parametrize(("first", "second"), PAIRS)
 def test_a_dropped_table_returns_and_deletes_nothing(database, connect, monkeypatch, first, second, options):
@@ -204,8 +212,9 @@ def test_a_dropped_table_returns_and_deletes_nothing(database, connect, monkeypa
     assert source.run("SELECT count(*) FROM item") == [(3,)]
 
 
-@pytest.mark.parametrize("options", [pytest.param([], marks=long), ["--two-way"]], ids=["one way", "two ways"])
-@pytest.mark.parametrize("kind", ["sqlite", pytest.param("mariadb", marks=long)])
+@long
+@pytest.mark.parametrize("options", [[], ["--two-way"]], ids=["one way", "two ways"])
+@pytest.mark.parametrize("kind", ["sqlite", "mariadb"])
 def test_odd_names_keys_and_references_are_copied(database, connect, kind, options):
     source, target = database("postgres"), database(kind)
     long_name = "a table with a very long name, which an entity may not have"
@@ -271,6 +280,7 @@ def test_tables_that_refer_to_each_other_and_keys_that_differ_by_case(database, 
         has(target, "SELECT count(*) FROM tag", [(3,)])
 
 
+@long
 def test_the_loose_values_of_sqlite_get_columns_that_hold_them(database, connect):
     source, target = database("sqlite"), database("postgres")
     with source.cursor() as cursor:

@@ -4,6 +4,8 @@ import datetime
 import math
 from decimal import Decimal
 
+import pytest
+
 from tests.hub.whole_databases.copying import cases, databases, is_in_step  # noqa: F401
 from tests.hub.whole_databases.databases import has
 
@@ -103,6 +105,7 @@ def create(database, kind, columns):
     run(database, kind, f"CREATE TABLE sample (id INT PRIMARY KEY, {definitions})")
 
 
+@pytest.mark.long
 @cases(
     "postgres postgres one way",
     "postgres postgres two ways",

@@ -74,7 +74,8 @@ PAIRS = [
 ]
 
 
-@pytest.mark.parametrize("options", [pytest.param([], marks=long), ["--two-way"]], ids=["one way", "two ways"])
+@long
+@pytest.mark.parametrize("options", [[], ["--two-way"]], ids=["one way", "two ways"])
 @pytest.mark.parametrize(("first", "second"), PAIRS)
 def test_values_of_every_type(database, connect, first, second, options):
     source, target, columns = database(first, "main"), database(second), COLUMNS[first]

@@ -24,6 +24,7 @@ def offline_device(fleet: Fleet, **settings: object) -> Device:
     return device
 
 
+@pytest.mark.long
 def test_a_lease_holds_tombstones_on_all_servers_until_the_device_has_them() -> None:
     fleet = Fleet(3)
     device = offline_device(fleet)

@@ -12,7 +12,7 @@ import sys
 import pytest
 
 from crdtsync.replication.messages import Message
-from tests.lengths import cases, first_few
+from tests.lengths import cases
 from tests.replication.cluster import Node
 from tests.replication.edge.fleet import Fleet, elements, fill, tombstones, total, write
 from tests.storage.helpers import add, increment, remove
@@ -96,7 +96,8 @@ class Story:
         assert not any(event in ("rescued", "below_floor") for node in fleet.up() for event, _ in node.events)
 
 
-@pytest.mark.parametrize("seed", first_few(range(cases(6))))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(cases(6)))
 def test_nothing_is_lost_or_doubled(seed: int) -> None:
     Story(seed).run()
 

@@ -57,6 +57,7 @@ def assert_exact(fleet: Fleet, devices: list[Device], members: list[Any], count:
     fleet.until(lambda: not any(device.engine.pending() for device in devices))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("servers", "rows"), [(1, 0), (2, 0), (1, 400)], ids=["one server", "two", "in pages"])
 def test_devices_hand_back_writes_and_deletions_after_a_rollback(servers: int, rows: int) -> None:
     fleet = Fleet(servers)
@@ -126,6 +127,7 @@ def test_a_hand_back_is_made_again_if_the_server_gets_lost_rows_meanwhile(monkey
     assert_exact(fleet, [present, absent], [], 0)
 
 
+@pytest.mark.long
 def test_pages_that_were_staged_before_the_snapshot_bring_no_deleted_row_back() -> None:
     fleet = Fleet()
     (server,) = fleet.servers
@@ -329,6 +331,7 @@ def test_a_device_that_leaves_first_hands_back_what_the_server_has_lost(writer: 
     assert elements(fleet.servers[0], "b") == ["kept"] and not fleet.servers[0].engine.edges.leases.table
 
 
+@pytest.mark.long
 def test_a_read_only_device_that_was_ahead_stops_delaying_collection() -> None:
     fleet = Fleet(2, edge_roles={"reader": EdgeRole(read=("b",))})
     writer, reader = fleet.device("writer"), fleet.device("reader", role="reader")

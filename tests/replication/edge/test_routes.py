@@ -67,6 +67,7 @@ def test_a_round_does_not_end_while_a_holder_is_unreachable() -> None:
     fleet.until(lambda: device.engine.sync_progress()["done"] == number, 5)
 
 
+@pytest.mark.long
 def test_a_device_follows_a_bucket_that_moves_and_loses_no_write() -> None:
     fleet = split()
     first, second = fleet.servers
@@ -84,6 +85,7 @@ def test_a_device_follows_a_bucket_that_moves_and_loses_no_write() -> None:
     assert total(second, "a1") == 100 and fleet.agree("a1", device)
 
 
+@pytest.mark.long
 def test_the_devices_of_a_server_that_leaves_move_to_another() -> None:
     fleet = Fleet(2)
     first, second = fleet.servers

@@ -76,6 +76,7 @@ def test_a_device_gets_only_its_buckets_and_never_a_reserved_one() -> None:
     assert every.engine.access("~crdtsync-access") == "absent"
 
 
+@pytest.mark.long
 def test_pending_and_staleness_survive_restarts() -> None:
     fleet = Fleet()
     write(fleet.servers[0], "b", add, "s", "theirs")
@@ -100,6 +101,7 @@ def test_pending_and_staleness_survive_restarts() -> None:
     assert device.engine.pending() == 0 and total(fleet.servers[0], "b") == 4
 
 
+@pytest.mark.long
 def test_an_idle_device_stays_fresh_with_little_traffic() -> None:
     fleet = Fleet()
     for number in range(20):
@@ -287,6 +289,7 @@ def test_clock_skew_is_that_of_the_least_delayed_report() -> None:
     assert device.engine.status()["peers"]["s0"]["skew_alarm"] and device.count("skew") == 1
 
 
+@pytest.mark.long
 def test_a_servers_traffic_per_device_does_not_grow_with_their_number() -> None:
     def per_device(count: int) -> float:
         fleet = Fleet()

@@ -139,6 +139,7 @@ def test_rows_that_change_between_pages_end_in_their_latest_state() -> None:
     assert (elements(server, "b"), total(server, "b")) == (["old"], 0) and fleet.agree("b", device)
 
 
+@pytest.mark.long
 def test_pages_staged_before_a_replay_are_not_used() -> None:
     fleet = Fleet(part_bytes=PAGE)
     device, server = fleet.device("d"), fleet.servers[0]
@@ -170,6 +171,7 @@ def test_a_partial_upload_is_dropped_with_its_lease() -> None:
     fleet.until(lambda: not server.store.staging.names(), 10)
 
 
+@pytest.mark.long
 def test_a_transfer_ends_under_steady_writes() -> None:
     fleet = Fleet(part_bytes=PAGE)
     server = fleet.servers[0]
@@ -236,6 +238,7 @@ def test_a_copied_bucket_is_usable_while_others_load() -> None:
     assert fleet.agree("bulk", device)
 
 
+@pytest.mark.long
 def test_a_slow_link_gets_no_row_twice_and_a_short_queue() -> None:
     fleet = Fleet()
     server = fleet.servers[0]
@@ -267,6 +270,7 @@ def test_lost_messages_are_made_up_for_on_the_same_link(kind: type[m.Message]) -
     assert total(device, "b") == 6 and device.count("peer_down") == 0
 
 
+@pytest.mark.long
 def test_a_device_that_keeps_writing_gets_a_delta_that_takes_long_to_read(monkeypatch: pytest.MonkeyPatch) -> None:
     fleet = Fleet(part_bytes=PAGE)
     server = fleet.servers[0]

@@ -152,6 +152,7 @@ def sizes(few: int, many: int) -> Any:
     return pytest.mark.parametrize("size", [few, long])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("port", PORTS)
 @sizes(200, 10_000)
 def test_idle_connections(victim: Victim, port: str, size: int) -> None:
@@ -224,6 +225,7 @@ def test_settings_flood(victim: Victim, port: str, size: int) -> None:
         victim.assert_serving()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("port", PORTS)
 @sizes(2000, 100_000)
 def test_rapid_resets(victim: Victim, port: str, size: int) -> None:
@@ -243,6 +245,7 @@ def test_rapid_resets(victim: Victim, port: str, size: int) -> None:
     until(lambda: victim.stats()["running"] == 0, 60)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("port", PORTS)
 @sizes(4, 40)
 def test_continuation_flood(victim: Victim, port: str, size: int) -> None:
@@ -288,6 +291,7 @@ def test_hpack_bomb(victim: Victim, port: str, size: int) -> None:
         victim.assert_serving()
 
 
+@pytest.mark.long
 @sizes(8, 200)
 def test_unread_responses_are_ended(victim: Victim, size: int) -> None:
     """Large scans on half-closed streams with a one-byte flow control window are ended after `stall_max`."""
@@ -302,6 +306,7 @@ def test_unread_responses_are_ended(victim: Victim, size: int) -> None:
     until(lambda: victim.stats()["running"] == 0, 60)
 
 
+@pytest.mark.long
 @sizes(300, 100_000)
 def test_watch_flood_is_bounded(victim: Victim, size: int) -> None:
     """Up to `watchers_max` watches are accepted, the rest count as `server_busy`, and all are released at the end."""

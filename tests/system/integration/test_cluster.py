@@ -95,6 +95,7 @@ def test_a_partition_heals(tmp_path: Path) -> None:
             inward.close()
 
 
+@pytest.mark.long
 def test_member_restarts_on_another_port(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as a, opened(tmp_path / "b", a.address) as b:
         with opened(tmp_path / "c", b.address) as c:
@@ -108,6 +109,7 @@ def test_member_restarts_on_another_port(tmp_path: Path) -> None:
             assert a.gcounter("hits").value == 2
 
 
+@pytest.mark.long
 def test_directory_in_use_cannot_be_opened_by_any_process(tmp_path: Path) -> None:
     import subprocess
     import sys

@@ -6,6 +6,8 @@ import shutil
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import crdtsync
 from tests.system.integration.waiting import until
 
@@ -25,6 +27,7 @@ def agree(*nodes: crdtsync.Node) -> None:
     until(lambda: all(n.clock() == nodes[0].clock() and n.digest() == nodes[0].digest() for n in nodes), SECONDS)
 
 
+@pytest.mark.long
 def test_stale_copy_recovers_its_own_later_writes(tmp_path: Path) -> None:
     with opened(tmp_path / "b") as b:
         with opened(tmp_path / "a", b.address) as a:
@@ -42,6 +45,7 @@ def test_stale_copy_recovers_its_own_later_writes(tmp_path: Path) -> None:
             assert a.gcounter("hits").value == b.gcounter("hits").value == 250
 
 
+@pytest.mark.long
 def test_stale_copy_converges_after_starting_without_peers(tmp_path: Path) -> None:
     with opened(tmp_path / "b") as b, opened(tmp_path / "a", b.address) as a:
         count(a, "hits", 100)
@@ -58,6 +62,7 @@ def test_stale_copy_converges_after_starting_without_peers(tmp_path: Path) -> No
             assert old.gcounter("hits").value == b.gcounter("hits").value == 250
 
 
+@pytest.mark.long
 def test_stale_copy_does_not_resurrect_deleted_data(tmp_path: Path) -> None:
     with opened(tmp_path / "b") as b:
         with opened(tmp_path / "a", b.address) as a:
@@ -86,6 +91,7 @@ def test_stale_copy_does_not_resurrect_deleted_data(tmp_path: Path) -> None:
             assert b.gcounter("hits").value == old.gcounter("hits").value == 1
 
 
+@pytest.mark.long
 def test_later_of_two_live_copies_supersedes_the_earlier(tmp_path: Path) -> None:
     """The later incarnation wins. The earlier one learns that it is superseded and stops gossiping."""
     with opened(tmp_path / "b") as b:
@@ -107,6 +113,7 @@ def test_later_of_two_live_copies_supersedes_the_earlier(tmp_path: Path) -> None
                 assert first.gcounter("hits").value >= 16
 
 
+@pytest.mark.long
 def test_one_of_two_isolated_copies_is_superseded_on_contact(tmp_path: Path) -> None:
     with opened(tmp_path / "b") as b, opened(tmp_path / "a", b.address) as a:
         count(a, "hits", 10)

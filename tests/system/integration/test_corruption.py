@@ -28,7 +28,7 @@ import pytest
 import crdtsync
 from crdtsync.errors import CrdtsyncError, RowDamaged, StoreDamaged
 from crdtsync.storage.integrity.check import check
-from tests.lengths import first_few, long_cases
+from tests.lengths import long_cases
 from tests.system.integration.waiting import until
 from tests.system.integration.workload import KINDS, Model
 
@@ -159,8 +159,9 @@ def outcome(baseline: Baseline, store: Path) -> str:
 LONG = (pytest.mark.long, pytest.mark.timeout(0))
 
 
-@pytest.mark.parametrize("state", first_few(["killed", "stopped"]))
-@pytest.mark.parametrize(("seed", "count"), [(1, 10), pytest.param(100, long_cases(500), marks=LONG)])
+@pytest.mark.long
+@pytest.mark.parametrize("state", ["killed", "stopped"])
+@pytest.mark.parametrize(("seed", "count"), [(1, 10), (100, long_cases(500))])
 def test_corrupt_files_are_detected_and_repaired(
     baseline: Baseline, state: str, seed: int, count: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -104,9 +104,8 @@ def writing(node: crdtsync.Node) -> Iterator[None]:
 LONG = (pytest.mark.long, pytest.mark.timeout(0))
 
 
-@pytest.mark.parametrize(
-    ("seed", "kills"), [(20131, cases(15)), *(pytest.param(seed, long_cases(500), marks=LONG) for seed in (1, 2))]
-)
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "kills"), [(20131, 5), (1, long_cases(500)), (2, long_cases(500))])
 def test_no_acknowledged_write_is_lost(
     seed: int, kills: int, tmp_path: Path, survivor: crdtsync.Node, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -74,6 +74,7 @@ def test_mixed_cluster_replicates_and_accepts_new_values_after_an_upgrade(tmp_pa
             until(lambda: (upgraded.lwwregister("title").value, a.ledger("stock").value) == (DATE, 5), SECONDS)
 
 
+@pytest.mark.long
 def test_a_member_is_downgraded_from_an_empty_directory_and_leaves(tmp_path: Path, old: Released) -> None:
     with opened(tmp_path / "a") as a:
         with opened(tmp_path / "b", a.address) as b:
@@ -85,6 +86,7 @@ def test_a_member_is_downgraded_from_an_empty_directory_and_leaves(tmp_path: Pat
         a.lwwregister("day").set(DATE)
 
 
+@pytest.mark.long
 def test_old_node_gets_the_reason_why_it_cannot_join(tmp_path: Path, old: Released) -> None:
     with opened(tmp_path / "a") as a:
         a.orset("days").add(DATE)
@@ -94,6 +96,7 @@ def test_old_node_gets_the_reason_why_it_cannot_join(tmp_path: Path, old: Releas
         a.lwwregister("day").set(DATE)
 
 
+@pytest.mark.long
 def test_new_rows_enter_a_mixed_cluster_neither_by_a_join_nor_from_a_backup(tmp_path: Path, old: Released) -> None:
     address = old.open(tmp_path / "old", name="old")
     with opened(tmp_path / "private") as private:
@@ -113,6 +116,7 @@ def test_new_rows_enter_a_mixed_cluster_neither_by_a_join_nor_from_a_backup(tmp_
         assert a.bucket("a").gcounter("n").value == 0
 
 
+@pytest.mark.long
 def test_rescue_file_with_new_rows_replays_only_after_the_old_member_leaves(tmp_path: Path, old: Released) -> None:
     with opened(tmp_path / "a") as a:
         with opened(tmp_path / "b", a.address) as b:

@@ -10,6 +10,8 @@ from crdtsync.errors import JoinError, UnsupportedByMember
 from tests.system.integration.released import Released, ReleasedError
 from tests.system.integration.test_mixed_versions import old, opened, source
 
+pytestmark = pytest.mark.long
+
 __all__ = ["old", "source"]  # fixtures
 
 

@@ -32,7 +32,8 @@ def metadata(node: crdtsync.Node) -> dict[str, Any]:
     }
 
 
-@pytest.mark.parametrize("pods", [pytest.param(6, marks=pytest.mark.slow), pytest.param(100, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("pods", [pytest.param(6, marks=pytest.mark.slow), 100])
 def test_pods_leave_nothing_behind(tmp_path: Path, pods: int) -> None:
     with (
         crdtsync.open(tmp_path / "a", name="a", **SETTINGS) as a,

@@ -12,6 +12,8 @@ from crdtsync.errors import CrdtsyncError, JoinError
 from tests.security.support import edge_pair, node_pair, settings, write
 from tests.system.integration.released import Released, unpack_release
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def old(tmp_path: Path) -> Iterator[Released]:

@@ -53,6 +53,7 @@ def test_replay_applies_once_and_a_second_replay_is_rejected(tmp_path: Path) -> 
             assert a.pncounter("c").value == 37
 
 
+@pytest.mark.long
 def test_file_left_behind_by_a_replay_is_not_applied_again(tmp_path: Path) -> None:
     """Restoring the file from a copy simulates a crash between a replay's last write and the file's removal."""
     with opened(tmp_path / "a", name="a") as a:
@@ -91,6 +92,7 @@ with crdtsync.open(sys.argv[1], collect_interval=0.01) as node:
 """
 
 
+@pytest.mark.long
 def test_replay_killed_midway_resumes_without_double_counting(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path) as node:
         put_counters(node, "a", "b", "c")

@@ -32,6 +32,7 @@ def sizes(node: crdtsync.Node) -> tuple[int, int, int]:
     return node.gcounter("hits").value, len(rows), len(open_token(node.token())[1].get("default", ()))
 
 
+@pytest.mark.long
 def test_a_member_that_restarted_offline_is_folded_when_it_returns(tmp_path: Path) -> None:
     with opened(tmp_path / "hub") as hub:
         with opened(tmp_path / "job", hub.address) as job:

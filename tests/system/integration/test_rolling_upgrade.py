@@ -89,7 +89,8 @@ def writing(members: list[Member]) -> Iterator[Any]:
         future.result()  # no write may have failed
 
 
-@pytest.mark.parametrize("gracefully", [True, pytest.param(False, marks=pytest.mark.long)], ids=["closed", "killed"])
+@pytest.mark.long
+@pytest.mark.parametrize("gracefully", [True, False], ids=["closed", "killed"])
 def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: bool) -> None:
     source = unpack_release(tmp_path)
     with ExitStack() as stack:

@@ -25,6 +25,7 @@ def _quiet():
     logging.disable(logging.NOTSET)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", range(0, cases(30), SEEDS_PER_TEST))
 def test_engine_matches_the_model(first):
     for seed in range(first, first + SEEDS_PER_TEST):
@@ -32,6 +33,7 @@ def test_engine_matches_the_model(first):
         assert world.compared >= 50, f"seed {seed} compared {world.compared} replicas"
 
 
+@pytest.mark.long
 def test_transfer_ends_when_its_sponsor_resyncs():
     """On this seed a sponsor resyncs during a transfer, which both model and engine must abandon."""
     run(58670, world_class=LockstepWorld, node_class=LockstepNode)

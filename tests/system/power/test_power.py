@@ -64,6 +64,7 @@ def test_power_cuts_at_random_moments(recorder: Path, tmp_path: Path, scratch: P
     check_cuts(recorded, 40, scratch, 1)
 
 
+@pytest.mark.long
 def test_checker_detects_a_disk_that_ignores_syncs(recorder: Path, tmp_path: Path, scratch: Path, monkeypatch) -> None:
     """If syncs make nothing durable, the checker must report violations."""
     recorded = record_run(recorder, tmp_path, "each")

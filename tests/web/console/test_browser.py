@@ -17,6 +17,8 @@ from crdtsync.web.server import serve_http
 from tests.web.console.tab import HOSTILE
 from tests.web.hub_world import first, token_for, until
 
+pytestmark = pytest.mark.long
+
 
 def test_every_page_shows_real_data_and_fits_a_narrow_window(tab, world, url):
     conflict, letter = world.conflict("B"), world.quarantined("E")
@@ -78,7 +80,6 @@ def test_a_conflict_is_resolved_by_keyboard_and_appears_in_the_audit_log(tab, wo
     assert tab.page.locator("main tbody tr").count() == 1
 
 
-@pytest.mark.long
 def test_a_change_in_a_records_timeline_is_undone_by_an_operator_only(tab, world, url):
     world.add("U")
     world.systems["erp"].put("U", name="Oops")
@@ -99,7 +100,6 @@ def test_a_change_in_a_records_timeline_is_undone_by_an_operator_only(tab, world
     assert not tab.page.locator("main img, main script").count()
 
 
-@pytest.mark.long
 def test_a_dead_letter_is_replayed_and_a_flow_is_paused(tab, world, url):
     place = f"{url}/#/dead-letters/{world.refused('R')['id']}"
     guard_of(world.node).registry.allow("no-map", [Rule("hub.view", "", ""), Rule("hub.operate", "", "")])
@@ -199,7 +199,6 @@ def test_a_request_from_another_origin_is_refused(tab, world, url):
     tab.errors.clear()
 
 
-@pytest.mark.long
 def test_a_cluster_without_a_hub_shows_a_node_that_is_cut_off(tab):
     with Cluster(3) as cluster, serve_http(cluster[0], "127.0.0.1:0") as server:
         name = cluster[2].name
@@ -217,7 +216,6 @@ def test_a_cluster_without_a_hub_shows_a_node_that_is_cut_off(tab):
         tab.page.close()
 
 
-@pytest.mark.long
 def test_placement_and_edge_nodes_are_shown(tab):
     with Cluster(2) as cluster, serve_http(cluster[0], "127.0.0.1:0") as server:
         cluster[0].set_buckets(["catalog", "north*"])
@@ -231,7 +229,6 @@ def test_placement_and_edge_nodes_are_shown(tab):
         tab.page.close()
 
 
-@pytest.mark.long
 def test_many_edge_nodes_share_one_box_on_the_map(tab, url):
     lease = {"buckets": ["shop"], "role": "", "expires_in": 60, "delays_collection": []}
     nodes = {f"till-{number}": lease | {"online": number >= 10} for number in range(250)}
@@ -251,7 +248,6 @@ def test_many_edge_nodes_share_one_box_on_the_map(tab, url):
     tab.page.unroute_all(behavior="ignoreErrors")
 
 
-@pytest.mark.long
 def test_held_deletions_show_as_degraded_and_are_decided(tab, world, url):
     route = world.hub.pipeline.routes["erp.product"]
     flow, report = route.flow, verifications.Report(route.fingerprint, 0, finished=time.time(), records=8, different=2)

@@ -10,7 +10,7 @@ import pytest
 
 from crdtsync.node.light import duplicates, upkeep
 from crdtsync.web.api import subscriptions
-from tests.lengths import long_seeds
+from tests.lengths import long_share
 from tests.system.integration.waiting import until
 from tests.web.light.device import Device, now_ms, op
 from tests.web.light.servers import PATIENCE, Servers, contents
@@ -35,6 +35,7 @@ def expect(servers: Servers, expected: dict[str, Any]) -> None:
         assert [contents(node) for node in servers.nodes.values()] == [expected] * len(servers.nodes)
 
 
+@pytest.mark.long
 def test_a_write_counts_once_and_revives_nothing_when_its_first_node_returns(tmp_path: Path) -> None:
     with Servers(tmp_path, 3) as servers:
         device = Device()
@@ -89,6 +90,7 @@ def test_corrections_that_cross_are_corrected(tmp_path: Path, monkeypatch: pytes
         assert sum(node.local.store.counters["uploads_repaired"] for node in servers.nodes.values()) >= 3
 
 
+@pytest.mark.long
 def test_a_removal_that_arrives_after_the_duplicate_still_holds(tmp_path: Path) -> None:
     with Servers(tmp_path, 3) as servers:
         device = Device()
@@ -197,7 +199,7 @@ class Shop:
         device.write(operation, at=self._time)
 
 
-@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 25))])
+@pytest.mark.parametrize("seed", [0, *long_share(range(1, 25))])
 @pytest.mark.long
 def test_random_cuts_stops_and_lost_responses(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)

@@ -45,6 +45,7 @@ def test_an_object_has_what_an_overlay_needs(node: Node, monkeypatch: pytest.Mon
     }
 
 
+@pytest.mark.long
 def test_a_copy_completes_during_writes_and_is_continued(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subscription, "OBJECTS_MAX", 7)
     for number in range(100):

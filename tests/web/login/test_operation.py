@@ -44,7 +44,7 @@ def test_the_settings_need_a_member_with_http() -> None:
     assert "setting of members" in call("doctor", *login, "--role", "edge", "--join", "127.0.0.1:9").out
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_operator_sets_up_a_login_and_blocks_a_user() -> None:
     with IdentityProvider() as provider, tempfile.TemporaryDirectory() as data:
         flags = ["--http", "127.0.0.1:0", "--login-keys", provider.settings["login_keys"]]

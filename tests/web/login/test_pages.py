@@ -92,7 +92,7 @@ def test_only_the_web_files_inside_the_folder_are_served(unserved: Shops, folder
         connection.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_chromium_calls_a_node_from_another_origin(unserved: Shops, folder: Path, browser) -> None:  # noqa: F811
     listed, unlisted = unserved.serve(http_app=str(folder)), unserved.serve(http_app=str(folder))
     api = unserved.serve(http_origins=[listed], user_streams_max=1) + "/api/v1/"

@@ -223,6 +223,7 @@ def test_a_block_replicates_and_wins_over_a_concurrent_unblock() -> None:
         assert first.policy.blocked == second.policy.blocked == {"anna"}
 
 
+@pytest.mark.long
 def test_the_audit_log_names_the_end_user_and_counts_repeats(shops: Shops) -> None:
     anna = shops.clerk()
     for number in range(30):

@@ -40,6 +40,7 @@ def stream(site):
     return site.follow(FLOWS)
 
 
+@pytest.mark.long
 def test_cascades_become_changes_of_the_same_transaction(site, stream):
     site.run("UPDATE customers SET code = 'bo' WHERE code = 'bob'")
     assert stream.changes() == [("update", order(2, "bo", 1))]
@@ -85,6 +86,7 @@ def test_rows_from_before_a_new_foreign_key_do_not_stop_the_stream(site, stream)
     assert site.follow(FLOWS, stream.position).changes() == [("insert", {"sale": 1, "line": 2})]
 
 
+@pytest.mark.long
 def test_random_changes_leave_a_copy_equal(site, stream):
     chance, connector = random.Random(3), site.connector(FLOWS)
 
@@ -116,6 +118,7 @@ def test_random_changes_leave_a_copy_equal(site, stream):
     assert not stream.gaps
 
 
+@pytest.mark.long
 def test_cascades_wait_for_nobody_even_if_the_hub_was_stopped(site, hub):
     site.run(f"{TABLES}; ALTER TABLE items ADD quantity int DEFAULT 1")
     text = hub_file(site.url, flow("items", key=["sale", "line"], more="deletes_max = 0"))

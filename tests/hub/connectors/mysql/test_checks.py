@@ -38,6 +38,7 @@ def guest(site):
     site.run(f"DROP USER {database}")
 
 
+@pytest.mark.long
 def test_the_advice_leads_from_nothing_to_a_working_flow(site, guest):
     site.run("CREATE TABLE parents (id int PRIMARY KEY); CREATE TABLE items (id text, parent int)")
     flows = flow("items", "both", more=MAP) + flow("past", "out", more=f'mode = "history"\n{MAP}')

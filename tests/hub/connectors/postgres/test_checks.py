@@ -18,12 +18,14 @@ def findings(db, fields="", dsn=None, **flow):
 ALL = 'name = "lww", price = "lww", notes = "lww"'
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("direction", "is_warning"), [("both", False), ("out", False), ("in", True)])
 def test_a_field_without_a_column_is_named(db, direction, is_warning):
     ((warning, message),) = findings(db, f'{ALL}, title = "lww"', direction=direction)
     assert warning == is_warning and "no column for the field 'title'" in message
 
 
+@pytest.mark.long
 def test_the_advice_for_a_field_without_a_column_works(db):
     fields = f'{ALL}, title = "lww"'
     assert findings(db, fields, flow='read_only = ["title"]') == findings(db, fields, flow='map = {a = "name"}') == []

@@ -61,6 +61,7 @@ MIGRATIONS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hub_is_down", [False, True])
 def test_migrations_that_change_rows_are_gaps_and_others_are_not(db, hub_is_down):
     db.run(PARTS)
@@ -117,6 +118,7 @@ def test_a_table_that_was_swapped_out_is_no_longer_read(db):
     assert [event.data["sku"] for event in stream.take(1)] == ["B"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "reason", "remedy"),
     [

@@ -98,6 +98,7 @@ def test_the_setting_raises_versions_and_its_removal_does_not_lower_them(db):
     assert_goes_on(db, stream, 1 << 52)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("old_one", ["DROP DATABASE {0} WITH (FORCE)", "ALTER DATABASE {0} RENAME TO {0}_old"])
 def test_a_database_that_was_created_again_is_a_restore(db, postgres_server, old_one):
     stream = db.stream()
@@ -114,6 +115,7 @@ def test_a_database_that_was_created_again_is_a_restore(db, postgres_server, old
     assert_goes_on(db, stream, before.version)
 
 
+@pytest.mark.long
 def test_a_dump_that_replaces_tables_and_publication_is_a_restore(db, postgres_server):
     stream = db.stream()
     dump = subprocess.run([postgres_server.bin / "pg_dump", "-Fc", db.dsn], check=True, capture_output=True).stdout
@@ -126,6 +128,7 @@ def test_a_dump_that_replaces_tables_and_publication_is_a_restore(db, postgres_s
     assert_goes_on(db, stream, before.version)
 
 
+@pytest.mark.long
 def test_a_slot_that_is_older_than_its_publication_is_replaced(db):
     if db.run("SHOW server_version_num") >= [("180000",)]:
         pytest.skip("this server skips what was logged without a publication")
@@ -166,7 +169,7 @@ def test_a_restart_is_no_gap_and_holds_up_no_scan(db, postgres_server, how):
 
 @pytest.mark.parametrize(
     ("undone", "growth"),
-    [(True, 5000), pytest.param(True, 0, marks=pytest.mark.long), pytest.param(False, 5000, marks=pytest.mark.long)],
+    [(True, 5000), (True, 0), (False, 5000)],
 )
 @pytest.mark.long
 def test_a_snapshot_of_the_disk_is_a_restore_even_after_its_log_has_grown(own, undone, growth):

@@ -135,6 +135,7 @@ def test_the_writer_tells_json_null_from_null(db, kind):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("direction", ["out", "both"])
 def test_json_null_reaches_postgres_as_such_and_others_as_null(db, hub, tmp_path, direction):
     db.run("""CREATE TABLE docs (sku text PRIMARY KEY, body jsonb, n int); CREATE TABLE copy (LIKE docs INCLUDING ALL);

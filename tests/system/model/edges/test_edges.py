@@ -15,6 +15,7 @@ from .schedule import run
 from .world import World
 
 
+@pytest.mark.long
 def test_every_rule_holds():
     seen = sum((run(seed).seen for seed in range(cases(240))), Counter())
     assert all(seen[what] for what in ("replays", "rebased", "restamps", "folds", "withheld", "copies"))

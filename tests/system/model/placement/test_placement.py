@@ -11,6 +11,7 @@ from .rules import Rules
 from .schedule import KEYS, World, run
 
 
+@pytest.mark.long
 def test_every_rule_holds():
     for seed in range(100):
         run(seed)

@@ -14,6 +14,7 @@ from .schedule import run
 from .world import World, bodies
 
 
+@pytest.mark.long
 def test_every_rule_holds():
     assert sum(run(seed).seen["folds"] for seed in range(cases(300))) > 0
 
