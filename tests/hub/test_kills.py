@@ -299,9 +299,8 @@ def test_a_product_is_edited_after_a_kill_during_its_creation(tmp_path):
         until(hub.listens, 60)
 
 
-@pytest.mark.parametrize("kills", [3, 20])
-def test_kills_with_sqlite(tmp_path, kills):
-    run_with_kills(tmp_path, sqlite(tmp_path / "erp.db"), sqlite(tmp_path / "copy.db"), kills)
+def test_kills_with_sqlite(tmp_path):
+    run_with_kills(tmp_path, sqlite(tmp_path / "erp.db"), sqlite(tmp_path / "copy.db"), 20)
 
 
 def test_kills_with_postgres_and_redis(tmp_path, postgres_dsn, redis_server):  # noqa: F811

@@ -274,15 +274,15 @@ def keep_no_intents(patch):
 @pytest.mark.parametrize(
     ("plant", "hazard", "check"),
     [
-            (drop_late_snapshots, "again", "the wrong edit wins"),
-            (take_echoes_for_edits, "overlap", "a value that nobody entered"),
-            (forget_stored_forms, "overlap", "writes never end"),
-            (never_read_again, "coarse", "systems differ"),
-            (write_all_fields, "lossy", "an edit without a rival is lost"),
-            (keep_edits_of_deleted_records, "deletes", "deleted data returns"),
-            (prune_without_folding, "long", "a value that nobody entered"),
-            (keep_no_intents, "restarts", "a value that nobody entered"),
-        ],
+        (drop_late_snapshots, "again", "the wrong edit wins"),
+        (take_echoes_for_edits, "overlap", "a value that nobody entered"),
+        (forget_stored_forms, "overlap", "writes never end"),
+        (never_read_again, "coarse", "systems differ"),
+        (write_all_fields, "lossy", "an edit without a rival is lost"),
+        (keep_edits_of_deleted_records, "deletes", "deleted data returns"),
+        (prune_without_folding, "long", "a value that nobody entered"),
+        (keep_no_intents, "restarts", "a value that nobody entered"),
+    ],
 )
 def test_a_planted_fault_is_found(schedules, monkeypatch, plant, hazard, check):
     def violated(schedule):

@@ -66,11 +66,6 @@ def run(seed: int) -> None:
     cluster.until(lambda: not any(row_dead(image) for node in members for b in BUCKETS for _, image in node.rows(b)))
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", long_share(range(300)))
 def test_random_changes_lose_nothing(seed):
-    run(seed)
-
-
-@pytest.mark.parametrize("seed", long_share(range(3, 300)))
-def test_many_random_changes_lose_nothing(seed):
     run(seed)

@@ -364,11 +364,8 @@ def run_world(seed: int) -> Counter[str]:
     return world.counts
 
 
+@pytest.mark.timeout(0)
 def test_random_faults_end_in_convergence() -> None:
-    counts = run_scenarios(run_world, range(140))
+    counts = run_scenarios(run_world, range(long_cases(10_000, at_least=140)))
     wanted = ("applied", "rounds", "collected", "resyncs", "restores", "flips", "power cuts", "DiskFull")
     assert all(counts[what] >= 10 for what in wanted), counts
-
-
-def test_random_faults_end_in_convergence_on_many_seeds() -> None:
-    run_scenarios(run_world, range(140, 140 + long_cases(9860)))

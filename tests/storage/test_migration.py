@@ -200,10 +200,9 @@ def content_of(table: Path, upgrade: bool) -> Content:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("rounds", [1, 25])
-def test_a_conversion_survives_being_killed_again_and_again(rounds: int, tmp_path: Path) -> None:
+def test_a_conversion_survives_being_killed_again_and_again(tmp_path: Path) -> None:
     content, table = write_unpacked(tmp_path / "old", 4000), tmp_path / "table.mdb"
-    for rng in map(random.Random, range(rounds)):
+    for rng in map(random.Random, range(25)):
         shutil.copy(tmp_path / "old", table)
         for _ in range(4):
             with subprocess.Popen([sys.executable, "-c", CONVERT, table], stdout=subprocess.PIPE) as process:

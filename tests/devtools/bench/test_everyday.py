@@ -85,13 +85,13 @@ def test_stale_read_in_ycsb_is_noticed(tmp_path: Path, monkeypatch: pytest.Monke
 @pytest.mark.parametrize(
     ("name", "system", "figure"),
     [
-            ("record-writes", "crdtsync-records", "writes"),
-            ("record-writes", "sqlite-records", "writes"),
-            ("record-ycsb-a", "crdtsync-records", "rate"),
-            ("record-feed", "crdtsync-records", "backlog"),
-            ("durable-one", "sqlite", "rate"),
-            ("ycsb-a", "sqlite-normal", "rate"),
-        ],
+        ("record-writes", "crdtsync-records", "writes"),
+        ("record-writes", "sqlite-records", "writes"),
+        ("record-ycsb-a", "crdtsync-records", "rate"),
+        ("record-feed", "crdtsync-records", "backlog"),
+        ("durable-one", "sqlite", "rate"),
+        ("ycsb-a", "sqlite-normal", "rate"),
+    ],
 )
 def test_closing_the_store_counts_as_writing(
     name: str, system: str, figure: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

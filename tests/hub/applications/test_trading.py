@@ -2,15 +2,8 @@
 
 import pytest
 
-pytestmark = pytest.mark.long
-
-LONG = [pytest.mark.long, pytest.mark.timeout(3600)]
-APPLICATIONS = [
-    pytest.param("sideshow", marks=pytest.mark.slow),
-    pytest.param("oscar", marks=LONG),
-    pytest.param("tryton", marks=LONG),
-    pytest.param("pagila", marks=LONG),
-]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+APPLICATIONS = ["sideshow", "oscar", "tryton", "pagila"]
 
 
 @pytest.mark.parametrize("application", APPLICATIONS)
@@ -18,7 +11,7 @@ def test_from_an_empty_database(business, application):
     firm = business(application, "empty")
     firm.interrupt()  # in the first copy
     firm.connect()
-    firm.work(days=1 if application == "sideshow" else 2)  # `make test` has time for one
+    firm.work(days=2)
     firm.check()
 
 

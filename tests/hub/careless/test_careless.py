@@ -13,15 +13,14 @@ from tests.hub.careless.trial import Trial
 from tests.hub.servers.redis import redis_server  # noqa: F401
 from tests.lengths import long_share
 
-QUICK = {3: False, 17: True, 37: False}  # by seed: whether it makes its mistakes, each of which restarts the hub twice
+ALWAYS = {3: False, 17: True, 37: False}  # by seed: whether it makes its mistakes, which restart the hub
 
 
 def seeds():
     """(seed, whether it makes its mistakes)."""
     if not (chosen := os.environ.get("CARELESS_SEEDS")):
-        others = [pytest.param(seed, True, marks=pytest.mark.long) for seed in range(100) if not QUICK.get(seed)]
-        first, *rest = QUICK.items()  # each takes about a minute
-        return [first, *(pytest.param(*each, marks=pytest.mark.long) for each in rest), *long_share(others)]
+        others = [(seed, True) for seed in range(100) if not ALWAYS.get(seed)]
+        return [*ALWAYS.items(), *long_share(others)]  # each takes about a minute
     ranges = [part.split("-") for part in chosen.split(",")]
     return [(seed, True) for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
 
@@ -32,11 +31,11 @@ def hosts():
         yield {"erp": erp, "mirror": mirror}
 
 
-def test_the_quick_seeds_have_every_action_of_a_round():
+def test_the_seeds_that_always_run_have_every_action_of_a_round():
     def actions(seeds):
         return {step.action for seed in seeds for step in Schedule(seed, makes_mistakes=False).steps()}
 
-    assert actions(QUICK) == actions(range(100))
+    assert actions(ALWAYS) == actions(range(100))
 
 
 @pytest.mark.long

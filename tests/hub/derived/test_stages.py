@@ -170,10 +170,7 @@ def loaded():
     "name",
     [
         *("total", "grouped join", "key not in", "in", "window", "later key"),
-        *(
-            name
-            for name in ("distinct total", "not in", "window of groups", "with")
-        ),
+        *(name for name in ("distinct total", "not in", "window of groups", "with")),
     ],
 )
 def test_the_work_for_a_change_does_not_grow_with_the_tables(loaded, name, monkeypatch):

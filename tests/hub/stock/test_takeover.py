@@ -103,9 +103,7 @@ def day(request, tmp_path, crdtsync_cluster):
     return Takeover(crdtsync_cluster(3), request.getfixturevalue("hub"), erp)
 
 
-@pytest.mark.parametrize(
-    "day", ["sqlite", "postgres", "mariadb"], indirect=True
-)
+@pytest.mark.parametrize("day", ["sqlite", "postgres", "mariadb"], indirect=True)
 @pytest.mark.parametrize("was_written", [False, True])
 def test_the_successor_tells_the_hubs_level_from_a_count(day, was_written):
     if was_written:

@@ -156,25 +156,23 @@ def outcome(baseline: Baseline, store: Path) -> str:
     return result
 
 
-LONG = (pytest.mark.long, pytest.mark.timeout(0))
-
-
 @pytest.mark.long
+@pytest.mark.timeout(0)
 @pytest.mark.parametrize("state", ["killed", "stopped"])
-@pytest.mark.parametrize(("seed", "count"), [(1, 10), (100, long_cases(500))])
 def test_corrupt_files_are_detected_and_repaired(
-    baseline: Baseline, state: str, seed: int, count: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    baseline: Baseline, state: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     outcomes: Counter[str] = Counter()
+    count = long_cases(500, at_least=10)
     for number in range(count):
-        rng = random.Random(seed * 1_000_000 + number)
+        rng = random.Random(100_000_000 + number)
         store = tmp_path / "store"
         shutil.copytree(baseline.stores[state], store)
         damage = corrupt(store, rng)
         try:
             outcomes[outcome(baseline, store)] += 1
         except BaseException as error:
-            error.add_note(f"seed {seed}, number {number}: {damage}")
+            error.add_note(f"number {number}: {damage}")
             raise
         shutil.rmtree(store)
     with capsys.disabled():

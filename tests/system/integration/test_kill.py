@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 import crdtsync
-from tests.lengths import cases, long_cases
+from tests.lengths import long_cases
 from tests.system.integration.kill_worker import (
     CHECKING,
     DONE,
@@ -101,10 +101,8 @@ def writing(node: crdtsync.Node) -> Iterator[None]:
         writer.join()
 
 
-LONG = (pytest.mark.long, pytest.mark.timeout(0))
-
-
 @pytest.mark.long
+@pytest.mark.timeout(0)
 @pytest.mark.parametrize(("seed", "kills"), [(20131, 5), (1, long_cases(500)), (2, long_cases(500))])
 def test_no_acknowledged_write_is_lost(
     seed: int, kills: int, tmp_path: Path, survivor: crdtsync.Node, capsys: pytest.CaptureFixture[str]

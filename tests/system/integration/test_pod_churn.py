@@ -33,8 +33,8 @@ def metadata(node: crdtsync.Node) -> dict[str, Any]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("pods", [pytest.param(6, marks=pytest.mark.slow), 100])
-def test_pods_leave_nothing_behind(tmp_path: Path, pods: int) -> None:
+def test_pods_leave_nothing_behind(tmp_path: Path) -> None:
+    pods = 100
     with (
         crdtsync.open(tmp_path / "a", name="a", **SETTINGS) as a,
         crdtsync.open(tmp_path / "b", name="b", join=a.address, **SETTINGS) as b,

@@ -7,7 +7,7 @@ from dataclasses import fields
 
 import pytest
 
-from tests.lengths import cases, long_cases
+from tests.lengths import long_cases
 
 from ..world import Violation
 from .replica import Rules
@@ -16,16 +16,10 @@ from .world import World
 
 
 @pytest.mark.long
-def test_every_rule_holds():
-    seen = sum((run(seed).seen for seed in range(cases(240))), Counter())
-    assert all(seen[what] for what in ("replays", "rebased", "restamps", "folds", "withheld", "copies"))
-
-
-@pytest.mark.long
 @pytest.mark.timeout(0)
-def test_every_rule_holds_on_many_schedules():
-    for seed in range(long_cases(10_000)):
-        run(seed)
+def test_every_rule_holds():
+    seen = sum((run(seed).seen for seed in range(long_cases(10_000))), Counter())
+    assert all(seen[what] for what in ("replays", "rebased", "restamps", "folds", "withheld", "copies"))
 
 
 # ---- stories, for the rules that random schedules rarely need

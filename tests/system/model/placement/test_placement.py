@@ -12,14 +12,8 @@ from .schedule import KEYS, World, run
 
 
 @pytest.mark.long
-def test_every_rule_holds():
-    for seed in range(100):
-        run(seed)
-
-
-@pytest.mark.long
 @pytest.mark.timeout(0)
-def test_every_rule_holds_on_many_schedules():
+def test_every_rule_holds():
     for seed in range(long_cases(10_000)):
         run(seed)
 

@@ -6,7 +6,7 @@ from dataclasses import fields
 
 import pytest
 
-from tests.lengths import cases, long_cases
+from tests.lengths import long_cases
 
 from ..world import Violation
 from .replica import Rules
@@ -15,15 +15,9 @@ from .world import World, bodies
 
 
 @pytest.mark.long
-def test_every_rule_holds():
-    assert sum(run(seed).seen["folds"] for seed in range(cases(300))) > 0
-
-
-@pytest.mark.long
 @pytest.mark.timeout(0)
-def test_every_rule_holds_on_many_schedules():
-    for seed in range(long_cases(10_000)):
-        run(seed)
+def test_every_rule_holds():
+    assert sum(run(seed).seen["folds"] for seed in range(long_cases(10_000))) > 0
 
 
 def some_schedules(rules):
