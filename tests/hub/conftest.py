@@ -15,13 +15,21 @@ from tests.hub.servers.mysql import mariadb_server, mariadb_url, mysql_server, m
 from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 
+FOLDERS_OF_SEEDS = ("careless", "randomised")  # their tests take long enough to be worth servers on every worker
+
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """With `--dist loadgroup`, a file stays on one worker, and so do all tests of OpenSearch, which starts slowly."""
+    """With `--dist loadgroup`, a file stays on one worker, and so do all tests of OpenSearch, which starts slowly.
+
+    A test that needs a server is no part of `make check`.
+    """
     for item in items:
-        group = "opensearch" if "opensearch_server" in item.fixturenames else item.nodeid.partition("::")[0]
-        item.add_marker(pytest.mark.xdist_group(group))
+        if item.path.parent.name not in FOLDERS_OF_SEEDS:
+            group = "opensearch" if "opensearch_server" in item.fixturenames else item.nodeid.partition("::")[0]
+            item.add_marker(pytest.mark.xdist_group(group))
+        if item.nodeid.startswith("tests/hub/") and any(name.endswith("_server") for name in item.fixturenames):
+            item.add_marker(pytest.mark.slow)
 
 
 @pytest.fixture
