@@ -15,7 +15,7 @@ from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.creations import Creations
 from crdtsync.hub.merge.ledgers import Ledgers, LevelChange
 from crdtsync.hub.merge.moved_rows import MovedRows
-from crdtsync.hub.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain
+from crdtsync.hub.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain, replaces_rivals_null
 from crdtsync.hub.merge.publishing import Earlier, publish, withdrawal
 from crdtsync.hub.merge.service_edits import ServiceEdits, comparable, restore_map
 from crdtsync.hub.merge.totals import Total
@@ -259,7 +259,8 @@ class Merger:
             conflicts.open(record, name, spec, "error", candidates, f"The policy failed: {error!r:.300}")
             return None
         contested = len(candidates) > 1 and spec.merge not in ACCUMULATING and disagree(candidates, winner)
-        is_manual = spec.merge == "manual" or self._undated.applies(record, name, spec, candidates, contested)
+        is_in_doubt = contested and not replaces_rivals_null(candidates)
+        is_manual = spec.merge == "manual" or self._undated.applies(record, name, spec, candidates, is_in_doubt)
         if is_manual and self._waits_for_a_choice(record, name, candidates, winner, contested):
             return None
         if self._waits_for_a_review(record, name, winner):

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from crdtsync.hub.kit import expressions
-from crdtsync.hub.links.edit import INITIAL, ordered, total
+from crdtsync.hub.links.edit import INITIAL, NEVER, ordered, total
 from crdtsync.hub.spec import Field
 
 RESOLUTION = "resolution"  # the link of a person's choice
@@ -99,6 +99,15 @@ BUILT_IN: dict[str, Policy] = {
     "lww": _last, "manual": _last, "ledger": _last, "fww": _first, "max": _extreme(max), "min": _extreme(min),
     "sum": _sum, "union": _union,
 }  # fmt: skip
+
+
+def replaces_rivals_null(candidates: list[Candidate]) -> bool:
+    """Whether the last edit was made in a system that already had the null which the edit before it has set.
+
+    The hub had no reason to write that null there, so the edit only seems to be concurrent.
+    """
+    rival, last = candidates[-2:]
+    return rival.value is None and last.old is None and last.after > NEVER
 
 
 def disagree(candidates: list[Candidate], winner: Candidate) -> bool:

@@ -95,14 +95,14 @@ class TriggerKeeper:
         """Returns for how many seconds the outcome holds, unless a trigger changes."""
         system = self._system
         try:
-            verdicts = self._survey.verdicts(connector)
+            verdicts, computed = self._survey.verdicts(connector), self._computed_only_here(connector)
         except Unavailable as error:
             # The guards of an earlier start are as good as any guess.
             self._holds = {"": str(error)} if system.guard_triggers and not self._notes.get(JUDGED) else self._holds
             self._warn([advice.undecided(system, error)])
             return RETRY_SECONDS
         refusals = self._set_guards(connector, verdicts)
-        self._apply_stamps(verdicts)
+        self._apply_stamps(verdicts, computed)
         self._note(WITH_TWINS, [each.trigger.label for each in verdicts if each.has_twin] or None)
         self._note(JUDGED, True if verdicts and system.guard_triggers else None)
         self._warn([*refusals, *advice.warnings(system, verdicts, self._survey.reading.lacking_privilege)])
@@ -128,14 +128,24 @@ class TriggerKeeper:
         self._holds = holds
         return refusals
 
-    def _apply_stamps(self, verdicts: list[Verdict]) -> None:
+    def _computed_only_here(self, connector: Connector) -> dict[str, set[str]]:
+        """By flow, the computed columns that are ordinary ones in a two-way copy.  They act like a trigger's stamps."""
+        config, name, found = self._pipeline.config, self._system.name, {}
+        for flow in (flow for flow in config.flows_of(name) if flow.outbound and config.two_way(flow)):
+            copies = (each for each in config.flows_about(flow.entity) if each.table_like == name and each.inbound)
+            kinds = {_kind(config.systems[each.system].type) if each.schema == "whole" else "" for each in copies}
+            if kinds - {_kind(self._system.type)} and (table := connector.catalogue().table(flow.resource)):
+                found[flow.name] = {column.name.lower() for column in table.columns if column.computed}
+        return found
+
+    def _apply_stamps(self, verdicts: list[Verdict], computed: dict[str, set[str]]) -> None:
         kept = (each.trigger for each in verdicts if each.trigger.kind == "column" and each.needs_guard)
         tables = grouped(kept, lambda column: column.table)
         self._note(KEPT_COLUMNS, {table: [each.name for each in found] for table, found in tables.items()} or None)
         stamped = grouped((effect for each in verdicts for effect in each.stamped), lambda effect: effect.entity)
         for flow in self._pipeline.config.flows_of(self._system.name):
             fields = frozenset(effect.field for effect in stamped.get(flow.entity, ()))
-            self._pipeline.routes[flow.name].mapper.stamped_fields = fields
+            self._pipeline.routes[flow.name].mapper.stamped_fields = fields.union(computed.get(flow.name, ()))
 
     def _note(self, name: str, value: object) -> None:
         if self._notes.get(name) != value:
@@ -145,3 +155,7 @@ class TriggerKeeper:
         """The hubs of partitions leave that to the main one."""
         config = self._pipeline.config
         self.worker.warn([config.redact(text) for text in warnings[:WARNINGS_MAX] if config.partition is None])
+
+
+def _kind(system_type: str) -> str:
+    return "mysql" if system_type == "mariadb" else system_type

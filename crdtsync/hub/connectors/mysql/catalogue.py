@@ -385,6 +385,8 @@ class MySQLCatalogue(Catalogue):
             default = re.sub(r"^_\w+\\'([^\\]*)\\'$", r"'\1'", default)
         elif default is not None and column.type not in values.NUMBERS and not self._db.server.is_mariadb:
             default = sql.literal(default)
+        elif default is not None and re.fullmatch(r"'(?:[^'\\]|\\')*'", default):  # as MariaDB spells that of a TEXT
+            default = default.replace("\\'", "''")
         default = EMPTY_JSON.get(default or "", default)
         return Column(
             column.name,
