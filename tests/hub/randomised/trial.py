@@ -50,9 +50,13 @@ class Trial:
         self.application = Application(oracle, self.journal)
         self.schema = self.application.schema
         self._plan, self._folder, self._patience = plan, folder, patience
-        self._agreements = 0
+        self._agreements, self.migrated_at = 0, 0.0
         self._definitions = None  # the oracle's, until the next migration
         self._has_right_schema = set()  # the sites, until the next migration
+
+    @property
+    def has_agreed(self):
+        return self._agreements > 0
 
     def run(self):
         self._prepare(Dice(self._plan.seed))
@@ -76,7 +80,7 @@ class Trial:
     def migrate(self, statements):
         """Change the source's schema, as `schema` already reflects."""
         self.application.migrate(self.source, statements)
-        self._definitions = None
+        self._definitions, self.migrated_at = None, time.monotonic()
         self._has_right_schema.clear()
 
     def start_hub(self):
@@ -149,14 +153,20 @@ class Trial:
     def _wrong(self, expected):
         """Return what is wrong, from the cheapest check that finds anything."""
         return (
-            list(self._wrong_rows(expected, ["marker"]))
+            list(self._wrong_markers())
             or list(self._wrong_rows(expected))
             or list(self._wrong_schemas())
             or list(self._wrong_status())
         )
 
-    def _wrong_rows(self, expected, names=None):
-        schema, source = {name: self.schema[name] for name in names or self.schema}, None
+    def _wrong_markers(self):
+        for site in self.sites if self._agreements else ():
+            for row in site.read(self.schema["marker"], ["tag", "count"], [each.name for each in self.writers]):
+                if str(row["count"]) != str(self._agreements):
+                    yield f"{site.name}: the last change of {row['tag']} has not arrived"
+
+    def _wrong_rows(self, expected):
+        schema, source = self.schema, None
         for site in self.sites:
             try:
                 found = rows.read(site, schema)

@@ -2,9 +2,13 @@
 
 import time
 
+from crdtsync.hub.new_tables.review import QUIET_SECONDS
 from tests.hub.randomised import writes
 from tests.hub.randomised.events.registry import event
+from tests.hub.randomised.setups import POSTGRES
+from tests.hub.randomised.statements import Insert
 
+FLOOD_TRANSACTIONS, FLOOD_ROWS = 64, 170  # in each, so that pages end within transactions
 STEADY_RATE = 25  # transactions a second
 MANY_ROWS = {150: 6, 1100: 3, 5200: 1}  # a statement of the hub has up to 100 rows, and a page 1,000 or 5,000
 
@@ -48,6 +52,25 @@ def write_steadily(trial, dice):
             if table := dice.one(writes.usable_tables(transaction)):
                 dice.choice((writes.insert, writes.update))(transaction, table, dice, 1)
         time.sleep(max(0, due - time.monotonic()))
+
+
+@event()
+def flood(trial, dice):
+    """Give the hub a backlog of several pages, at the time when it follows the last migration.
+
+    No later write touches these rows, so none can make up for one that is lost.
+    """
+    writers = trial.writers if trial.has_agreed else [trial.source]
+    # Only PostgreSQL's connector divides transactions of this size between pages.
+    site = dice.weighted({each: 5 if each.kind == POSTGRES else 1 for each in writers})
+    batches = ([{"tag": dice.name("flood")} for _ in range(FLOOD_ROWS)] for _ in range(FLOOD_TRANSACTIONS))
+    statements = [Insert(trial.schema["marker"], rows).sql(site) for rows in batches]
+    time.sleep(max(0, trial.migrated_at + QUIET_SECONDS - time.monotonic()))
+    for statement in statements:
+        trial.journal.note(site.name, statement)
+        site.run(statement)
+    for statement in statements:
+        trial.oracle.run(statement)
 
 
 @event()
