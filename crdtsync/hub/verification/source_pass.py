@@ -116,9 +116,10 @@ class SourcePass(Pass):
     def _compare_again(self, mismatches: list[Mismatch]) -> list[Mismatch]:
         """A record that was renamed meanwhile is left to the next pass."""
         rows = [(self._side.key(each.event), each.event) for each in mismatches if each.event is not None]
-        keys, located = {each.key for each in mismatches}, self._side.located(self._job.pipeline.state, rows)
+        keys = {id(each.event): each.key for each in mismatches}  # by row, since one may get the record of another
+        located = self._side.located(self._job.pipeline.state, rows)
         self._has_met_rename |= [key for key, _ in located] != [each.key for each in mismatches if each.event]
-        return self._comparison.compare([(key, event) for key, event in located if key in keys])
+        return self._comparison.compare([(key, event) for key, event in located if keys.get(id(event)) == key])
 
     def _is_missed(self, mismatch: Mismatch) -> bool:
         return mismatch.event is not None and self._side.is_news(mismatch.key, mismatch.event, mismatch.link)
