@@ -21,8 +21,8 @@ def command(arguments: tuple[str, ...]) -> int:
     traffic. See `--help` for all options.
 
     `--hub` simulates the hub instead, with databases, a cache and a shop in memory. It takes `--seed`, `--seeds`,
-    `--jobs`, `--trace` and `--shrink` too. `--scenario NAME` selects a scenario, and `--plant BUG` puts a known bug
-    into the hub. See `--hub --help`.
+    `--jobs`, `--trace` and `--shrink` too. `--orders 3` tries each plan in three orders of its steps, `--scenario NAME`
+    selects a scenario, and `--plant BUG` puts a known bug into the hub. See `--hub --help`.
     """
     if "--hub" in arguments:
         from crdtsync.devtools.hub_sim import command as hub_command

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
 import subprocess
 import sys
 from collections.abc import Callable
@@ -11,10 +12,11 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from crdtsync.devtools.hub_sim.plan import Plan
 from crdtsync.devtools.hub_sim.plants import PLANTS, planted
-from crdtsync.devtools.hub_sim.runner import draw, run
+from crdtsync.devtools.hub_sim.runner import draw, run, run_orders
 from crdtsync.devtools.hub_sim.scenarios import SCENARIOS
 from crdtsync.devtools.hub_sim.shrink import shrink
 from crdtsync.devtools.sim.__main__ import print_verdict, seed_range
@@ -28,6 +30,8 @@ def main(arguments: list[str], name: str) -> int:
     options = parser.parse_args(arguments)
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")
+    if options.orders < 1 or (options.order or 0) < 0:
+        parser.error("--orders must be at least 1, and --order at least 0")
     if sys.flags.hash_randomization:  # the hub iterates over sets of texts, so a run depends on their hashes
         return subprocess.call([sys.executable, "-m", __name__, *arguments], env=os.environ | {"PYTHONHASHSEED": "0"})
     if options.seeds is not None:
@@ -35,15 +39,34 @@ def main(arguments: list[str], name: str) -> int:
             parser.error("--trace and --shrink require --seed or --case")
         return _run_campaign(*seed_range(options.seeds, parser), options)
     plan = draw(options.seed, options.scenario) if options.case is None else _load(options.case, parser)
+    plan = plan if options.order is None else replace(plan, order=options.order)
+    source = _source_of(plan.seed, options.scenario) if options.case is None else ["--case", str(options.case)]
     with planted(options.plant):
-        if options.shrink:
+        plan, verdict = run_orders(plan, options.orders, print if options.trace else None)
+        if options.shrink and not verdict.ok:
             return _shrink(plan, options.save)
-        return print_verdict(run(plan, print if options.trace else None), options.trace)
+    if options.shrink:
+        print(f"seed {plan.seed} does not fail")
+        return 0
+    return print_verdict(_with_replay(verdict, source, plan.order, options.plant), options.trace)
 
 
-def run_seed(seed: int, scenario: str = "", plant: str = "") -> Verdict:
+def run_seed(seed: int, scenario: str = "", plant: str = "", order: int = 0, orders: int = 1) -> Verdict:
+    """Try a seed's plan in so many orders, from `order` on.  A failure ends with the command that replays it."""
     with planted(plant):
-        return run(draw(seed, scenario))
+        plan, verdict = run_orders(replace(draw(seed, scenario), order=order), orders)
+    return _with_replay(verdict, _source_of(seed, scenario), plan.order, plant)
+
+
+def _source_of(seed: int, scenario: str) -> list[str]:
+    return ["--seed", str(seed), *(["--scenario", scenario] if scenario else [])]
+
+
+def _with_replay(verdict: Verdict, source: list[str], order: int, plant: str) -> Verdict:
+    if verdict.ok:
+        return verdict
+    arguments = [*source, "--order", str(order), *(["--plant", plant] if plant else []), "--trace"]
+    return replace(verdict, problem=f"{verdict.problem}\nReplay it: crdtsync simulate --hub {shlex.join(arguments)}")
 
 
 def _parser(name: str) -> argparse.ArgumentParser:
@@ -58,6 +81,8 @@ def _parser(name: str) -> argparse.ArgumentParser:
     runs.add_argument("--seed", type=int, help="run one seed")
     runs.add_argument("--seeds", metavar="A..B", help="run seeds A to B (A:B: to B - 1)")
     runs.add_argument("--case", type=Path, metavar="FILE", help="run a plan saved by --shrink")
+    parser.add_argument("--orders", type=int, default=1, metavar="N", help="try each plan in N orders of its steps")
+    parser.add_argument("--order", type=int, metavar="N", help="begin with this order (default: 0, or a case's own)")
     parser.add_argument("--jobs", type=int, default=1, metavar="N", help="number of worker processes")
     parser.add_argument("--trace", action="store_true", help="print the writes, the faults and the hub's log")
     parser.add_argument("--shrink", action="store_true", help="reduce a failing run to a small one and print it")
@@ -78,9 +103,7 @@ def _load(file: Path, parser: argparse.ArgumentParser) -> Plan:
 
 
 def _shrink(plan: Plan, save: Path | None) -> int:
-    if (smallest := shrink(plan, lambda line: print(line, file=sys.stderr, flush=True))) is None:
-        print(f"seed {plan.seed} does not fail")
-        return 0
+    smallest = shrink(plan, lambda line: print(line, file=sys.stderr, flush=True)) or plan
     if save is not None:
         save.write_bytes(msgspec.json.format(msgspec.json.encode(smallest)) + b"\n")
     print(smallest.hub_file)
@@ -90,7 +113,9 @@ def _shrink(plan: Plan, save: Path | None) -> int:
 
 def _run_campaign(first: int, last: int, options: argparse.Namespace) -> int:
     report = Report(first)
-    run_one: Callable[[int], Verdict] = partial(run_seed, scenario=options.scenario, plant=options.plant)
+    run_one: Callable[[int], Verdict] = partial(
+        run_seed, scenario=options.scenario, plant=options.plant, order=options.order or 0, orders=options.orders
+    )
     for outcome in outcomes(range(first, last + 1), run_one, options.jobs):
         report.add(outcome)
         if not outcome.verdict.ok:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import bisect
 import math
 from collections.abc import Callable, Iterator
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -15,12 +16,14 @@ from crdtsync.devtools.hub_sim.world import FOLDER, Machine, NodeFault, World
 from crdtsync.hub.config import parse
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.runner import Hub, run
+from crdtsync.hub.store.state import POSITIONS
 
 NAMES = ["a", "b", "c"]
 FAILOVER_AFTER = 2.0  # seconds, in the hub file
 FAULT_SECONDS = (0.1, 0.5, 1.5, 4.0)  # the last is long enough for a failover
 TRAP_CHANCE = 0.25  # that a fault which waits for a call or a commit strikes at the next one
 FAILING_COMMITS = 0.25  # their share while the store fails
+FAILING_PAGES = 0.75  # likewise, of the last commits of pages that a change of key has committed in part
 
 
 def draw_faults(random: Random, kinds: tuple[str, ...], nodes: list[str], times: list[float]) -> Iterator[Action]:
@@ -40,6 +43,7 @@ class Hosts:
         self._cluster = SimulatedCluster(world.time, NAMES[:nodes])
         self._endings: list[tuple[float, Callable[[], None]]] = []  # of the faults that last, the next first
         self._commits_fail_until: dict[str, float] = {}  # by node
+        self._pages_fail_until: dict[str, float] = {}  # by the key of a stream's position
         for name in NAMES[:nodes]:
             world.machines[name] = Machine(name, self._cluster.node(name))
 
@@ -56,6 +60,7 @@ class Hosts:
             "kill in a call": lambda machine, seconds: self._set_trap(machine, lambda: self._kill(machine, seconds)),
             "restart": self._restart,
             "failed store commit": self._fail_commits,
+            "failed end of a page": partial(self._fail_pages, action.arguments.get("systems", [])),
             "freeze": self._freeze,
             "partition": self._partition,
             "hub restore": self._back_up,
@@ -76,7 +81,7 @@ class Hosts:
 
     def disarm(self) -> None:
         """No further fault strikes."""
-        self._commits_fail_until = {}
+        self._commits_fail_until, self._pages_fail_until = {}, {}
         for machine in self._world.machines.values():
             machine.trap = None
 
@@ -101,6 +106,12 @@ class Hosts:
                 if is_failing and world.random.random() < FAILING_COMMITS:
                     world.count("store commit failed")
                     raise errors.DiskFull("The simulated disk is full.")
+            is_failing = any(
+                world.time.now < until for key, until in self._pages_fail_until.items() if key in work.late
+            )
+            if is_failing and work.flushes and world.random.random() < FAILING_PAGES:
+                world.count("page read again")
+                raise errors.DiskFull("The simulated disk is full.")
             commit(work, **options)
 
         setattr(hub.pipeline.committer, "commit", risky_commit)  # noqa: B010
@@ -142,6 +153,11 @@ class Hosts:
         self._note("failed store commit", machine, seconds)
         until = self._commits_fail_until.get(machine.name, 0)
         self._commits_fail_until[machine.name] = max(until, self._world.time.now + seconds)
+
+    def _fail_pages(self, systems: list[str], machine: Machine, seconds: float) -> None:
+        """The hub reads such a page of these systems again, although it has stored a part of its effects."""
+        self._note("failed end of a page", machine, seconds)
+        self._pages_fail_until |= {f"{POSITIONS}{name}/stream": self._world.time.now + seconds for name in systems}
 
     def _freeze(self, machine: Machine, seconds: float) -> None:
         """Between two steps, or within one.  That one goes on only after all the others' steps of that time."""

@@ -24,11 +24,16 @@ class Action(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """The same plan always gives the same run."""
+    """The same plan in the same order always gives the same run."""
 
-    seed: int  # decides the order of steps, and whatever else the actions leave open
+    seed: int  # from which it was drawn
     scenario: str
     nodes: int
     hub_file: str
     setup: dict[str, Any]  # for the scenario: values of JSON, such as the number of rows at the start
     actions: list[Action]  # in the order of their times
+    order: int = 0  # with `seed`, it decides the order of steps, and whatever else the actions leave open
+
+    @property
+    def world_seed(self) -> int:
+        return self.seed + (self.order << 64)

@@ -7,9 +7,11 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from random import Random
 
+from msgspec.structs import replace
+
 from crdtsync.devtools.hub_sim.hosts import FAILOVER_AFTER, NAMES, Hosts, draw_faults
 from crdtsync.devtools.hub_sim.plan import FAULTS_MIN, WRITES_MIN, Action, Plan
-from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Scenario, Violation
+from crdtsync.devtools.hub_sim.scenario import HOST_FAULTS, Scenario, Violation
 from crdtsync.devtools.hub_sim.scenarios import ROTATION, SCENARIOS
 from crdtsync.devtools.hub_sim.watch import watching
 from crdtsync.devtools.hub_sim.world import World
@@ -39,7 +41,7 @@ def draw(seed: int, scenario: str = "") -> Plan:
 
 def run(plan: Plan, show: Callable[[str], None] | None = None) -> Verdict:
     """`show` gets each line of the trace.  A failure is in the verdict, and never raised."""
-    world, settled_in = World(plan.seed, show), 0.0
+    world, settled_in = World(plan.world_seed, show), 0.0
     began = world.time.now
     with undisturbed(), watching(world), world.network, ExitStack() as stack:
         try:
@@ -67,16 +69,31 @@ def run(plan: Plan, show: Callable[[str], None] | None = None) -> Verdict:
         )
 
 
+def run_orders(plan: Plan, orders: int, show: Callable[[str], None] | None = None) -> tuple[Plan, Verdict]:
+    """Run a plan in so many orders, from its own on, and stop at the first that fails.
+
+    Returns the plan in the last order that was run, and its verdict with the counts of all the runs.
+    """
+    verdict = run(plan, show)
+    for order in range(plan.order + 1, plan.order + orders):
+        if not verdict.ok:
+            break
+        earlier, verdict = verdict, run(plan := replace(plan, order=order), show)
+        verdict.counters += earlier.counters
+        verdict.inside += earlier.inside
+    return plan, verdict
+
+
 def _play(world: World, hosts: Hosts, scenario: Scenario) -> float:
     """Returns the seconds from the end of the faults until the systems agreed."""
     hosts.start()
     began, plan = world.time.now, scenario.plan
-    own = [action for action in plan.actions if action.kind not in NODE_FAULTS]
+    own = [action for action in plan.actions if action.kind not in HOST_FAULTS]
     application = Task("application", _apply(world, scenario, own, began), world.clock)
     application.start(world.time)
     Task("operator", _operate(world, scenario), world.clock).start(world.time)
     for action in plan.actions:
-        if action.kind in NODE_FAULTS:
+        if action.kind in HOST_FAULTS:
             _run_hosts(world, hosts, began + action.at)
             hosts.perform(action)
     while not application.has_ended:

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from crdtsync.hub.store.state import State
 
 NODE_FAULTS = ("kill", "kill in a call", "restart", "failed store commit", "freeze", "partition", "hub restore")
+HOST_FAULTS = (*NODE_FAULTS, "failed end of a page")  # the last matters only to renames, so a scenario draws it itself
 
 
 class Violation(AssertionError):

@@ -1,7 +1,7 @@
 """Reduces a failing plan to a small one in which the same check fails.
 
-It removes ever smaller runs of actions, as in delta debugging.  Each removal shifts the order of all
-later steps, so a failure that needs a rare order keeps some actions that have nothing to do with it.
+It removes ever smaller runs of actions, as in delta debugging.  The plan keeps its `order`, but each
+removal shifts all later steps, so a rare failure keeps some actions that have nothing to do with it.
 """
 
 from __future__ import annotations

@@ -103,16 +103,20 @@ class VirtualTime:
 
     def _advance(self, deadline: float) -> None:
         if not self.step():
-            self.now = max(self.now, min([deadline, *(at for at in self._due.values() if at > self.now)]))
+            now = self.now
+            self.now = max(now, min([at for at in self._due.values() if now < at < deadline], default=deadline))
 
     def step(self) -> bool:
         """Step one of the tasks that are due, if there is any.
 
         A connector may call it too.  The other lanes then work while its call is under way, as their threads would.
         """
+        now = self.now
+        if not (due := [task for task, at in self._due.items() if at <= now]):
+            return False
         busy = {(task.clock, task.lane) for task in self.running}
-        due = [task for task, at in self._due.items() if at <= self.now and (task.clock, task.lane) not in busy]
-        if not (due := [task for task in due if task.has_ended or self.may_step(task)]):
+        due = [task for task in due if (task.clock, task.lane) not in busy and (task.has_ended or self.may_step(task))]
+        if not due:
             return False
         task = self._random.choice(due)
         self._due[task], slept_before, self._slept = float("inf"), self._slept, 0

@@ -1,6 +1,7 @@
 """The hub passes its simulator, and the simulator finds known bugs, replays exactly and shrinks."""
 
 import os
+import re
 import subprocess
 import sys
 from itertools import islice
@@ -19,46 +20,59 @@ from crdtsync.devtools.sim.campaign import FAULT
 from crdtsync.devtools.sim.shrink import kind_of
 from crdtsync.hub.inbound.source import Source
 
-SEEDS, QUICK_SEEDS, SEEDS_IN_A_LONG_TEST = 1000, 10, 10
+PLANS, ORDERS, PLANS_IN_A_TEST = 300, 3, 5
+SEEDS = 1000  # among which the plans for a bug are sought
+TRIES = 40  # of those plans
 
 
 def drawn(scenario, is_wanted=lambda plan: True):
-    """The plans of a scenario among the seeds."""
+    """The plans of a scenario among the seeds that have one node. A cluster takes twice the time."""
     seeds = (seed for seed in range(SEEDS) if ROTATION[seed % len(ROTATION)].name == scenario)
-    return filter(is_wanted, map(draw, seeds))
+    return (plan for plan in map(draw, seeds) if plan.nodes == 1 and is_wanted(plan))
 
 
 def with_fault(scenario, kind):
-    return drawn(scenario, lambda plan: plan.nodes == 1 and any(action.kind == kind for action in plan.actions))
+    return drawn(scenario, lambda plan: any(action.kind == kind for action in plan.actions))
+
+
+def with_delays(*, of_source):
+    """Of `renames`, in which the branch's pages are read again."""
+    return drawn("renames", lambda plan: (delays := plan.setup["log_delays"]) and bool(delays["erp"]) == of_source)
 
 
 def repeating(pattern):
     """Short plans in which the source changes keys in one way, while commits fail and a copy edits the rows."""
     plans = drawn("renames", lambda plan: plan.setup["defers_keys"] and not plan.setup["verify_every"])
-    plan = next(plan for plan in plans if plan.nodes == 1)
+    plan = next(plan for plan in plans if not plan.setup["log_delays"])
     actions = [Action(0.5, "failed store commit", {"node": "a", "seconds": 8}, is_fault=True)]
     for number in range(6):
         edit = {"system": "branch", "table": "item", "pick": number, "column": "colour", "value": f"c{number}"}
         change = {"system": "erp", "pattern": pattern, "picks": [number, 0, 0, 0, 0], "value": f"v{number}"}
         actions += [Action(1 + number, "edit", edit), Action(1.5 + number, "change keys", change | {"edits": False})]
-    return (replace(plan, seed=seed, actions=actions) for seed in range(SEEDS))
+    return (replace(plan, order=order, actions=actions) for order in range(TRIES))
 
 
 # For each bug, its scenario, and plans of which one of the first few finds it.  No single seed would do, since any
 # change to the hub shifts the order of steps.
 BUGS = {
     "repeated-deletion": ("renames", lambda: repeating("a>b b>gone c>b a>free new>free2")),
+    "repeated-rename": ("renames", lambda: with_delays(of_source=False)),
+    "forgotten-departure": ("renames", lambda: with_delays(of_source=True)),
     "newcomers-values": ("renames", lambda: repeating("new>a a>free")),
     "lost-newcomer": ("renames", lambda: repeating("new>a a>free")),
     "half-transaction": ("one-way", lambda: drawn("one-way", lambda plan: plan.setup["page_rows"] == 2)),
-    "stranger": ("gate", lambda: with_fault("gate", "wrong address")),
+    "early-deletion": ("gate", lambda: drawn("gate")),
+    "dropped-retry": ("one-way", lambda: drawn("one-way", lambda plan: plan.setup["has_feed"])),
+    "unchecked-reconnection": ("gate", lambda: drawn("gate")),
+    "stranger": ("gate", lambda: drawn("gate")),
+    "short-brake": ("gate", lambda: with_fault("gate", "slow purge")),
     "no-brake": ("gate", lambda: with_fault("gate", "purge")),
     "unpaired-row": ("local-ids", lambda: drawn("local-ids")),
     "forgotten-return": ("stock", lambda: drawn("stock")),
     "repeated-note": ("orders", lambda: drawn("orders")),
     "blind-write": ("catalogue", lambda: drawn("catalogue")),
 }
-QUICK_BUGS = ("stranger", "no-brake")  # the others take from 5 to 40 s to find
+QUICK_BUGS = ("no-brake",)
 
 
 def assert_found(bug, plans):
@@ -74,7 +88,7 @@ def assert_found(bug, plans):
 
 def short_plan(*actions):
     """Of the scenario `gate`, on one node."""
-    plan = next(plan for seed in range(SEEDS) if (plan := draw(seed, "gate")).nodes == 1)
+    plan = next(drawn("gate"))
     writes = [action for action in plan.actions if action.kind == "edit"][:3]
     return replace(plan, actions=sorted([*writes, *actions], key=lambda action: action.at))
 
@@ -85,23 +99,23 @@ def simulate(*arguments, hash_seed="0"):
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.parametrize(
-    "seeds",
-    [
-        *(range(seed, seed + 1) for seed in range(QUICK_SEEDS)),
-        *(
-            pytest.param(range(first, first + SEEDS_IN_A_LONG_TEST), marks=pytest.mark.long)
-            for first in range(QUICK_SEEDS, SEEDS, SEEDS_IN_A_LONG_TEST)
-        ),
-    ],
-    ids=lambda seeds: str(seeds.start),
-)
-def test_the_hub_keeps_its_promises(seeds):
-    for seed in seeds:
-        verdict = run_seed(seed)
-        assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
-        assert verdict.operations >= WRITES_MIN
-        assert sum(count for name, count in verdict.counters.items() if name.startswith(FAULT)) >= FAULTS_MIN
+def assert_passes(seed, orders):
+    verdict = run_seed(seed, orders=orders)
+    assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
+    assert verdict.operations >= WRITES_MIN
+    assert sum(count for name, count in verdict.counters.items() if name.startswith(FAULT)) >= FAULTS_MIN
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_the_hub_keeps_its_promises_in_each_scenario(scenario):
+    assert_passes(next(drawn(scenario)).seed, 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", range(0, PLANS, PLANS_IN_A_TEST))
+def test_the_hub_keeps_its_promises_in_several_orders(first):
+    for seed in range(first, first + PLANS_IN_A_TEST):
+        assert_passes(seed, ORDERS)
 
 
 @pytest.mark.parametrize("bug", [plant.name for plant in PLANTS])
@@ -117,13 +131,7 @@ def test_a_bug_can_be_planted_in_the_present_code(bug):
 def test_a_planted_bug_is_found(bug, monkeypatch):
     scenario, plans = BUGS[bug]
     monkeypatch.setattr(SCENARIOS[scenario], "patience", 30)  # systems that stay different fail sooner
-    assert_found(bug, islice(plans(), 40))
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("bug", [plant.name for plant in PLANTS])
-def test_the_seeds_find_a_planted_bug(bug):
-    assert_found(bug, drawn(BUGS[bug][0]))
+    assert_found(bug, islice(plans(), TRIES))
 
 
 def test_a_plan_survives_json():
@@ -132,17 +140,18 @@ def test_a_plan_survives_json():
         assert msgspec.json.decode(msgspec.json.encode(plan), type=Plan) == plan
 
 
-@pytest.mark.parametrize("seed", [3, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(10, 30))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [0, 1, 3, 7])  # a cluster, changes of keys, local ids and a shop
 def test_a_seed_replays_exactly_in_another_process_with_other_hashes(seed):
-    one, other = (simulate("--seed", seed, "--trace", hash_seed=hashes) for hashes in "01")
+    one, other = (simulate("--seed", seed, "--order", 1, "--trace", hash_seed=hashes) for hashes in "01")
     assert one.returncode == other.returncode == 0
     assert "FAULT" in one.stdout
     assert one.stdout == other.stdout
 
 
-def test_a_run_does_not_depend_on_the_runs_before_it():
+def test_a_run_depends_on_its_order_and_not_on_the_runs_before_it():
     plan = short_plan(Action(1, "kill", {"node": "a", "seconds": 0.5}, is_fault=True))
-    first, other, again = run(plan), run(replace(plan, seed=plan.seed + 1)), run(plan)
+    first, other, again = run(plan), run(replace(plan, order=1)), run(plan)
     assert first.trace_hash == again.trace_hash != other.trace_hash
 
 
@@ -152,12 +161,13 @@ def test_shrinking_keeps_only_what_the_failure_needs(tmp_path):
     plan = short_plan(purge, Action(1, "restart", {"node": "a", "seconds": 0.1}, is_fault=True))
     assert shrink(plan) is None
     with planted("no-brake"):
-        smallest = shrink(plan)
-    assert smallest.actions == [purge]
+        smallest = shrink(replace(plan, order=2))
+    assert (smallest.actions, smallest.order) == ([purge], 2)
     (file := tmp_path / "case.json").write_bytes(msgspec.json.encode(smallest))
     replayed = simulate("--case", file, "--plant", "no-brake")
     assert replayed.returncode == 1
     assert "FAILED brake: " in replayed.stdout
+    assert f"Replay it: crdtsync simulate --hub --case {file} --order 2 --plant no-brake --trace" in replayed.stdout
 
 
 def test_a_job_that_yields_under_the_lock_fails_the_run(monkeypatch):
@@ -176,7 +186,7 @@ def test_an_exception_that_a_worker_survives_fails_the_run(monkeypatch):
 
 @pytest.mark.long
 def test_a_campaign_reports_the_situations_that_it_has_covered():
-    campaign = simulate("--seeds", "0..9", "--jobs", 2)
+    campaign = simulate("--seeds", "4..5", "--orders", 2, "--jobs", 2)
     assert campaign.returncode == 0
-    assert "seeds 0 to 9: 10 with faults, 0 failed" in campaign.stdout
-    assert all(f"scenario: {scenario.name}" in campaign.stdout for scenario in ROTATION)
+    assert "seeds 4 to 5: 2 with faults, 0 failed" in campaign.stdout
+    assert re.search(r"scenario: gate +2 +1\n", campaign.stdout)

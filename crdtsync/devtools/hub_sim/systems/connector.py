@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Generic, TypeVar, cast
 
 from crdtsync.devtools.hub_sim.systems.network import Call, Network, Server
-from crdtsync.hub.connector import Connector, Page, Unavailable
+from crdtsync.hub.connector import Connector, Page, Result, Unavailable, Write
 from crdtsync.hub.spec import Flow, System, Table
 
 S = TypeVar("S", bound=Server)
@@ -38,6 +38,7 @@ class MemoryConnector(Connector, Generic[S]):
         super().__init_subclass__()
         for name in (*READING, *WRITING, *PAGED):
             if (method := getattr(cls, name)) is not getattr(Connector, name):  # or else `can` would change its answer
+                method = _deferring(method) if name == "write" else method
                 setattr(cls, name, _as_call_per_page(name, method) if name in PAGED else _as_call(name, method))
 
     @cached_property
@@ -71,6 +72,7 @@ class MemoryConnector(Connector, Generic[S]):
             raise Unavailable(f"The server {self.address} is down.")
         if self._connection != (server, server.process):
             raise Unavailable(f"The connection to {self.address} was lost.")
+        server.methods_called.add(method)
         if commits:
             server.before_commit()
         self._is_in_call = True
@@ -81,6 +83,16 @@ class MemoryConnector(Connector, Generic[S]):
         self.network.after_call(Call(self, server, method, commits, self.in_transaction))
         if commits:
             server.after_commit()
+
+
+def _deferring(method: Callable[..., list[Result]]) -> Callable[..., list[Result]]:
+    def write(connector: MemoryConnector[Any], flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        if not (count := connector.server.take_deferrals(len(writes))):
+            return method(connector, flow, writes)
+        deferred = [Result("retry", "The server is busy.") for _ in range(count)]
+        return deferred + (method(connector, flow, writes[count:]) if writes[count:] else [])
+
+    return write
 
 
 def _as_call(name: str, method: Callable[..., Any]) -> Callable[..., Any]:

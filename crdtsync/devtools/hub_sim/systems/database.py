@@ -70,6 +70,7 @@ class Database(Server):
         self.engine = Engine(self._note_commit, parents_first=parents_first)
         self.deferred_keys = deferred_keys
         self.lineage = Lineage(self._new_id(), self._new_id(), [self._new_id()])
+        self.log_delay = 0.0  # seconds that a commit takes to reach a stream, also one that connects after it
         self.journal: list[Change] = []
         self.undone: set[str] = set()  # the transactions that a restore or a failover has taken back
         # The transactions that no slot has kept until its reader confirmed them, with the time at which that was so.

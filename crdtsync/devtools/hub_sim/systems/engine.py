@@ -30,6 +30,8 @@ TABLES = (
 )
 LOCK_SECONDS = 10  # for which a writer waits for one in another thread
 
+_layouts: dict[str, Layout] = {}  # by a table's definition, which alone decides its columns
+
 
 class Recorded(NamedTuple):
     """The change of one row, as a trigger has seen it."""
@@ -185,7 +187,11 @@ class Writing(Transaction):
 
 
 def rows_of(db: Transaction, table: str) -> list[Row]:
-    layout = layout_of(db, table)
+    """Raises NoTable."""
+    entry = db.entry(table)
+    if entry is None or (layout := _layouts.get(entry.definition)) is None:
+        layout = layout_of(db, table)
+        _layouts[layout.definition] = layout
     return [values.record(layout.columns, row, layout.kinds) for row in db.rows(f"SELECT * FROM {quote(table)}")]
 
 

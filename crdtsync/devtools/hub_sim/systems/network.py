@@ -38,7 +38,8 @@ class Server:
         self.process = network.next_number()  # a connection lasts only as long as this stays the same
         self.idle_seconds = IDLE_SECONDS  # for which a stream rests when it has nothing to read
         self.page_rows = 1000  # at most, in a page of a stream or a scan
-        self._commits_to_fail = self._responses_to_lose = 0
+        self.methods_called: set[str] = set()  # by connectors that it has answered
+        self._commits_to_fail = self._responses_to_lose = self._writes_to_defer = 0
 
     def go_down(self) -> None:
         self.is_up = False
@@ -61,9 +62,19 @@ class Server:
         """The next call that commits takes effect, and then raises Unavailable."""
         self._responses_to_lose += 1
 
+    def defer_writes(self, count: int) -> None:
+        """So many of the next records are not written, and get the result `retry`."""
+        self._writes_to_defer += count
+
+    def take_deferrals(self, writes: int) -> int:
+        """How many of a call's first writes are deferred."""
+        count = min(self._writes_to_defer, writes)
+        self._writes_to_defer -= count
+        return count
+
     def clear_faults(self) -> None:
         """Come up, and drop the faults that have not struck yet."""
-        self._commits_to_fail = self._responses_to_lose = 0
+        self._commits_to_fail = self._responses_to_lose = self._writes_to_defer = 0
         self.come_up()
 
     def before_commit(self) -> None:

@@ -55,7 +55,7 @@ class Replication:
         self._server, self._lineage, self._slot = server, server.lineage, connector.system.name
         self._clock = connector.clock
         self._acknowledgements = Acknowledgements[int](connector.replicated_until, connector.clock)
-        self._acknowledged_at = 0.0
+        self._acknowledged_at = self._connected_at = 0.0
         self._read = 0  # commits
         self._keys: dict[str, list[str]] = {}  # by table, the columns that identify a row to its flows
         self._with_shared_keys: set[str] = set()  # the tables in which a flow's key is not unique
@@ -68,14 +68,21 @@ class Replication:
 
     def pages(self, stored: Any) -> Iterator[Page]:
         yield self._page([], self._start(stored and Position(*stored)))
-        log = self._lineage.log
         while True:
             self._acknowledge()
-            if self._read == len(log):
+            if not self._has_arrived(self._read):
                 self._clock.sleep(self._server.idle_seconds)
                 yield Page(backlog=self._backlog())
             else:
                 yield from self._next_pages()
+
+    def _has_arrived(self, commit: int) -> bool:
+        log, delay = self._lineage.log, self._server.log_delay
+        if commit >= len(log) or not delay:
+            return commit < len(log)
+        now = self._server.network.clock.time()
+        self._connected_at = self._connected_at or now
+        return max(log[commit].time, self._connected_at) + delay <= now
 
     def _start(self, position: Position | None) -> list[Gap]:
         slots = self._lineage.slots
@@ -94,7 +101,7 @@ class Replication:
         events: list[Event] = []
         gaps: list[Gap] = []
         end = self._read
-        while end < len(log) and not gaps:
+        while self._has_arrived(end) and not gaps:
             commit = log[end]
             more = [self._event(commit, change) for change in commit.changes if self._is_reported(change)]
             if events and len(events) + len(more) > size:

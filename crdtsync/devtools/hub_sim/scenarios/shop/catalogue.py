@@ -182,13 +182,13 @@ class Catalogue(ShopScenario):
             found = [each for each in products if each["sku"].startswith(f"{number}-")]
             was_deleted = any(edit.value is False for edit in edits)
             if (len(found) == 2 or (len(found) == 1 and was_deleted)) and self._may_be_created_again(number, edits):
-                self.world.count("limit: a product was created again")
+                self.world.count("excused: a product was created again")
                 continue
             if len(found) > 1:
                 raise Violation(f"doubled: product {number} exists as {found}")
-            _check_existence(number, edits, bool(found))
+            self._check_existence(number, edits, bool(found))
             for field, value in found[0].items() if found else ():
-                _check_field(number, edits, field, value)
+                self._check_field(number, edits, field, value)
 
     def _may_be_created_again(self, number: int, edits: list[Edit]) -> bool:
         """The shop has renamed or deleted the hub's new product, and a fault can have lost its id there."""
@@ -201,36 +201,53 @@ class Catalogue(ShopScenario):
         second = min(each.created for each in products if each.sku.startswith(f"{number}-"))  # of the hub's write
         return any(start <= min(moved.time, second + 2 * SECOND) and second <= end for start, end in spans)
 
+    def _check_existence(self, number: int, edits: list[Edit], exists: bool) -> None:
+        deletions = [edit for edit in edits if edit.value is False]
+        if not exists and not deletions:
+            raise Violation(f"destroyed: nobody has deleted product {number}")
+        for deletion in deletions[-1:] if exists else ():
+            others = [edit for edit in edits if edit.system != deletion.system]
+            renames = [edit for edit in others if edit.field == "sku" and edit.replaced]
+            seen = {deletion.replaced, *(edit.replaced for edit in edits if edit.system == deletion.system)}
+            if renames and renames[-1].value not in seen:
+                self.world.count("excused: a product was deleted under a SKU that it had left")
+            elif any(edit.time > deletion.time - SECOND for edit in others):
+                self.world.count("excused: an edit brought a deleted product back")
+            else:
+                raise Violation(f"returned: product {number} exists after {deletion}")
 
-def _check_existence(number: int, edits: list[Edit], exists: bool) -> None:
-    deletions = [edit for edit in edits if edit.value is False]
-    if not exists and not deletions:
-        raise Violation(f"destroyed: nobody has deleted product {number}")
-    for deletion in deletions[-1:] if exists else ():
-        renames = [edit for edit in edits if edit.field == "sku" and edit.replaced and edit.system != deletion.system]
-        seen = {deletion.replaced, *(edit.replaced for edit in edits if edit.system == deletion.system)}
-        if renames and renames[-1].value not in seen:
-            continue  # the other system had given the product a SKU that the deleting one never got
-        if not any(edit.system != deletion.system and _may_be_later(edit, deletion, edits) for edit in edits):
-            raise Violation(f"returned: product {number} exists after {deletion}")
+    def _check_field(self, number: int, edits: list[Edit], field: str, value: Any) -> None:
+        """The last edit wins, or one of the other system that its author had not seen and that the hub may date later.
+
+        A deletion replaces the earlier edits of its system, even if the other system brings the product back.
+        """
+        own = [edit for edit in edits if edit.field == field]
+        if (winner := next((edit for edit in own if edit.value == value), None)) is None:
+            raise Violation(f"invented: nobody has given product {number} the {field} {value!r}")
+        for loser in own[own.index(winner) + 1 :]:
+            is_concurrent = loser.system != winner.system and loser.replaced != winner.value
+            if is_concurrent and self._latest_date(number, winner) > loser.time - SECOND:
+                self.world.count("excused: the shop dated an edit too late")
+            elif loser.is_unguarded:
+                self.world.count("excused: the hub overwrote an edit between its read and its write")
+            elif any(each.system == loser.system and each.value is False for each in edits[edits.index(loser) :]):
+                self.world.count("excused: a product returned without an edit of its deleted copy")
+            else:
+                raise Violation(f"lost edit: product {number} has {winner}, and not the later {loser}")
+
+    def _latest_date(self, number: int, edit: Edit) -> float:
+        """The shop has one time for a whole product, so an edit gets that of a later one until the hub has read it."""
+        if edit.system != SHOP:
+            return edit.time
+        rows = [(each.time, each.after) for each in self.erp.journal if each.by == "hub" and each.after]
+        column = COLUMNS.get(edit.field, edit.field)
+        rows = [(time, row) for time, row in rows if time > edit.time]
+        arrived = (
+            time for time, row in rows if row["sku"].startswith(f"{number}-") and _is_same(row[column], edit.value)
+        )
+        read = next(arrived, math.inf)
+        return max(each.time for each in self._edits[number] if each.system == SHOP and each.time < read)
 
 
-def _check_field(number: int, edits: list[Edit], field: str, value: Any) -> None:
-    """The last edit wins, or one of the other system that its author had not seen and that the hub may date later.
-
-    A deletion replaces the earlier edits of its system, even if the other system brings the product back.
-    """
-    own = [edit for edit in edits if edit.field == field]
-    if (winner := next((edit for edit in own if edit.value == value), None)) is None:
-        raise Violation(f"invented: nobody has given product {number} the {field} {value!r}")
-    for loser in own[own.index(winner) + 1 :]:
-        is_concurrent = loser.system != winner.system and loser.replaced != winner.value
-        is_deleted = any(each.system == loser.system and each.value is False for each in edits[edits.index(loser) :])
-        if not (loser.is_unguarded or is_deleted or (is_concurrent and _may_be_later(winner, loser, edits))):
-            raise Violation(f"lost edit: product {number} has {winner}, and not the later {loser}")
-
-
-def _may_be_later(one: Edit, other: Edit, edits: list[Edit]) -> bool:
-    """The shop has one time for a whole product, so an edit there can get that of any later one."""
-    latest = max(edit.time for edit in edits if edit.system == SHOP) if one.system == SHOP else one.time
-    return latest > other.time - SECOND
+def _is_same(stored: Any, value: Any) -> bool:
+    return bool(stored is not None and (Decimal(str(stored)) if isinstance(value, Decimal) else stored) == value)

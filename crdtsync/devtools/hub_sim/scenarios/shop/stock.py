@@ -287,3 +287,6 @@ class Stock(ShopScenario):
 
     def check(self) -> None:
         """The levels have been judged already, since a wrong one may still be corrected."""
+        for sku, places in self._found().items():
+            if places[SHOP] != self._levels[sku].true_level:
+                self.world.count("excused: a level lacks units that moved after a count")

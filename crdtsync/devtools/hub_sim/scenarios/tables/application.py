@@ -43,6 +43,7 @@ class Write:
             "edit": lambda: self._update(self._table, {self._arguments["column"]: self._value}),
             "edit many": self._edit_many,
             "move": self._move,
+            "merge": self._merge,
             "exchange": self._exchange,
             "delete": self._delete,
             "note": lambda: self._update(self._table, {NOTE: self._value}),
@@ -84,6 +85,14 @@ class Write:
     def _move(self) -> None:
         if self._table in PARENTS and (parent := self._pick(PARENTS[self._table], "other")) is not None:
             self._update(self._table, {REFERENCE: parent["id"]})
+
+    def _merge(self) -> None:
+        """Move all children of a parent to another, and delete it."""
+        table = self._table if self._table in PARENTS else self._layout.tables[1]
+        old, new = self._pick(PARENTS[table], "other"), self._pick(PARENTS[table])
+        if old is not None and new is not None and old != new:
+            self._transaction.update(table, {REFERENCE: old["id"]}, {REFERENCE: new["id"]})
+            self._transaction.delete(PARENTS[table], {"id": old["id"]})
 
     def _exchange(self) -> None:
         one, other = self._pick(self._table), self._pick(self._table, "other")

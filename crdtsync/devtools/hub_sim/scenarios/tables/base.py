@@ -55,7 +55,11 @@ def draw_faults(random: Random, writes: list[Action], choices: list[tuple[str, s
 def draw_connection_faults(random: Random, writes: list[Action], layout: Layout) -> list[Action]:
     systems = [*layout.directions, *[CACHE] * layout.has_cache, *[FEED] * layout.has_feed]
     choices = [(kind, system) for kind in CONNECTION_FAULTS for system in systems]
-    return draw_faults(random, writes, choices, random.randint(2, 5))
+    faults = draw_faults(random, writes, choices, random.randint(2, 5))
+    # A database that takes a part of a transaction has no whole ones, which only a one-way copy promises.
+    for system in (name for name in systems if layout.directions.get(name) not in ("in", "out")):
+        faults += draw_faults(random, writes, [("deferred writes", system)], 1 if system in layout.directions else 3)
+    return faults
 
 
 def draft_of(
@@ -74,6 +78,8 @@ class Tables(Scenario):
             name: Database(world.network, layout.ddl(name), deferred_keys=layout.deferred_tables(name))
             for name in layout.directions
         }
+        for name, seconds in layout.log_delays.items():
+            self.databases[name].log_delay = seconds
         self.cache, self.feed = Cache(world.network), Queue(world.network)
         self.servers = {**self.databases, CACHE: self.cache, FEED: self.feed}
         self.unfinished = 0  # actions that wait for a lock, and faults that have yet to end
@@ -136,6 +142,8 @@ class Tables(Scenario):
             self.servers[system].lose_next_response()
         elif kind == "failed commit":
             self.servers[system].fail_next_commit()
+        elif kind == "deferred writes":
+            self.servers[system].defer_writes(1 + arguments["lost"])
         elif kind == "outage":
             self.servers[system].go_down()
             self.world.later(arguments["seconds"], self.servers[system].come_up)
@@ -193,19 +201,22 @@ class Tables(Scenario):
         return "was restored" in letter["reason"] and self.layout.directions[letter["system"]] == "in"
 
     def wants_deletion(self, letter: Mapping[str, Any], state: State) -> bool:
-        """Restores: "A kept row whose parent was deleted meanwhile fits into no database"."""
+        """After a restore, "a kept row whose parent was deleted meanwhile fits into no database"."""
         table, system = letter["entity"], letter["system"]
         if letter["kind"] != "delivery" or table not in PARENTS or system not in self._decisions.restores:
             return False
         record, database = state.bucket.get(f"{table}:{letter['key']}"), self.databases[system]
         if not record or state.bucket.get(f"{PARENTS[table]}:{record[REFERENCE]}"):
             return False
-        return any(
+        is_kept = any(
             change.after["tag"] == record["tag"] and (change.before or {}).get(REFERENCE) != change.after[REFERENCE]
             for change in database.journal
             if change.table == table and change.after and change.by == "application"
             if change.transaction in database.undone
         )
+        if is_kept:
+            self._decisions.deletions.setdefault(record["tag"], self.world.clock.time())
+        return is_kept
 
     def _delete_leftovers(self, copy: Database, table: str) -> dict[str, Any] | None:
         """A restored hub names the rows that it cannot know it has written, and that no source has any more."""
@@ -242,43 +253,26 @@ class Tables(Scenario):
         return {"side": system}
 
     def _later_side(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
-        """For two edits of a field that the hub cannot order."""
-        if (column := conflict["field"]) == REFERENCE:
-            return self._later_parent(conflict)
-        edits = [
-            (change.time, side["system"], change.after["tag"], side["value"])
-            for side in conflict["sides"]
-            if side["system"] in self.databases
-            for change in self.databases[side["system"]].journal
-            if change.by == "application" and change.after and change.after.get(column) == side["value"]
-            if not change.before or change.before[column] != side["value"]
-        ]
-        if not edits:
-            self._decisions.references = self.world.clock.time()
-            return {"side": conflict["sides"][-1]["system"]}
-        time, system, _, value = max(edits)
-        for row in [edit[2] for edit in edits if edit[0] == time]:  # a transaction gives several rows one value
-            self._decisions.values[row, column, value] = self.world.clock.time()
-        return {"side": system}
-
-    def _later_parent(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
-        """The sides have the hub's keys, so the operator looks their records up."""
+        """For two edits of a field that the hub cannot order.  It has the hub's keys, so the operator looks them up."""
         if (state := self.world.state()) is None:
             return None
 
         def tag_of(entity: str, key: Any) -> Any:
             return state.bucket.map(f"{entity}:{key}").value.get("tag")
 
-        entity, sides = conflict["entity"], conflict["sides"]
-        parents = {side["system"]: tag_of(PARENTS[entity], side["value"]) for side in sides}
-        systems = [
-            step.system
-            for step in steps_by_tag(self.databases).get(tag_of(entity, conflict["key"]), ())
-            if step.by == "application" and step.after and step.alters(REFERENCE)
-            if step.system in parents and step.after[REFERENCE] == parents[step.system]
+        entity, column = conflict["entity"], conflict["field"]
+        tag = tag_of(entity, conflict["key"])
+        sides = {
+            tag_of(PARENTS[entity], side["value"]) if column == REFERENCE else side["value"]: side["system"]
+            for side in conflict["sides"]
+        }
+        steps = steps_by_tag(self.databases).get(tag, ())
+        edited = [
+            step.after[column] for step in steps if step.by == "application" and step.after and step.alters(column)
         ]
-        self._decisions.references = self.world.clock.time()
-        return {"side": systems[-1] if systems else sides[-1]["system"]}
+        value = next((each for each in reversed(edited) if each in sides), list(sides)[-1])
+        self._decisions.values[tag, column, value] = self.world.clock.time()
+        return {"side": sides[value]}
 
     # -- checks
 

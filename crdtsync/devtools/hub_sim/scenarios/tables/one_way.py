@@ -14,7 +14,7 @@ from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, RELATED, SO
 from crdtsync.devtools.hub_sim.systems import Change
 
 WAREHOUSE = "warehouse"
-KINDS = ["insert", "insert family", "edit", "edit", "edit many", "edit many", "move", "exchange", "delete", "note"]
+KINDS = ["insert", "insert family", "move", "merge", "exchange", "delete", "note", *["edit", "edit many"] * 2]
 
 
 def draw_writes(random: Random, layout: Layout) -> list[Action]:

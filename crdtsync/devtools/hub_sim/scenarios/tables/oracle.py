@@ -1,4 +1,4 @@
-"""Judges a run by what the applications did.  Each excuse names the documented limit that it stands for."""
+"""Judges a run by what the applications did.  Each excuse quotes the limit of docs/limits.md that it stands for."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ class Decisions:
     """When the operator has given up other edits.  The hub acts on that within `UNREAD_SECONDS`."""
 
     rows: dict[str, float] = field(default_factory=dict)  # by tag: in favour of one system's row
+    deletions: dict[str, float] = field(default_factory=dict)  # by tag: of the record
     restores: dict[str, float] = field(default_factory=dict)  # by system: against what it has after its restore
-    references: float = 0  # in favour of one of two parents, of which the hub had missed one
     values: dict[tuple[str, str, Any], float] = field(default_factory=dict)  # by tag, column and the chosen value
 
 
@@ -50,13 +50,18 @@ class Oracle:
         """Whether the backup from which the hub was restored may lack it, and the database's log too."""
         return any(fault.start - UNREAD_SECONDS < step.time < fault.end for fault in self._hub_restores)
 
+    def _excuses(self, limit: str, applies: object) -> bool:
+        """A campaign reports how often each limit was needed."""
+        if applies:
+            self._count(f"excused: {limit}")
+        return bool(applies)
+
     def check_row(self, tag: str) -> None:
         """Raises Violation."""
         self._check_not_doubled(tag)
         self._check_deletions(tag)
         self._check_existence(tag)
-        has_returned = any(step.after is None and not step.is_undone for step in self.writes(tag)[-1:])
-        if (rows := self._agreed.get(tag)) and not has_returned:
+        if rows := self._agreed.get(tag):
             for column in self._layout.columns(rows[0]["table"]):
                 self._check_value(tag, column, rows[0][column])
 
@@ -69,53 +74,80 @@ class Oracle:
         for step, following in zip(steps, [*steps[1:], None], strict=True):
             copies[step.system] += (step.after is not None) - (step.before is not None)
             is_committed = following is None or following.change.transaction != step.change.transaction
-            if is_committed and copies[step.system] > 1 and not self._was_key_change_missed(tag):
+            if is_committed and copies[step.system] > 1:
                 raise Violation(f"doubled: {tag} exists twice in {step}")
 
-    def _was_key_change_missed(self, tag: str) -> bool:
-        """Verification: "A change of key that was missed looks like a deletion and a creation"."""
-        return any(step.missed_at and step.before and step.alters("id") for step in self.writes(tag))
+    def _deletions(self, tag: str) -> list[Step]:
+        return [step for step in self.writes(tag) if step.after is None and step.change.cause != "truncate"]
 
-    def _causes_of_removal(self, tag: str) -> Iterator[Step]:
-        """Also for a parent: "ON DELETE CASCADE also removes a row that another database has added meanwhile"."""
-        for step in self.steps[tag]:
-            is_deletion = step.after is None and step.change.cause != "truncate"
-            if is_deletion and step.system in self._sources and step.by != "hub":
-                yield step
-        parents = {step.after.get(REFERENCE) for step in self.writes(tag) if step.after}
-        for parent in sorted(filter(None, parents)):
-            yield from self._causes_of_removal(parent)
+    def _may_go(self, tag: str, time: float = float("inf")) -> bool:
+        """Whether somebody had deleted a row by that time, or a fault had left the hub no way to keep it."""
+        steps = [step for step in self.steps[tag] if step.time <= time]
+        if any(step.time <= time for step in self._deletions(tag)) or self._decisions.deletions.get(tag, time) < time:
+            return True
+        removals = [step for step in steps if step.after is None and step.change.cause == "cascade"]
+        accidents = [step for step in steps if step.after is None and step.by == "accident"]
+        was_copied = any(step.by == "hub" and step.after and not step.is_undone for step in steps)
+        directions = {self._layout.directions[step.system] for step in accidents}
+        is_taken_back = "in" in directions or ("both" in directions and not was_copied)
+        return self._excuses("a restore took a write back", is_taken_back) or self._excuses(
+            "a cascade took a new child", any(map(self._was_unseen, removals))
+        )
+
+    def _was_unseen(self, cascade: Step) -> bool:
+        """The limit: "ON DELETE CASCADE also removes a row that another database has given to the parent meanwhile".
+
+        So the database that deleted the parent had not got that change.  One that has moved the row away had.
+        """
+        parent = (cascade.before or {})[REFERENCE]
+        given = [step for step in self.writes(cascade.tag) if step.time < cascade.time and step.alters(REFERENCE)]
+        since = max((step.time for step in given if _value_of(step, REFERENCE) == parent), default=cascade.time)
+        for deletion in (step for step in self._deletions(parent) if step.time <= cascade.time):
+            there = [step for step in self.steps[cascade.tag] if step.system == deletion.system and not step.is_undone]
+            if not any(since <= step.time <= deletion.time and _value_of(step, REFERENCE) == parent for step in there):
+                return True
+        return not self._deletions(parent) and self._may_go(parent, cascade.time)
 
     def _check_deletions(self, tag: str) -> None:
         for step in self.steps[tag]:
-            if step.by == "hub" and step.after is None and not self._was_key_change_missed(tag):
-                if not any(cause.time <= step.time for cause in self._causes_of_removal(tag)):
+            if step.by == "hub" and step.after is None:
+                if not self._may_go(tag, step.time):
                     raise Violation(f"destroyed: the hub has removed {tag} from {step}, which nobody had deleted")
                 self._count("row deleted by the hub")
 
     def _check_existence(self, tag: str) -> None:
-        deletions = [step for step in self.writes(tag) if step.after is None and step.change.cause != "truncate"]
-        if tag not in self._agreed:
-            if not any(self._causes_of_removal(tag)):
-                raise Violation(f"lost row: {tag} is gone, although nobody has deleted it")
-        elif lasting := [step for step in deletions if not (step.is_undone or self._waited_with_reverted_rows(step))]:
-            if not all(self._may_return(tag, deletion) for deletion in lasting):
-                raise Violation(f"returned: {tag} exists, although it was deleted in {lasting[0]}")
-            self._count("excused: a deleted row was kept")
+        if tag not in self._agreed and not self._may_go(tag):
+            raise Violation(f"lost row: {tag} is gone, although nobody has deleted it")
+        for deletion in self._deletions(tag) if tag in self._agreed else ():
+            if not self._may_return(tag, deletion):
+                raise Violation(f"returned: {tag} exists, although it was deleted in {deletion}")
 
     def _may_return(self, tag: str, deletion: Step) -> bool:
-        copies = [step for step in self.steps[tag] if step.by == "hub" and step.before is None]
-        if tag in self._decisions.rows:
-            return True
+        by_hub = [step for step in self.steps[tag] if step.by == "hub"]
+        has_spread = any(step.after is None and step.time > deletion.time for step in by_hub)
+        copies = [step for step in by_hub if step.before is None]
         # A restored hub has forgotten that it copied the row.  With local ids, it must have forgotten the deletion too.
-        if any(map(self._is_forgotten, copies)) and (not self._layout.local_ids or self._is_forgotten(deletion)):
-            return True
-        # The log has lost the deletion, and the hub has delivered another system's edit before anybody confirmed it.
-        edits = [step for step in self.writes(tag) if step.after and step.system != deletion.system]
-        for copy in (each for each in copies if each.system == deletion.system and each.time > deletion.time):
-            if copy.missed_at or (deletion.missed_at and any(deletion.time < each.time < copy.time for each in edits)):
-                return True
-        return False
+        is_forgotten = any(map(self._is_forgotten, copies)) and (
+            not self._layout.local_ids or self._is_forgotten(deletion)
+        )
+        rewrites = [step for step in copies if step.system == deletion.system and step.time > deletion.time]
+        is_overwritten = any(step.missed_at or step.time < (deletion.missed_at or 0) for step in rewrites)
+        return (
+            self._excuses("a restore took a write back", self._was_taken_back(deletion, has_spread))
+            or self._excuses("a write waited with the reverted rows", self._waited_with_reverted_rows(deletion))
+            or self._excuses("the operator chose a row", tag in self._decisions.rows)
+            or self._excuses("a restored hub forgot its copy of a row", is_forgotten)
+            or self._excuses("the hub wrote to a row whose deletion the log lost", is_overwritten)
+        )
+
+    def _was_taken_back(self, write: Step, has_spread: bool) -> bool:
+        """A restore has undone it before any other system had it, or in a source that the operator follows."""
+        return write.is_undone and (not has_spread or self._layout.directions[write.system] == "in")
+
+    def _waited_with_reverted_rows(self, write: Step) -> bool:
+        """It is "between its restore and the hub's next connection", and the operator has chosen the hub's side."""
+        is_unlogged = write.missed_at is not None and write.time < self._decisions.restores.get(write.system, 0)
+        return is_unlogged and not write.is_undone
 
     # -- values
 
@@ -125,31 +157,21 @@ class Oracle:
             self._count("field edited in several systems")
         if value == _value_of(edits[-1], column):
             return
-        decided = self._decisions.values.get((tag, column, value), 0)
-        if column == REFERENCE and any(edit.missed_at or self._is_forgotten(edit) for edit in edits[1:]):
-            decided = self._decisions.references
-        if self._went_with_deleted_record(tag, edits[-1]):
-            self._count("excused: a row that has returned lacks an edit of the deleted record")
-        elif edits[-1].time < decided + UNREAD_SECONDS:
-            self._count("excused: the operator chose a value before the hub had read a later one")
-        elif any(value == _value_of(edit, column) for edit in self._edits_of_former_rows(tag, column, edits)):
-            self._count("excused: a new record has an edit of the deleted one under its key")
-        elif any(value == _value_of(edit, column) for edit in self._possible_winners(tag, column, edits)):
-            self._count("excused: another edit won after a gap")
-        else:
-            last = f"{_value_of(edits[-1], column)!r} in {edits[-1]}"
-            raise Violation(f"lost edit: {column} of {tag} is {value!r}, but its last edit was {last}")
-
-    def _went_with_deleted_record(self, tag: str, edit: Step) -> bool:
-        """Once the hub has passed a deletion on, a row that returns "has only the values of the row that was left"."""
-        removals = [step for step in self.steps[tag] if step.after is None and not step.is_undone]
-        was_deleted = any(step.by == "application" and step.change.cause != "truncate" for step in removals)
-        return was_deleted and any(step.by == "hub" and step.time > edit.time for step in removals)
+        formers = self._edits_of_former_rows(tag, column, edits)
+        if self._excuses("a key was used again", any(value == _value_of(edit, column) for edit in formers)):
+            return
+        for edit in reversed(edits):
+            if value == _value_of(edit, column):
+                return
+            if not self._may_be_gone(edit, column, value):
+                last = f"{_value_of(edit, column)!r} in {edit}"
+                raise Violation(f"lost edit: {column} of {tag} is {value!r}, but a later edit was {last}")
+        raise Violation(f"invented: nobody has given {tag} the {column} {value!r}")
 
     def _edits_of_former_rows(self, tag: str, column: str, edits: list[Step]) -> Iterator[Step]:
-        """A row that is inserted under the key of a deleted one is the same record.
+        """A row that "is inserted under the key of a deleted one" is the same record.
 
-        So it gets an edit that another system has made of the former row meanwhile, if that is the latest.
+        It gets an edit that another system has made of the former row meanwhile, if that is the latest.
         """
         insertion = self.writes(tag)[0]
         places = {_place(step) for step in self.writes(tag) if step.change.transaction == insertion.change.transaction}
@@ -159,48 +181,44 @@ class Oracle:
                 yield from (step for step in self.writes(former) if step.alters(column) and step.time > edits[-1].time)
                 yield from self._edits_of_former_rows(former, column, edits) if former != tag else ()
 
-    def _possible_winners(self, tag: str, column: str, edits: list[Step]) -> Iterator[Step]:
-        """An edit that only verification finds "counts as made then, so it can win against a later edit" elsewhere."""
-        for number, edit in enumerate(edits):
-            later = [each for each in edits[number + 1 :] if not self._may_be_gone(tag, column, each)]
-            later = [each for each in later if each.time > self._decisions.rows.get(tag, 0) + UNREAD_SECONDS]
-            is_first_value = number == 0  # every other system has got the row with it, or with a later one
-            was_missed = (edit.missed_at or self._is_forgotten(edit)) and not is_first_value
-            if not later or (was_missed and all(each.system != edit.system for each in later)):
-                yield edit
-
-    def _may_be_gone(self, tag: str, column: str, edit: Step) -> bool:
-        """Whether a fault may have removed every trace of an edit."""
-        following = [step for step in self.steps[tag] if step.time > edit.time and step.alters(column)]
+    def _may_be_gone(self, edit: Step, column: str, value: Any) -> bool:
+        """Whether an edit may have given way to an earlier `value`."""
+        tag, decisions = edit.tag, self._decisions
+        later = [step for step in self.steps[tag] if step.time > edit.time]
+        following = [step for step in later if step.alters(column)]
         has_spread = any(step.system != edit.system and _is_same(step, edit, column) for step in following)
-        if edit.is_undone:
-            return not has_spread or self._layout.directions[edit.system] == "in"  # then the operator follows it
-        if self._waited_with_reverted_rows(edit):
-            return True
-        # "The hub writes the one value over the other, and the log of that database is lost before [it is read]."
         overwrites = [step for step in following if step.system == edit.system and step.by == "hub"]
+        decided = max(decisions.values.get((tag, column, value), 0), decisions.rows.get(tag, 0))
+        # "The hub overwrites an edit that it has not seen, and no log brings that afterwards."
+        is_unseen = not has_spread and any(step.time < (edit.missed_at or 0) for step in overwrites)
         # "Or the hub is restored from before it read the edit, which it had not delivered yet."
-        if self._is_forgotten(edit) and not has_spread and any(map(self._is_forgotten, overwrites)):
-            return True
-        return any(step.time < (edit.missed_at or 0) for step in overwrites)
-
-    def _waited_with_reverted_rows(self, write: Step) -> bool:
-        """Restores: "Updates and deletions between the restore and the hub's next connection may be in no log"."""
-        return write.missed_at is not None and write.time < self._decisions.restores.get(write.system, 0)
+        is_forgotten = self._is_forgotten(edit) and not has_spread and any(map(self._is_forgotten, overwrites))
+        # A row that returns "has only the values of the row that was left".
+        is_deleted = any(step.system == edit.system and step.after is None and step.by != "accident" for step in later)
+        return (
+            self._excuses("a restore took a write back", self._was_taken_back(edit, has_spread))
+            or self._excuses("a write waited with the reverted rows", self._waited_with_reverted_rows(edit))
+            or self._excuses("the hub overwrote an edit that the log lost", is_unseen)
+            or self._excuses("the hub overwrote an edit, and was restored", is_forgotten)
+            or self._excuses("a row returned without an edit of its deleted copy", is_deleted and self._deletions(tag))
+            or self._excuses("an answer replaced an edit", edit.time < decided + UNREAD_SECONDS)
+        )
 
     # -- the columns that only a copy has
 
     def check_notes(self, tag: str) -> None:
         """A note stays with its row, which therefore must never be replaced or mixed up with another."""
         for system, rows in self.rows.items():
-            steps = [step for step in self.steps[tag] if step.system == system and step.by != "hub"]
-            if tag not in rows or not self._layout.has_notes(system) or self._was_key_change_missed(tag):
+            if tag not in rows or not self._layout.has_notes(system):
                 continue
-            if any(step.after is None for step in steps) or any(self._causes_of_removal(tag)):
-                continue  # the row had gone, and has been created again
-            notes = [step.after[NOTE] for step in steps if step.after and step.alters(NOTE)]
-            if notes and rows[tag][0][NOTE] != notes[-1]:
-                raise Violation(f"lost note: {tag} in {system} has {rows[tag][0][NOTE]!r} in place of {notes[-1]!r}")
+            note = None
+            for step in (step for step in self.steps[tag] if step.system == system):
+                if step.after is None and (step.by != "hub" or self._may_go(tag, step.time)):
+                    note = None
+                elif step.after and step.by != "hub" and step.alters(NOTE):
+                    note = step.after[NOTE]
+            if note is not None and rows[tag][0][NOTE] != note:
+                raise Violation(f"lost note: {tag} in {system} has {rows[tag][0][NOTE]!r} in place of {note!r}")
 
 
 def _value_of(step: Step, column: str) -> Any:

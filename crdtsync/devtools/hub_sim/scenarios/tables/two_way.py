@@ -12,7 +12,8 @@ from crdtsync.devtools.hub_sim.scenarios.tables.application import draw_write, t
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import RELATED, SOURCE, Layout
 
 BRANCH = "branch"
-KINDS = ["insert", "insert family", "edit", "edit", "edit", "edit", "edit many", "move", "delete", "note"]
+USUAL = ["insert", "insert family", "edit", "edit", "edit", "edit", "edit many", "move", "delete", "note"]
+KINDS = [*USUAL, *USUAL, "merge"]
 
 
 def draw_writes(random: Random, layout: Layout, first: float = 0.2) -> list[Action]:

@@ -1,0 +1,140 @@
+"""Until a database has been compared after a gap or a restore, or a person has answered, the hub takes no decision."""
+
+import pytest
+
+from crdtsync.devtools.hub_sim.systems import Cache
+from crdtsync.hub.operations import actions
+from tests.hub.losses.site import execute, flow, rows
+from tests.lengths import first_few
+
+FAMILY = """
+CREATE TABLE people (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, city TEXT);
+CREATE TABLE orders (
+    id INTEGER PRIMARY KEY AUTOINCREMENT, person INTEGER REFERENCES people ON DELETE CASCADE, item TEXT
+)
+"""
+SHARED_KEYS = "[entities.people]\n[entities.orders]\n"
+LOCAL_IDS = '[entities.people]\nids = "local"\n[entities.orders]\nids = "local"\nforeign_keys = { person = "people" }\n'
+
+
+def start_family(site, entities=SHARED_KEYS, direction="both"):
+    """Ada has an order, and Bea has none."""
+    erp, branch = site.database("erp", FAMILY), site.database("branch", FAMILY)
+    execute(erp, "INSERT INTO people VALUES (1, 'Ada', 'Bath'), (2, 'Bea', 'Hull')")
+    execute(erp, "INSERT INTO orders VALUES (1, 1, 'tea')")
+    directions = {"erp": "both", "branch": direction}
+    flows = (flow(name, directions[name], table=table) for name in directions for table in ("people", "orders"))
+    site.start("".join(flows), entities=entities)
+    return erp, branch
+
+
+def replace_ada(database):
+    with database.transaction() as transaction:
+        transaction.execute("UPDATE orders SET person = 2")
+        transaction.execute("DELETE FROM people WHERE id = 1")
+
+
+def assert_order_has_moved(site, *databases):
+    site.until(lambda: all(len(rows(each, "people")) == 1 for each in databases) and not site.letters())
+    for database in databases:
+        assert rows(database, "orders") == [(1, 2, "tea")]
+        assert not [change for change in database.journal if change.cause == "cascade"]
+
+
+@pytest.fixture
+def pair(site):
+    erp, branch = site.database("erp"), site.database("branch")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10), ('2', 'Desk', 90)")
+    site.start(flow("erp") + flow("branch"))
+    return erp, branch
+
+
+@pytest.mark.parametrize("direction", ["both", "out"])
+def test_a_parent_stays_until_the_move_of_its_child_is_found(site, direction):
+    erp, branch = start_family(site, direction=direction)
+    erp.lose_log()
+    replace_ada(erp)
+    assert_order_has_moved(site, erp, branch)
+
+
+@pytest.mark.parametrize("entities", first_few([SHARED_KEYS, LOCAL_IDS]), ids=["shared keys", "local ids"])
+def test_a_parent_that_a_restore_has_brought_back_goes_only_after_its_child(site, entities):
+    erp, branch = start_family(site, entities)
+    backup = branch.back_up()
+    replace_ada(erp)
+    site.wait(3)
+    branch.restore(backup)
+    site.until(lambda: len(site.conflicts()) == 2)
+    for entity in ("people", "orders"):
+        (conflict,) = (each for each in site.conflicts() if each["entity"] == entity)
+        actions.resolve(site.store, conflict["id"], side="hub", by="test", reason="Checked.")
+        site.wait(3)
+    assert_order_has_moved(site, erp, branch)
+
+
+def test_a_deleted_row_that_is_edited_just_after_a_restore_is_no_new_record(site):
+    erp, branch = start_family(site, LOCAL_IDS)
+    execute(erp, "UPDATE people SET city = 'York' WHERE id = 2")
+    site.wait(3)
+    backup = branch.back_up()
+    execute(erp, "DELETE FROM people WHERE id = 2")
+    site.wait(3)
+    branch.restore(backup)
+    execute(branch, "UPDATE people SET city = 'Rye' WHERE id = 2")
+    site.question()
+    site.wait(2)
+    assert len(rows(erp, "people")) == 1
+    site.answer("hub")
+    site.until(lambda: len(rows(branch, "people")) == 1)
+
+
+@pytest.mark.parametrize(("side", "expected"), [("branch", []), ("hub", [("1", "Light", 10), ("2", "Desk", 90)])])
+def test_an_edit_does_not_bring_back_a_row_about_which_a_person_is_asked(site, pair, side, expected):
+    erp, branch = pair
+    branch.lose_log()
+    execute(branch, "DELETE FROM items")
+    site.question()
+    execute(erp, "UPDATE items SET name = 'Light' WHERE id = '1'")
+    site.wait(2)
+    assert rows(branch) == []
+    site.answer(side)
+    site.until(lambda: rows(erp) == rows(branch) == expected)
+
+
+def test_a_missed_edit_that_a_later_update_shows_does_not_get_its_time(site, pair):
+    erp, branch = pair
+    site.time.may_step = lambda task: not task.name.startswith("verify/")
+    branch.go_down()
+    branch.lose_log()
+    execute(branch, "UPDATE items SET name = 'Earlier' WHERE id = '1'")
+    site.wait(0.1)
+    execute(erp, "UPDATE items SET name = 'Later' WHERE id = '1'")
+    branch.come_up()
+    site.until(lambda: branch.lineage.slots)
+    execute(branch, "UPDATE items SET price = 11 WHERE id = '1'")
+    assert site.question()["kind"] == "manual"
+    site.time.may_step = lambda task: True
+    site.answer("erp")
+    site.until(lambda: rows(erp)[0] == rows(branch)[0] == ("1", "Later", 11))
+
+
+def test_a_cache_that_is_emptied_after_an_agreeing_pass_is_refilled(site):
+    erp, cache = site.database("erp"), Cache(site.network)
+    site.network["cache"] = cache
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.start(flow("erp", "in") + flow("cache", "out", "verify_every = 1"))
+    site.wait(4)
+    cache.flush()
+    site.until(lambda: cache.records("items"))
+
+
+def test_a_restart_does_not_reset_the_limit_for_deletions(site):
+    erp, copy = site.database("erp"), site.database("copy")
+    execute(erp, f"INSERT INTO items VALUES {', '.join(str((str(key), 'Lamp', 10)) for key in range(6))}")
+    flows = flow("erp", "in", "explicit_deletes_max = 3") + flow("copy", "out")
+    site.start(flows)
+    execute(erp, "DELETE FROM items WHERE id IN ('0', '1')")
+    site.until(lambda: len(rows(copy)) == 4)
+    site.start(flows)
+    execute(erp, "DELETE FROM items WHERE id IN ('2', '3')")
+    assert (site.question()["kind"], len(rows(copy))) == ("deletions", 4)
