@@ -10,6 +10,7 @@ Neither has one that the log shows between a gap and that pass; see `edits/misse
 from __future__ import annotations
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.links.edit import COPIED
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.policies import Candidate
@@ -37,8 +38,20 @@ class UndatedEdits:
         earlier, later = candidates[-2:]
         if not (state_time := self._state_time()):
             return self._may_be_older(record, name, later, earlier)
-        # What the hub finds only in a row has the time of its state, and rightly loses to an edit from a log.
-        return earlier.time > state_time or earlier.time == later.time == state_time
+        # What the hub finds only in a row has the time of its state, and rightly loses to a later edit from a log.
+        if later.time > state_time:
+            return bool(earlier.time > state_time)
+        return earlier.time == later.time == state_time or self._was_read_since(record, name, earlier, state_time)
+
+    def _was_read_since(self, record: Record, name: str, edit: Candidate, state_time: float) -> bool:
+        """Whether a log may have brought an edit only after the restore.  The hub's last heartbeat is no bound for it.
+
+        The edit may have been unread then, or the restored hub may have run once without noticing its restore.
+        """
+        if (route := self._databases.get(edit.link)) is None or edit.time <= COPIED:
+            return False
+        link = record.links[route.link_prefix]
+        return link.synced > state_time and not link.is_forgotten_write(name)
 
     def _may_be_older(self, record: Record, name: str, found: Candidate, rival: Candidate) -> bool:
         """Whether the hub has missed an edit, which may then have been made before its rival."""

@@ -26,3 +26,10 @@ def assert_passes(plan):
 def test_a_deleted_row_that_a_restore_brings_back_stays_deleted(seed):
     """With local ids, the ERP deletes a customer. The branch is restored to before that, and edits the row."""
     assert_passes(replace(load("deleted-row-returns-after-restore"), seed=seed))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", range(2))
+def test_a_restored_hub_that_is_killed_at_once_loses_no_edit(order):
+    """Its heartbeat from before the kill dates the edits of its lost time after one that a log still has."""
+    assert_passes(replace(load("restored-hub-is-killed-at-once"), order=order))
