@@ -95,9 +95,9 @@ class Oracle:
         )
 
     def _was_unseen(self, cascade: Step) -> bool:
-        """The limit: "ON DELETE CASCADE also removes a row that another database has given to the parent meanwhile".
+        """The limit: "a database deletes a parent, while another gives it a child", which the cascade then removes.
 
-        So the database that deleted the parent had not got that change.  One that has moved the row away had.
+        So the database that deleted the parent had not got that change.  One that has moved the child away had.
         """
         parent = (cascade.before or {})[REFERENCE]
         given = [step for step in self.writes(cascade.tag) if step.time < cascade.time and step.alters(REFERENCE)]
