@@ -253,11 +253,8 @@ class RecordReader:
         record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
         if gap and gap.state_time and edited and baseline and not event.own:
             echoes.date_first_values(route, link, record, edited, gap)
-        if gap and edited:
-            echoes.doubt_counts(work, route, record, [name for name in self._written_counts if name in edited], gap)
-            echoes.doubt_first_values(work, route, record, edited, gap)
-        if edited and self._other_links and arrival.origin.kind == "stream" and event.type != "insert":
-            missed_edits.doubt_times(work, route, link, edited)
+        if edited:
+            self._mark_doubts(work, record, arrival, edited, gap)
         if gap is None:
             link.forgotten = {}
         if event.ref is not None and arrival.version >= link.version:
@@ -273,6 +270,17 @@ class RecordReader:
         elif not self._fields.ledgers <= record.merged.values.keys():
             record.touch(())  # the snapshot may have a ledger's opening level
         return bool(edited)
+
+    def _mark_doubts(
+        self, work: Work, record: Record, arrival: Arrival, edited: list[str], gap: OpenGap | None
+    ) -> None:
+        """Mark the edits about which a person may have to be asked, since a gap hides their author or their time."""
+        route = self._route
+        if gap:
+            echoes.doubt_counts(work, route, record, [name for name in self._written_counts if name in edited], gap)
+            echoes.doubt_first_values(work, route, record, edited, gap)
+        if self._other_links and arrival.origin.kind == "stream" and arrival.event.type != "insert":
+            missed_edits.doubt_times(work, route, work.link(record, route.link_prefix), edited)
 
     def _backdate_creation(
         self, record: Record, link: Link, arrival: Arrival, edited: list[str], gap: OpenGap | None

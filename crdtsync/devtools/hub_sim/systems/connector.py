@@ -85,7 +85,7 @@ class MemoryConnector(Connector, Generic[S]):
             server.after_commit()
 
 
-def _deferring(method: Callable[..., list[Result]]) -> Callable[..., list[Result]]:
+def _deferring(method: Callable[..., list[Result]]) -> Callable[..., Any]:
     def write(connector: MemoryConnector[Any], flow: Flow, writes: Sequence[Write]) -> list[Result]:
         if not (count := connector.server.take_deferrals(len(writes))):
             return method(connector, flow, writes)
