@@ -41,7 +41,9 @@ class UndatedEdits:
         # What the hub finds only in a row has the time of its state, and rightly loses to a later edit from a log.
         if later.time > state_time:
             return bool(earlier.time > state_time)
-        return earlier.time == later.time == state_time or self._was_read_since(record, name, earlier, state_time)
+        if earlier.time == later.time == state_time:
+            return True
+        return later.link in self._databases and self._was_read_since(record, name, earlier, state_time)
 
     def _was_read_since(self, record: Record, name: str, edit: Candidate, state_time: float) -> bool:
         """Whether a log may have brought an edit only after the restore.  The hub's last heartbeat is no bound for it.
