@@ -14,6 +14,8 @@ import pytest
 from tests.cli.running import Done, call, started
 from tests.system.integration.waiting import until
 
+pytestmark = pytest.mark.long
+
 WAIT = 60
 
 
@@ -58,7 +60,6 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         assert process.end() == 0 and "Traceback" not in process.stderr, process.stderr
 
 
-@pytest.mark.long
 def test_a_user_who_may_only_read_products(site: Site) -> None:
     assert site.by("a", "set", "salary:1", "9").code == 0  # a node's certificate needs no role
     assert "has no role" in site.by("alice", "keys").err
@@ -70,7 +71,6 @@ def test_a_user_who_may_only_read_products(site: Site) -> None:
     assert site.by("op", "status").code == 4
 
 
-@pytest.mark.long
 def test_a_token_replaces_the_certificates_user_until_it_is_revoked(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -89,7 +89,6 @@ def test_a_token_replaces_the_certificates_user_until_it_is_revoked(
     assert token.strip()[-64:] not in json.dumps(site.json("audit", "tail", "--limit", "1000"))
 
 
-@pytest.mark.long
 def test_the_hubs_actions_are_governed_and_audited(site: Site) -> None:
     site.sql("erp", "UPDATE products SET list_price = '185' WHERE sku = 'A-2'")
     site.sql("erp", "INSERT INTO products VALUES ('X', 'Bad', 'n/a', '')")
@@ -114,7 +113,6 @@ def test_the_hubs_actions_are_governed_and_audited(site: Site) -> None:
     assert (entries[0]["target"], entries[0]["via"], entries[-1]["target"]) == (conflict, "certificate", "product")
 
 
-@pytest.mark.long
 def test_roles_are_created_changed_and_removed(site: Site) -> None:
     def rules() -> list[Any]:
         return [role["rules"] for role in site.json("access", "role", "list") if role["name"] == "till"]

@@ -16,8 +16,9 @@ import pytest
 
 import crdtsync
 from crdtsync.testing import Cluster
-from tests.lengths import first_few
 from tests.system.integration.waiting import until
+
+pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).parents[2]
 BUYERS = 40
@@ -87,7 +88,7 @@ class Shop:
             browser.put(f"/cart/{sku}", json={"quantity": quantity}).raise_for_status()
 
 
-@pytest.fixture(scope="module", params=first_few([2, 1]), ids=["two nodes", "one node"])
+@pytest.fixture(scope="module", params=[2, 1], ids=["two nodes", "one node"])
 def shop(request, tmp_path_factory):
     with ExitStack() as stack:
         cluster = stack.enter_context(Cluster(request.param))
@@ -121,7 +122,6 @@ def check_out_together(browsers):
         return list(pool.map(check_out, browsers))
 
 
-@pytest.mark.long
 def test_forty_buyers_get_exactly_ten_of_ten(shop):
     shop.restock("widget", 10)
     for number, browser in enumerate(shop.browsers):
@@ -151,7 +151,6 @@ def test_a_repeated_checkout_sells_once(shop):
     assert first.put("/orders/2").status_code == 400
 
 
-@pytest.mark.long
 def test_a_cart_is_bought_completely_or_not_at_all(shop):
     shop.restock("cup", 4)
     browser, cart = shop.browsers[0], {"cup": 4, "saucer": 4}
@@ -164,7 +163,6 @@ def test_a_cart_is_bought_completely_or_not_at_all(shop):
     assert (shop.stock("cup"), shop.stock("saucer")) == (0, 0)
 
 
-@pytest.mark.long
 def test_a_session_expires(shop):
     brief, lasting = shop.browsers[:2]
     shop.log_in(lasting, {"pen": 1})
@@ -178,7 +176,6 @@ def test_a_session_expires(shop):
     assert lasting.get("/cart").json() == {"pen": 1}
 
 
-@pytest.mark.long
 def test_it_runs_as_a_script(tmp_path):
     with (
         running(["examples/shop.py", "0"], tmp_path / "shop.log") as url,

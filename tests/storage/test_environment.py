@@ -15,6 +15,8 @@ from crdtsync.errors import StoreDamaged
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.table.lmdb_file import check_file
 
+pytestmark = pytest.mark.long
+
 # Writes a WAL, a table, a salvaged table, a backup and every frame between two nodes into one directory.
 PROGRAM = """
 import pathlib, shutil, sys
@@ -53,7 +55,6 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return root
 
 
-@pytest.mark.long
 def test_no_uninitialised_memory_is_written(written: Path) -> None:
     fills = (0x5A, 0xA5, 0xCD, 0xDD)  # fill bytes of glibc and Python for allocated and freed memory
     files = [path for path in written.rglob("*") if path.is_file()]
@@ -63,7 +64,6 @@ def test_no_uninitialised_memory_is_written(written: Path) -> None:
         assert not [fill for fill in fills if bytes([fill]) * 6 in content], path
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("store", ["a", "b"], ids=["created", "salvaged"])
 def test_the_environment_does_not_choose_the_table_format(written: Path, store: str) -> None:
     assert (written / store / "table.mdb").read_bytes()[16:24] == bytes.fromhex("dec0efbe 01000000")

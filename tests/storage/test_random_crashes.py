@@ -337,15 +337,15 @@ def _quiet() -> Iterator[None]:
 
 
 def test_random_crashes_recover_a_valid_state() -> None:
-    coverage = run_scenarios(run_scenario, range(200))
-    wanted = (
-        "DiskFull", "JournalFailed", "TableFailed", "meanwhile", "collected", "closed", "power cuts", "kills",
-        "ends at a start", "writes lost",
-    )  # fmt: skip
-    assert all(coverage[what] >= 20 for what in wanted), coverage
+    run_scenarios(run_scenario, range(50))
 
 
 @pytest.mark.long
 @pytest.mark.timeout(0)
 def test_random_crashes_recover_a_valid_state_over_many_seeds() -> None:
-    run_scenarios(run_scenario, range(200, 200 + long_cases(20_000)))
+    coverage = run_scenarios(run_scenario, range(long_cases(20_000, at_least=200)))
+    wanted = (
+        "DiskFull", "JournalFailed", "TableFailed", "meanwhile", "collected", "closed", "power cuts", "kills",
+        "ends at a start", "writes lost",
+    )  # fmt: skip
+    assert all(coverage[what] >= 20 for what in wanted), coverage

@@ -18,6 +18,8 @@ from crdtsync.devtools.demo import flights
 from crdtsync.errors import EnvironmentFault
 from crdtsync.storage.integrity.check import check
 
+pytestmark = pytest.mark.long
+
 TIMEOUT = 240.0  # s; a run takes about 10
 
 needs_proc = pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="looks for processes in /proc")
@@ -65,7 +67,6 @@ def finished(january: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     yield directory, process.returncode, output, messages
 
 
-@pytest.mark.long
 def test_replicas_match_the_file_after_a_kill_and_a_partition(finished: tuple[Path, int, str, str]) -> None:
     directory, status, output, messages = finished
     assert status == 0, messages + output
@@ -78,7 +79,6 @@ def test_replicas_match_the_file_after_a_kill_and_a_partition(finished: tuple[Pa
     assert str(directory) in messages
 
 
-@pytest.mark.long
 def test_rerun_of_a_finished_demo_only_compares(january: Path, finished: tuple[Path, int, str, str]) -> None:
     process = demo(january, "--rows", "2000", "--keep", str(finished[0]))
     output, messages = process.communicate(timeout=TIMEOUT)
@@ -87,7 +87,6 @@ def test_rerun_of_a_finished_demo_only_compares(january: Path, finished: tuple[P
     assert "killed" not in messages
 
 
-@pytest.mark.long
 def test_rerun_with_a_different_row_count_is_a_usage_error(january: Path, finished: tuple[Path, int, str, str]) -> None:
     process = demo(january, "--rows", "3", "--keep", str(finished[0]))
     output, messages = process.communicate(timeout=TIMEOUT)
@@ -95,7 +94,6 @@ def test_rerun_with_a_different_row_count_is_a_usage_error(january: Path, finish
     assert "2000" in messages and "Traceback" not in messages
 
 
-@pytest.mark.long
 def test_injected_difference_exits_1(january: Path, finished: tuple[Path, int, str, str]) -> None:
     with crdtsync.open(finished[0] / "EWR") as node:
         node.gcounter("flights:carrier:UA").increment()
@@ -106,7 +104,6 @@ def test_injected_difference_exits_1(january: Path, finished: tuple[Path, int, s
     assert "NOT EQUAL: 3 differences" in output  # on all three replicas
 
 
-@pytest.mark.long
 def test_unrelated_directory_is_left_untouched(january: Path, tmp_path: Path) -> None:
     (tmp_path / "thesis.txt").write_text("important")
     process = demo(january, "--rows", "2000", "--keep", str(tmp_path))
@@ -116,7 +113,6 @@ def test_unrelated_directory_is_left_untouched(january: Path, tmp_path: Path) ->
     assert [path.name for path in tmp_path.iterdir()] == ["thesis.txt"]
 
 
-@pytest.mark.long
 def test_stores_pass_the_integrity_check_afterwards(finished: tuple[Path, int, str, str]) -> None:
     for airport in flights.AIRPORTS:
         report = check(finished[0] / airport)
@@ -134,7 +130,6 @@ def test_missing_flight_data_prints_install_help_and_creates_nothing(tmp_path: P
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.long
 @needs_proc
 def test_interrupted_demo_leaves_no_process_and_can_resume(january: Path, tmp_path: Path) -> None:
     process = demo(january, "--rows", "2000", "--keep", str(tmp_path))
@@ -150,7 +145,6 @@ def test_interrupted_demo_leaves_no_process_and_can_resume(january: Path, tmp_pa
     assert "\nEQUAL: " in output
 
 
-@pytest.mark.long
 @needs_proc
 def test_unexpected_worker_exit_exits_1(january: Path, tmp_path: Path) -> None:
     process = demo(january, "--rows", "2000", "--keep", str(tmp_path))
@@ -162,7 +156,6 @@ def test_unexpected_worker_exit_exits_1(january: Path, tmp_path: Path) -> None:
     wait_gone(children)
 
 
-@pytest.mark.long
 @needs_proc
 def test_killed_coordinator_leaves_no_process(january: Path, tmp_path: Path) -> None:
     process = demo(january, "--rows", "2000", "--keep", str(tmp_path))
