@@ -205,6 +205,16 @@ def test_without_the_permission_the_table_is_not_published(databases, hub, tmp_p
     running.stop()
 
 
+@cases(quick=["postgres postgres one way"])
+def test_a_row_with_a_date_bc_is_found(databases, connect, first, second, options):  # noqa: F811
+    source, target = databases
+    source.run("CREATE TABLE log (day date, at timestamp)", "INSERT INTO log VALUES ('0044-03-15 BC', '0044-03-15 BC')")
+    connect(source, target, options=options)
+    has(target, "SELECT day::text FROM log", [("0044-03-15 BC",)])
+    source.run("DELETE FROM log")
+    has(target, "SELECT day::text FROM log", [])
+
+
 @cases(quick=["sqlite sqlite two ways"])
 def test_a_row_that_the_target_would_change_is_refused(databases, connect, first, second, options):  # noqa: F811
     source, target = databases

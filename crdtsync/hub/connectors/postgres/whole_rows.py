@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
+from datetime import datetime
 from typing import Any
 
 import psycopg2
@@ -83,6 +84,10 @@ class PostgresRows(SqlRows[Relation]):
 
     def session(self) -> AbstractContextManager[None]:
         return unavailable_on_error()
+
+    def in_seconds(self, table: Relation, name: str, moments: Sequence[datetime]) -> str:
+        """A row's name does not say whether its date is BC, so all such dates may be meant."""
+        return f"({super().in_seconds(table, name, moments)} OR {table.quote(name)} < '0001-01-01')"
 
     # -- tables
 
