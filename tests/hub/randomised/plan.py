@@ -39,7 +39,7 @@ def _events(setup, dice, floods):
         name = dice.weighted(weights)
         aftermath = ["write_steadily"] * EVENTS[name].aftermath
         if may_flood and len(aftermath) > FLOODED_AFTERMATH and floods.chance(flood_chance):
-            aftermath = ["write_steadily", "flood"]
+            aftermath = ["flood"]
         return ["write", "write", name, "write", *aftermath]
 
     yield from ["create_table"] * dice.randint(2, 4)

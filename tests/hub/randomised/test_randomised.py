@@ -11,7 +11,7 @@ from tests.hub.randomised.shrinking import shrunk
 from tests.hub.randomised.trial import trial_of
 
 SEEDS = range(60)
-QUICK = (7, 12)
+QUICK = (7, 33)
 PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))
 SHRINK_SECONDS = float(os.environ.get("RANDOMISED_SHRINK", "0"))
 

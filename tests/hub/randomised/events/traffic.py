@@ -9,6 +9,7 @@ from tests.hub.randomised.setups import POSTGRES
 from tests.hub.randomised.statements import Insert
 
 FLOOD_TRANSACTIONS, FLOOD_ROWS = 64, 170  # in each, so that pages end within transactions
+SILENCE_SECONDS = 8  # after which the hub seems to have nothing to say about a migration
 STEADY_RATE = 25  # transactions a second
 MANY_ROWS = {150: 6, 1100: 3, 5200: 1}  # a statement of the hub has up to 100 rows, and a page 1,000 or 5,000
 
@@ -56,7 +57,7 @@ def write_steadily(trial, dice):
 
 @event()
 def flood(trial, dice):
-    """Give the hub a backlog of several pages, at the time when it follows the last migration.
+    """Give the hub a backlog of several pages, at the moment when it begins to follow the last migration.
 
     No later write touches these rows, so none can make up for one that is lost.
     """
@@ -65,12 +66,20 @@ def flood(trial, dice):
     site = dice.weighted({each: 5 if each.kind == POSTGRES else 1 for each in writers})
     batches = ([{"tag": dice.name("flood")} for _ in range(FLOOD_ROWS)] for _ in range(FLOOD_TRANSACTIONS))
     statements = [Insert(trial.schema["marker"], rows).sql(site) for rows in batches]
-    time.sleep(max(0, trial.migrated_at + QUIET_SECONDS - time.monotonic()))
+    _await_reaction(trial)
     for statement in statements:
         trial.journal.note(site.name, statement)
         site.run(statement)
     for statement in statements:
         trial.oracle.run(statement)
+
+
+def _await_reaction(trial):
+    """Wait for the hub's first line once the new schema has been quiet.  Its next heartbeat then ends its tasks."""
+    time.sleep(max(0, trial.migrated_at + QUIET_SECONDS - time.monotonic()))
+    size, deadline = trial.hub.log.stat().st_size, time.monotonic() + SILENCE_SECONDS
+    while trial.hub.is_running and trial.hub.log.stat().st_size == size and time.monotonic() < deadline:
+        time.sleep(0.005)
 
 
 @event()
