@@ -13,9 +13,12 @@ def quick_seconds(area):
 
 
 def part_of_the_commit():
-    """Return a part by the hash of the commit that is checked out.  All parts are equally likely."""
+    """Return a part by the hash of the commit that is checked out.
+
+    All parts with stored durations are equally likely.  Any other could exceed the time that CI has.
+    """
     commit = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True)
-    names = list(all_parts())
+    names = [name for name, part in all_parts().items() if part.seconds()]
     return names[int(commit, 16) % len(names)]
 
 
@@ -42,7 +45,8 @@ def main():
         print(area.servers if area else "")
     else:
         for part in parts.values():
-            print(f"{part.seconds() / 60:5.1f} min  {part.name}")
+            length = f"{part.seconds() / 60:.1f} min" if part.seconds() else "not measured, so CI does not run it"
+            print(f"{part.name:16} {length}")
 
 
 main()
