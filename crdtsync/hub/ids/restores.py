@@ -75,7 +75,7 @@ def pair_unlogged_newcomers(
     """`pages` have all rows of a restored table, each also with the hub's keys.  Returns whether it had a newcomer."""
     flow, highest_kept = pairs.flow, 0
     prefix, states = state.link_prefix(flow.entity, flow.link), dict[str, list[Snapshot]]()  # by the key of a record
-    suspects = []
+    suspects, deleted = [], set[str]()
     for page in pages:
         work = Work(store)
         for event, row in page:
@@ -88,6 +88,8 @@ def pair_unlogged_newcomers(
             else:
                 suspects.append((id, int(link.version) + 1, key, row.data))
                 states[key] = [link.known] if exists else []  # only the change log has a deleted record's values
+                if not exists:
+                    deleted.add(key)
     suspects = [each for each in sorted(suspects, reverse=True) if each[0] > highest_kept]
     for entry in ChangeLog(store).entries(flow.entity) if suspects else ():
         if entry.change.key in states and entry.change.old:
@@ -99,7 +101,10 @@ def pair_unlogged_newcomers(
         is_unchanged = _likeness(config, flow, states[key], data)
         if all(is_unchanged.values()):
             break  # the restore has only reverted it, so it has kept the lower ids too
-        if _is_same_row(config, flow, is_unchanged) is False:
+        is_same = _is_same_row(config, flow, is_unchanged)
+        # In doubt, a row that may be a deleted one waits for a person.  One that may be a living record's is a
+        # newcomer, since either answer would destroy one of two records.
+        if is_same is False or (is_same is None and key not in deleted):
             found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
     pairs.add(found)
     return bool(found)

@@ -58,6 +58,20 @@ def test_an_id_that_is_reused_before_the_hub_is_back_is_a_new_record(site, offic
     site.until(lambda: all((names(each), orders(each)) == (expected, [("Dev", "tea")]) for each in offices))
 
 
+def test_a_new_row_that_shares_half_its_values_with_a_lost_one_is_a_new_record(site, offices):
+    _, till = offices
+    backup = till.back_up()
+    add(till, "Cleo", "York")
+    site.wait(3)
+    site.stop()
+    till.restore(backup, as_dump=True)
+    add(till, "Dev", "York")
+    site.start(local_flows("office", "till"), entities=LOCAL_IDS)
+    site.wait(10)
+    site.answer("hub")
+    site.until(lambda: all(names(each) == ["Ada", "Cleo", "Dev"] for each in offices))
+
+
 @pytest.mark.long
 def test_a_kept_row_whose_parent_was_deleted_waits_as_a_dead_letter_until_its_record_is_deleted(site, offices):
     office, till = offices
