@@ -385,7 +385,11 @@ class Link(Struct, array_like=True):
         stored = self if format >= 2 else self._in_format_1()
         if self.forgotten and format >= 2:
             return codec.pack(stored)
-        return codec.pack(astuple(stored)[: -1 if self.doubted else -3 if self.outside is None else -2])
+        if self.doubted:
+            unused = ["forgotten"]
+        else:
+            unused = ["outside", "doubted", "forgotten"] if self.outside is None else ["doubted", "forgotten"]
+        return codec.pack(astuple(stored)[: -len(unused)])
 
     def _in_format_1(self) -> Link:
         intent, history = self.intent, self.history

@@ -201,6 +201,7 @@ def drop_leftovers(pipeline: Pipeline) -> None:
         (store.rows, runs.key_of("", "in"), {flow.name for flow in scheduled if flow.inbound}),
         (store.rows, runs.key_of("", "out"), {flow.name for flow in scheduled if flow.outbound}),
         (store.rows, state.BACKFILLS, {name for name, route in routes.items() if route.flow.inbound}),
+        (store.rows, state.BRAKES, set(routes)),
         (store.rows, state.GAPS, verified),
         (store.rows, state.VERIFY_REQUESTS, verified),
         (store.logs, state.VERIFIED, verified),

@@ -18,6 +18,7 @@ from crdtsync.hub.kit.triggers import KEPT_COLUMNS, GuardRefused
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.triggers import advice
+from crdtsync.hub.triggers.sides import fields_in
 from crdtsync.hub.triggers.survey import WITH_TWINS, Survey, is_written_database
 from crdtsync.hub.triggers.verdicts import Verdict
 
@@ -129,13 +130,14 @@ class TriggerKeeper:
         return refusals
 
     def _computed_only_here(self, connector: Connector) -> dict[str, set[str]]:
-        """By flow, the computed columns that are ordinary ones in a two-way copy.  They act like a trigger's stamps."""
+        """By flow, the computed fields that are ordinary columns in a two-way copy.  They act like stamps."""
         config, name, found = self._pipeline.config, self._system.name, {}
         for flow in (flow for flow in config.flows_of(name) if flow.outbound and config.two_way(flow)):
             copies = (each for each in config.flows_about(flow.entity) if each.table_like == name and each.inbound)
             kinds = {_kind(config.systems[each.system].type) if each.schema == "whole" else "" for each in copies}
             if kinds - {_kind(self._system.type)} and (table := connector.catalogue().table(flow.resource)):
-                found[flow.name] = {column.name.lower() for column in table.columns if column.computed}
+                computed = [column.name.lower() for column in table.columns if column.computed]
+                found[flow.name] = {field for column in computed for field in fields_in(flow, column)}
         return found
 
     def _apply_stamps(self, verdicts: list[Verdict], computed: dict[str, set[str]]) -> None:
