@@ -97,9 +97,10 @@ proto: $(VENV)/.tools
 
 # tests/parts/ divides the tests into areas, and their long tests into parts.  `.ci/servers` installs the servers that
 # they start; without one, its tests skip.
-ASK := $(PYTHON) -m tests.parts
-AREAS := $(shell $(ASK) --areas)
-PARTS := $(shell $(ASK) --parts)
+ASK = $(firstword $(wildcard $(BIN)/python) $(PYTHON)) -m tests.parts
+listed = $(or $(shell $(ASK) $1),$(error `$(ASK) $1` has failed. It needs Python 3.11 or newer))
+AREAS = $(call listed,--areas)
+PARTS = $(call listed,--parts)
 PYTEST = CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q $(STORE)
 PURE_PYTEST = CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -q $(STORE)
 DATA := $(VENV)/.flights $(VENV)/.groceries
@@ -107,7 +108,7 @@ DATA := $(VENV)/.flights $(VENV)/.groceries
 JOBS ?= 4
 ALL_AT_ONCE = --no-print-directory --keep-going --output-sync -j$(JOBS)
 
-# The inner loop: linter, type checker, and the tests of the store and the hub that need no server and no data set.
+# The inner loop: linter, type checker, and the tests of the store and the hub that need no server.
 CHECKED_AREAS := node replication hub connectors databases mistakes
 check:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels lint mypy
@@ -194,7 +195,7 @@ long-sanitized: env
 		tests/system/fuzz tests/system/hostile $(HUB_ROUTINES) --timeout 3600
 
 # Run tests and store their durations, on an otherwise idle machine.  OF chooses, as in OF='quick-hub long-hub'.
-OF := $(AREAS:%=quick-%) $(AREAS:%=long-%) long-pure long-sanitized
+OF = $(AREAS:%=quick-%) $(AREAS:%=long-%) long-pure long-sanitized
 durations:
 	@$(MAKE) --no-print-directory --keep-going -j1 STORE='--store-durations=$(CURDIR)/tests/parts/durations/$$@.txt' $(OF)
 
