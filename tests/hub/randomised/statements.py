@@ -69,6 +69,19 @@ class Delete:
 
 
 @dataclass
+class Displace:
+    """An insert that takes the deleted row's key or unique value.  SQLite and MariaDB do both in one statement."""
+
+    delete: Delete
+    insert: Insert
+
+    def sql(self, site):
+        if site.kind == POSTGRES:
+            return f"{self.delete.sql(site)}; {self.insert.sql(site)}"
+        return "REPLACE" + self.insert.sql(site).removeprefix("INSERT")
+
+
+@dataclass
 class Verbatim:
     """A statement that is the same in every database, such as SAVEPOINT."""
 

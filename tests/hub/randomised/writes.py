@@ -1,7 +1,7 @@
 """The kinds of write.  Each is a function of a transaction, a table and dice, and has a weight in `WRITES`."""
 
 from tests.hub.randomised.column_types import Sql
-from tests.hub.randomised.statements import Delete, Insert, Update
+from tests.hub.randomised.statements import Delete, Displace, Insert, Update
 
 
 def insert(transaction, table, dice, count=None, given=None):
@@ -61,6 +61,18 @@ def replace(transaction, table, dice):
             insert(transaction, table, dice, 1, values)
 
 
+def displace(transaction, table, dice):
+    """Insert a row that pushes another one out, since it has the same key or the same values in a unique rule."""
+    rule = dice.one([names for names in table.rules if set(names) <= set(_own_keys(table))])
+    if rule and (tag := dice.one(transaction.tags(table))):
+        values = dict(zip(rule, transaction.values(table, tag, rule), strict=True))
+        earlier = len(transaction.statements)
+        if None not in values.values() and transaction.run(Delete(table, [tag])):
+            insert(transaction, table, dice, 1, values)
+        if len(both := transaction.statements[earlier:]) == 2:
+            transaction.statements[earlier:] = [Displace(*both)]
+
+
 def move(transaction, table, dice):
     """Give rows another parent, or none."""
     if table.references:
@@ -100,6 +112,7 @@ WRITES = {
     change_and_change_back: 1,
     delete: 3,
     replace: 2,
+    displace: 3,
     move: 3,
     change_key: 3,
     swap_keys: 1,
