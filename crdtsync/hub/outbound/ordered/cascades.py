@@ -65,6 +65,8 @@ class Cascades:
         parent = self._deliveries[flow]
         if unverified := next(filter(None, (self._unverified(each, parts) for each in self._reached(flow))), ""):
             reached = f"rows that wait for the verification of {unverified}"
+        elif uncopied := [each for each in self._reached(flow) if each.route.two_way and not each.first_copy.is_done]:
+            reached = f"rows that wait for the first copy of {uncopied[0].flow.name}"
         else:  # a write that is repeated sends the record as it is now, without the other changes since the turn began
             reached = "rows whose changes have yet to be written"
             deletions = [
