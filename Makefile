@@ -111,17 +111,18 @@ ALL_AT_ONCE = --no-print-directory --keep-going --output-sync -j$(JOBS)
 # The inner loop: linter, type checker, and the tests of the store and the hub that need no server.
 CHECKED_AREAS := node replication hub connectors databases mistakes
 check:
-	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels lint mypy
-	@$(MAKE) $(ALL_AT_ONCE) MARKS='not long and not slow' $(CHECKED_AREAS:%=quick-%)
+	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(DATA) lint
+	@$(MAKE) $(ALL_AT_ONCE) MARKS='not long and not slow' mypy $(CHECKED_AREAS:%=quick-%)
 
 # All quick tests on the compiled kernels, and those closest to the kernels again on the pure ones.
 test:
-	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(DATA) lint mypy proto-check
-	@$(MAKE) $(ALL_AT_ONCE) $(AREAS:%=quick-%) test-client test-pure stubs test-alone
+	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(DATA) lint proto-check
+	@$(MAKE) $(ALL_AT_ONCE) mypy $(AREAS:%=quick-%) test-client test-pure stubs test-alone
 
+# pytest exits with 5 in an area that has only long tests.
 MARKS := not long
 quick-%: $(VENV)/.kernels $(DATA)
-	@$(PYTEST) -m '$(MARKS)' $$($(ASK) --paths $*)
+	@$(PYTEST) -m '$(MARKS)' $$($(ASK) --paths $*) || test $$? = 5
 
 # The TypeScript client's type checker, linter and tests, and whether its committed bundle matches its sources.
 CLIENT := clients/typescript
