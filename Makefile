@@ -109,7 +109,7 @@ JOBS ?= 4
 ALL_AT_ONCE = --no-print-directory --keep-going --output-sync -j$(JOBS)
 
 # The inner loop: linter, type checker, and the tests of the store and the hub that need no server.
-CHECKED_AREAS := node replication hub connectors databases mistakes
+CHECKED_AREAS := node storage replication hub connectors databases mistakes
 check:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(DATA) lint
 	@$(MAKE) $(ALL_AT_ONCE) MARKS='not long and not slow' mypy $(CHECKED_AREAS:%=quick-%)

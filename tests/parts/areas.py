@@ -19,6 +19,7 @@ def under(folder, names):
 
 AREAS = {
     "node": Area(["tests"]),
+    "storage": Area(under("tests", "backup clocks datatypes kernels membership rows storage")),
     "replication": Area(under("tests", "devtools/sim replication security system/model transport")),
     "interfaces": Area(
         under("tests", "access browser cli client daemon deploy doctor service web"), servers="kubernetes"

@@ -91,6 +91,7 @@ class TestRedis:
             assert cache.can("identity") and not cache.can("look_up")
 
 
+@pytest.mark.long
 class TestOpenSearch:
     @pytest.fixture
     def server(self, opensearch_server):
