@@ -117,7 +117,7 @@ check:
 # All quick tests on the compiled kernels, and those closest to the kernels again on the pure ones.
 test:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(DATA) lint proto-check
-	@$(MAKE) $(ALL_AT_ONCE) mypy $(AREAS:%=quick-%) test-client test-pure stubs test-alone
+	@$(MAKE) $(ALL_AT_ONCE) mypy test-client $(AREAS:%=quick-%) test-pure stubs test-alone
 
 # pytest exits with 5 in an area that has only long tests.
 MARKS := not long
