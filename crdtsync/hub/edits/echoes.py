@@ -141,12 +141,13 @@ def backdate_forgotten_insert(route: Route, link: Link, record: Record, names: l
             link.edits[name] = Edit(INITIAL, link.edits[name].value, None, NEVER)
 
 
-def _is_edited_since_restore(link: Link, name: str, gap: OpenGap) -> bool:
+def _is_edited_since_gap(link: Link, name: str, gap: OpenGap) -> bool:
     """Then the log has shown the field after the gap.  Its next value is an edit, even if another system has it too."""
     edit = link.edits.get(name)
-    if edit is None or not gap.state_time or link.synced < gap.since:
-        return False
-    return edit.time > max(gap.state_time, edit.after + TICK)  # one that was found in a row has no later time
+    if edit is None or link.synced < gap.since or (gap.at_takeover and not gap.state_time):
+        return False  # after a takeover, a later gap may hide a write that is not pending here
+    began = gap.state_time or gap.since
+    return edit.time > max(began, edit.after + TICK)  # one that was found in a row has no later time
 
 
 def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapshot, gap: OpenGap, type: str) -> bool:
@@ -161,7 +162,7 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
         for name, value in snapshot.items()
         if name in written and link.known.get(name, UNKNOWN) not in (value, merged.get(name))
         if not link.is_forgotten_write(name)  # the log has shown that, and so all that follows it
-        if name in link.pending or not _is_edited_since_restore(link, name, gap)
+        if name in link.pending or not _is_edited_since_gap(link, name, gap)
     }
     ours = {name for name in unsure if unsure[name] in (merged.get(name, UNKNOWN), link.pending.get(name, UNKNOWN))}
     others = unsure.keys() - ours - (route.mapper.fields.ledgers if _can_doubt(work, record) else set())

@@ -118,6 +118,23 @@ def test_a_missed_edit_that_a_later_update_shows_does_not_get_its_time(site, pai
     site.until(lambda: rows(erp)[0] == rows(branch)[0] == ("1", "Later", 11))
 
 
+def test_an_edit_that_is_taken_back_while_a_gap_is_open_is_no_lost_echo(site, pair):
+    erp, branch = pair
+    site.time.may_step = lambda task: not task.name.startswith("verify/")
+    branch.go_down()
+    branch.lose_log()
+    branch.come_up()
+    site.until(lambda: branch.lineage.slots)
+    site.wait(2)
+    with branch.transaction() as transaction:
+        transaction.execute("UPDATE items SET name = 'Typo' WHERE id = '1'")
+        transaction.execute("UPDATE items SET name = 'Lamp' WHERE id = '1'")
+    site.wait(2)
+    site.time.may_step = lambda task: True
+    site.wait(20)
+    assert rows(erp)[0] == rows(branch)[0] == ("1", "Lamp", 10)
+
+
 def test_a_cache_that_is_emptied_after_an_agreeing_pass_is_refilled(site):
     erp, cache = site.database("erp"), Cache(site.network)
     site.network["cache"] = cache
