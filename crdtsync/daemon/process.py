@@ -237,7 +237,7 @@ def _open(
 def _set_ranges(node: Node, hub: HubConfig | None) -> None:
     """Before any port opens, since a script may take that for the sign to start the application."""
     if hub is not None and node.state != "starting_over":
-        from crdtsync.hub.tables.sequences import set_ranges
+        from crdtsync.hub.schema.tables.sequences import set_ranges
 
         with contextlib.suppress(StartingOver, BucketLoading):
             set_ranges(node, hub)

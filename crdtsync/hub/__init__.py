@@ -40,10 +40,10 @@ if TYPE_CHECKING:
     from crdtsync.hub.kit.jsontext import to_json
     from crdtsync.hub.kit.units import Seconds
     from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
-    from crdtsync.hub.merge.policies import Candidate
-    from crdtsync.hub.partitions.layout import bucket_of
     from crdtsync.hub.runtime.runner import Hub, run
     from crdtsync.hub.spec import Field, Flow, HubConfig, System, Table
+    from crdtsync.hub.stages.merge.policies import Candidate
+    from crdtsync.hub.stages.partitions.layout import bucket_of
     from crdtsync.hub.store.pieces import whole_value
 
 _MODULES = {
@@ -56,8 +56,8 @@ _MODULES = {
     "kit.connector_faults": ("ConnectorBug",),
     "kit.identities": ("Identity", "Mark"),
     "kit.jsontext": ("to_json",),
-    "merge.policies": ("Candidate",),
-    "partitions.layout": ("bucket_of",),
+    "stages.merge.policies": ("Candidate",),
+    "stages.partitions.layout": ("bucket_of",),
     "store.pieces": ("whole_value",),
     "runtime.runner": ("Hub", "run"),
     "spec": ("Field", "Flow", "HubConfig", "System", "Table"),

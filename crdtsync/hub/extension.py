@@ -15,16 +15,16 @@ if TYPE_CHECKING:
 
     from crdtsync.hub.config.routes import Route
     from crdtsync.hub.connector import Event, Result, Write
-    from crdtsync.hub.core.pages import Arrival, Finding, Reading
-    from crdtsync.hub.ids.pairs import Pairs
-    from crdtsync.hub.links.edit import Snapshot
-    from crdtsync.hub.links.intent import Intent
-    from crdtsync.hub.links.link import Link
-    from crdtsync.hub.mapping.fields import Fields
-    from crdtsync.hub.mapping.mapper import Mapper
-    from crdtsync.hub.records.record import Record
-    from crdtsync.hub.records.work import Work
+    from crdtsync.hub.schema.ids.pairs import Pairs
     from crdtsync.hub.spec import Findings, Flow, HubConfig, Table
+    from crdtsync.hub.stages.core.pages import Arrival, Finding, Reading
+    from crdtsync.hub.stages.mapping.fields import Fields
+    from crdtsync.hub.stages.mapping.mapper import Mapper
+    from crdtsync.hub.store.links.edit import Snapshot
+    from crdtsync.hub.store.links.intent import Intent
+    from crdtsync.hub.store.links.link import Link
+    from crdtsync.hub.store.records.record import Record
+    from crdtsync.hub.store.records.work import Work
     from crdtsync.hub.store.state import State
 
 Levels = dict[str, int | None]  # by field, the level to write in place of the record's, or None for no write

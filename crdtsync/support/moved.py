@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from importlib import import_module
 from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
 from types import ModuleType
 
 # The old and the new path, below `crdtsync`.
@@ -23,7 +25,7 @@ MOVED = {
     "hub.config.orders": "hub.commerce.orders.checks",
     "hub.config.shops": "hub.commerce.shops",
     "hub.connector_faults": "hub.kit.connector_faults",
-    "hub.derived.feeds": "hub.derived.outlet",
+    "hub.derived.feeds": "hub.stages.derived.outlet",
     "hub.edits.counts": "hub.commerce.stock.counts",
     "hub.edits.documents": "hub.commerce.stock.documents",
     "hub.edits.line_locations": "hub.commerce.stock.line_locations",
@@ -48,9 +50,9 @@ MOVED = {
     "hub.connectors.table_sources": "hub.connectors.sql.table_sources",
     "hub.expressions": "hub.kit.expressions",
     "hub.ids.customers": "hub.commerce.customers.pairing",
-    "hub.inbound.collected": "hub.inbound.streams",
+    "hub.inbound.collected": "hub.stages.inbound.streams",
     "hub.inbound.customers": "hub.commerce.customers.recognition",
-    "hub.inbound.deletions": "hub.inbound.rereads",
+    "hub.inbound.deletions": "hub.stages.inbound.rereads",
     "hub.inbound.documents": "hub.commerce.orders.stage",
     "hub.json_null": "hub.kit.json_null",
     "hub.jsontext": "hub.kit.jsontext",
@@ -68,12 +70,12 @@ MOVED = {
     "hub.outbound.ordered.documents": "hub.commerce.orders.together",
     "hub.outbound.unexplained": "hub.commerce.stock.unexplained",
     "hub.packed": "hub.kit.packed",
-    "hub.pages": "hub.core.pages",
-    "hub.partitions.portions": "hub.partitions.parcels",
+    "hub.pages": "hub.stages.core.pages",
+    "hub.partitions.portions": "hub.stages.partitions.parcels",
     "hub.partitions.strays": "hub.runtime.partitions",
     "hub.pieces": "hub.store.pieces",
     "hub.pii": "hub.store.pii",
-    "hub.pipeline": "hub.core.pipeline",
+    "hub.pipeline": "hub.stages.core.pipeline",
     "hub.records.accounts": "hub.commerce.stock.accounts",
     "hub.records.lines": "hub.commerce.actions.line_index",
     "hub.records.lists": "hub.commerce.orders.states",
@@ -83,11 +85,49 @@ MOVED = {
     "hub.state": "hub.store.state",
     "hub.terms": "hub.kit.terms",
     "hub.units": "hub.kit.units",
-    "hub.worker": "hub.tasks.worker",
+    "hub.worker": "hub.runtime.tasks.worker",
     "keywords": "settings.keywords",
     "portable": "support.portable",
     "threads": "support.threads",
 }
+# The same for packages, which have moved with all their modules.
+MOVED_PACKAGES = {
+    "hub.commit": "hub.stages.commit",
+    "hub.core": "hub.stages.core",
+    "hub.derived": "hub.stages.derived",
+    "hub.edits": "hub.stages.edits",
+    "hub.gate": "hub.safety.gate",
+    "hub.identity": "hub.safety.identity",
+    "hub.ids": "hub.schema.ids",
+    "hub.inbound": "hub.stages.inbound",
+    "hub.kept": "hub.safety.kept",
+    "hub.leases": "hub.runtime.leases",
+    "hub.links": "hub.store.links",
+    "hub.logs": "hub.store.logs",
+    "hub.mapping": "hub.stages.mapping",
+    "hub.merge": "hub.stages.merge",
+    "hub.new_tables": "hub.schema.new_tables",
+    "hub.outbound": "hub.stages.outbound",
+    "hub.partitions": "hub.stages.partitions",
+    "hub.privacy": "hub.safety.privacy",
+    "hub.records": "hub.store.records",
+    "hub.tables": "hub.schema.tables",
+    "hub.tasks": "hub.runtime.tasks",
+    "hub.tracing": "hub.runtime.tracing",
+    "hub.triggers": "hub.schema.triggers",
+    "hub.upkeep": "hub.runtime.upkeep",
+    "hub.verification": "hub.safety.verification",
+}
+
+
+def new_path(old: str) -> str | None:
+    """Return where a module is now, or None if it has not moved.  Both paths are below `crdtsync`."""
+    if old in MOVED:
+        return MOVED[old]
+    for package, moved in MOVED_PACKAGES.items():
+        if old == package or old.startswith(package + "."):
+            return moved + old.removeprefix(package)
+    return None
 
 
 class MovedModules:
@@ -97,8 +137,9 @@ class MovedModules:
         package, _, inner = name.partition(".")
         if package != "crdtsync":
             return None
-        if inner in MOVED:
-            return ModuleSpec(name, self)  # type: ignore[arg-type]
+        if (new := new_path(inner)) is not None and (found := find_spec(f"crdtsync.{new}")) is not None:
+            is_package = found.submodule_search_locations is not None and inner not in MOVED
+            return ModuleSpec(name, self, is_package=is_package, loader_state=found.name)  # type: ignore[arg-type]
         was_a_package = any(old.startswith(inner + ".") for old in MOVED)
         return ModuleSpec(name, None, is_package=True) if was_a_package else None
 
@@ -106,5 +147,13 @@ class MovedModules:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        """The import system returns what `sys.modules` has afterwards."""
-        sys.modules[module.__name__] = import_module("crdtsync." + MOVED[module.__name__.partition(".")[2]])
+        """The import system returns what `sys.modules` has afterwards.
+
+        An old package only forwards its names.  With the new one's path, Python would load its modules a second time.
+        """
+        assert module.__spec__ is not None
+        new = import_module(module.__spec__.loader_state)
+        if module.__spec__.submodule_search_locations is None:
+            sys.modules[module.__name__] = new
+        else:
+            vars(module).update(__getattr__=partial(getattr, new), __doc__=new.__doc__)

@@ -12,11 +12,11 @@ from functools import cache
 
 import crdtsync.hub
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.links.edit import EXISTS
-from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.outbound.two_way import TwoWay
+from crdtsync.hub.store.links.edit import EXISTS
 
 # Every schedule has late, repeated and reordered webhooks, lost responses, and a shop that normalises text.
 HAZARDS = {

@@ -5,8 +5,8 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.logs import queues
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import queues
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 

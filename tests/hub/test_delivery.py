@@ -3,10 +3,10 @@
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.operations.status import status as hub_status
-from crdtsync.hub.outbound.writer import Writer
+from crdtsync.hub.runtime.tasks.worker import backoff
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.outbound.writer import Writer
 from crdtsync.hub.store import state
-from crdtsync.hub.tasks.worker import backoff
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 

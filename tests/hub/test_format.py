@@ -15,9 +15,9 @@ import pytest
 import crdtsync
 import crdtsync.backup
 import crdtsync.hub
-from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import queues
 from tests.hub import fakes
 from tests.hub.helpers import events, flow, ready, rows, settle, system, until
 from tests.hub.test_shared_links import KEYS, Hub

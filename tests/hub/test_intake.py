@@ -8,10 +8,10 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.hub.connector import Event, Page
-from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.letters import drop
+from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import queues
 from tests.hub.fakes import Log
 from tests.hub.helpers import events, flow, ready, rows, settle, system, until
 

@@ -5,12 +5,12 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event
-from crdtsync.hub.core.layouts import Standing
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.records.work import LOOKUPS_PER_LISTING
+from crdtsync.hub.stages.core.layouts import Standing
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import compiled
+from crdtsync.hub.store.records.work import LOOKUPS_PER_LISTING
 from tests.hub.helpers import flow, system
 
 FILE = "[entities.item]" + system("a") + flow("a", "in")

@@ -4,11 +4,11 @@ from datetime import UTC, date, datetime
 
 import pytest
 
-from crdtsync.hub.logs import metrics
-from crdtsync.hub.logs.stats import Histogram, Stats
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.report import report
-from crdtsync.hub.outbound.first_copy import COPIED
+from crdtsync.hub.stages.outbound.first_copy import COPIED
+from crdtsync.hub.store.logs import metrics
+from crdtsync.hub.store.logs.stats import Histogram, Stats
 from crdtsync.web.metrics import MetricsServer
 from tests.hub.helpers import until
 from tests.hub.test_sync import start

@@ -9,11 +9,11 @@ import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import messages
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.letters import drop, replay
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, system, until

@@ -9,10 +9,10 @@ import random
 import pytest
 
 from crdtsync.hub import Unavailable
-from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.connectors import postgres, sqlite
-from crdtsync.hub.inbound import intake
-from crdtsync.hub.outbound import moves
+from crdtsync.hub.stages.commit.batches import Committer
+from crdtsync.hub.stages.inbound import intake
+from crdtsync.hub.stages.outbound import moves
 from crdtsync.hub.store import state
 from tests.hub.helpers import flow, ready, rows, system, until
 from tests.hub.renaming import FIELDS, QUICK, Postgres, SQLite

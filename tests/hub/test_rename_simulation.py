@@ -13,19 +13,19 @@ import pytest
 
 import crdtsync
 from crdtsync.hub import Connector, Event, Page, Result, Unavailable, parse
-from crdtsync.hub.commit.batches import Committer
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.inbound.transactions import WholeTransactions
-from crdtsync.hub.outbound import moves
-from crdtsync.hub.outbound.batches import Batches
-from crdtsync.hub.outbound.delivery import Delivery, FlowParts
-from crdtsync.hub.outbound.dues import DueRecords
-from crdtsync.hub.outbound.first_copy import FirstCopy
-from crdtsync.hub.outbound.loop import DeliveryLoop
-from crdtsync.hub.outbound.one_way import OneWay
-from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.stages.commit.batches import Committer
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.inbound.transactions import WholeTransactions
+from crdtsync.hub.stages.outbound import moves
+from crdtsync.hub.stages.outbound.batches import Batches
+from crdtsync.hub.stages.outbound.delivery import Delivery, FlowParts
+from crdtsync.hub.stages.outbound.dues import DueRecords
+from crdtsync.hub.stages.outbound.first_copy import FirstCopy
+from crdtsync.hub.stages.outbound.loop import DeliveryLoop
+from crdtsync.hub.stages.outbound.one_way import OneWay
+from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
 from tests.hub.helpers import finish, flow, worker_for
 from tests.hub.schedules import Clock

@@ -8,11 +8,11 @@ import pytest
 
 from crdtsync.hub import Event, Unavailable
 from crdtsync.hub.connectors import sqlite
-from crdtsync.hub.core.layouts import Standing
 from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.outbound import moves
+from crdtsync.hub.stages.core.layouts import Standing
+from crdtsync.hub.stages.outbound import moves
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, settle, system, until

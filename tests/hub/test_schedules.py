@@ -3,13 +3,13 @@
 import pytest
 
 import crdtsync
-from crdtsync.hub.links import snapshots
-from crdtsync.hub.links.edit import EXISTS, IGNORED, NEVER, Rules
-from crdtsync.hub.links.intent import Intent
-from crdtsync.hub.links.link import Link
-from crdtsync.hub.links.snapshots import History, OwnWrite
-from crdtsync.hub.merge import merger, service_edits
-from crdtsync.hub.outbound import items
+from crdtsync.hub.stages.merge import merger, service_edits
+from crdtsync.hub.stages.outbound import items
+from crdtsync.hub.store.links import snapshots
+from crdtsync.hub.store.links.edit import EXISTS, IGNORED, NEVER, Rules
+from crdtsync.hub.store.links.intent import Intent
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.snapshots import History, OwnWrite
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.schedules import HAZARDS, Clock, Schedule, Violation
 from tests.lengths import cases, long_share

@@ -18,23 +18,23 @@ from msgspec.structs import replace
 
 import crdtsync
 from crdtsync.hub import parse
-from crdtsync.hub.commit.followers import MapFollower
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.core.layouts import Standing
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.inbound.express import Express
-from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.outbound import settled as outbound
-from crdtsync.hub.outbound.backlog import Backlog
-from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.records import shared_links
-from crdtsync.hub.records.merged import Merged
-from crdtsync.hub.records.settling import essentials
-from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.merging import service_writes
+from crdtsync.hub.runtime.tasks.steps import Signal
+from crdtsync.hub.stages.commit.followers import MapFollower
+from crdtsync.hub.stages.core.layouts import Standing
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.express import Express
+from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.outbound import settled as outbound
+from crdtsync.hub.stages.outbound.backlog import Backlog
+from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import compiled, state
-from crdtsync.hub.tasks.steps import Signal
+from crdtsync.hub.store.records import shared_links
+from crdtsync.hub.store.records.merged import Merged
+from crdtsync.hub.store.records.settling import essentials
+from crdtsync.hub.store.records.work import Work
 from crdtsync.node import consumers
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, next_due, packed, system
@@ -346,7 +346,7 @@ def test_a_two_way_flow_is_handed_the_records_that_it_has_to_write():
 
 @pytest.mark.parametrize("handed_max", [0, 3, 100])
 def test_a_two_way_flow_that_stops_midway_is_due_the_rest_again(monkeypatch, handed_max):
-    monkeypatch.setattr("crdtsync.hub.outbound.backlog.HANDED_MAX", handed_max)
+    monkeypatch.setattr("crdtsync.hub.stages.outbound.backlog.HANDED_MAX", handed_max)
     with crdtsync.open(None) as node:
         pipeline = Pipeline(node, parse(TWO_WAY + "batch_size = 2"))
         written = []

@@ -7,15 +7,15 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.core.layouts import Standing
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.records import shared_links
-from crdtsync.hub.records.shared_links import SHARED
-from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.core.layouts import Standing
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import compiled, state
+from crdtsync.hub.store.records import shared_links
+from crdtsync.hub.store.records.shared_links import SHARED
+from crdtsync.hub.store.records.work import Work
 from tests.hub.helpers import flow, system
 
 pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines share links")

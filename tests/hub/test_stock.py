@@ -2,10 +2,10 @@
 
 import pytest
 
-from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.stages.commit.batches import Committer
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, settle, system, until

@@ -9,14 +9,14 @@ import pytest
 
 import crdtsync
 from crdtsync.hub.connector import Event
-from crdtsync.hub.core.layouts import Standing
-from crdtsync.hub.logs import queues, undo_log
 from crdtsync.hub.operations import NotFound, Rejected, actions, description, undo
 from crdtsync.hub.operations.history import history
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.runtime import requests
+from crdtsync.hub.runtime.upkeep import retention
+from crdtsync.hub.stages.core.layouts import Standing
 from crdtsync.hub.store import state
-from crdtsync.hub.upkeep import retention
+from crdtsync.hub.store.logs import queues, undo_log
 from crdtsync.service.server import serve
 from crdtsync.testing import Cluster
 from tests.hub.clock import clock

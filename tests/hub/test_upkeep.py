@@ -8,8 +8,8 @@ import pytest
 
 from crdtsync.hub.connectors.standard_webhooks import Verifier
 from crdtsync.hub.operations import views
+from crdtsync.hub.runtime.upkeep.retention import Retainer
 from crdtsync.hub.store import state
-from crdtsync.hub.upkeep.retention import Retainer
 from tests.hub.clock import clock
 from tests.hub.helpers import until, worker_for
 from tests.hub.test_operations import KEY

@@ -8,16 +8,16 @@ from itertools import pairwise
 import pytest
 
 from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable
-from crdtsync.hub.inbound import gaps
-from crdtsync.hub.logs import queues
-from crdtsync.hub.logs.metrics import Recorder
-from crdtsync.hub.logs.stats import Histogram, Stats
 from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.verify import verify
+from crdtsync.hub.safety.verification import budget, passes, verifier
+from crdtsync.hub.stages.inbound import gaps
 from crdtsync.hub.store import state
-from crdtsync.hub.verification import budget, passes, verifier
+from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.logs.metrics import Recorder
+from crdtsync.hub.store.logs.stats import Histogram, Stats
 from tests.hub import fakes
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until

@@ -5,9 +5,9 @@ from contextlib import closing
 
 import pytest
 
-from crdtsync.hub.outbound.delivery import Delivery
-from crdtsync.hub.outbound.loop import DeliveryLoop
-from crdtsync.hub.outbound.ordered.transaction import Transaction
+from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.loop import DeliveryLoop
+from crdtsync.hub.stages.outbound.ordered.transaction import Transaction
 from tests.hub.changes.support import hub_file, put_statuses, sent, statuses
 from tests.hub.clock import clock
 from tests.hub.helpers import ready, until

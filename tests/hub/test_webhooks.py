@@ -16,9 +16,9 @@ import crdtsync
 from crdtsync.errors import ListenFailed
 from crdtsync.hub import parse
 from crdtsync.hub.connectors.standard_webhooks import sign
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.core.signals import Backpressure
-from crdtsync.hub.inbound import inbox, webhooks
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.signals import Backpressure
+from crdtsync.hub.stages.inbound import inbox, webhooks
 from crdtsync.hub.store import state
 from tests.hub import fakes
 from tests.hub.connectors.messaging import flow as http_flow

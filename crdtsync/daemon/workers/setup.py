@@ -30,7 +30,7 @@ def partitions_of(hub: HubConfig | None) -> list[Partition]:
     """Return the partitions of a hub file, in the order of their numbers."""
     if hub is None:
         return []
-    from crdtsync.hub.partitions.layout import buckets_by_partition
+    from crdtsync.hub.stages.partitions.layout import buckets_by_partition
 
     return [tuple(buckets) for buckets in buckets_by_partition(hub)]
 

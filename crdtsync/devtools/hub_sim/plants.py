@@ -24,7 +24,7 @@ PLANTS = [
     Plant(
         "repeated-deletion",
         "A deletion that is read again after a rename deletes the record that has its key now.",
-        "edits.keys",
+        "stages.edits.keys",
         "KeyReader._is_repeated_deletion",
         "if not self._is_repeat(work, arrival):",
         "if True:",
@@ -32,7 +32,7 @@ PLANTS = [
     Plant(
         "repeated-rename",
         "A change of key that is read again renames the record that has the old key now.",
-        "edits.keys",
+        "stages.edits.keys",
         "KeyReader._changed_row",
         " or self._is_repeat(work, reading.arrival):",
         ":",
@@ -40,7 +40,7 @@ PLANTS = [
     Plant(
         "forgotten-departure",
         "A record that passes through a key erases the version with which a row has left it.",
-        "merge.renaming",
+        "stages.merge.renaming",
         "Renamer._left_behind",
         "Link(max(link.version, places.last_change))",
         "Link(link.version)",
@@ -48,7 +48,7 @@ PLANTS = [
     Plant(
         "newcomers-values",
         "A new row that shares a key for a moment makes all values of the earlier row count as edits.",
-        "edits.overlaps",
+        "stages.edits.overlaps",
         "Overlaps.take_back",
         "in earlier.items():",
         "in ():",
@@ -56,7 +56,7 @@ PLANTS = [
     Plant(
         "lost-newcomer",
         "A new row under the key of one that is being renamed is lost if the hub stops just after the rename.",
-        "edits.keys",
+        "stages.edits.keys",
         "KeyReader.locate",
         "if old_key and old_key != key:  #",
         "if located.is_renamed and old_key:  #",
@@ -64,7 +64,7 @@ PLANTS = [
     Plant(
         "half-transaction",
         "The pages of a source's transaction are delivered as they are read.",
-        "inbound.transactions",
+        "stages.inbound.transactions",
         "WholeTransactions.apply",
         "ends=not page.unfinished",
         "ends=True",
@@ -72,7 +72,7 @@ PLANTS = [
     Plant(
         "early-deletion",
         "A parent is deleted before its child has moved to another.",
-        "outbound.ordered.transaction",
+        "stages.outbound.ordered.transaction",
         "Transaction._write_rows",
         "some = [item for item in some if not item.write.deleted]\n",
         "pass\n",
@@ -80,7 +80,7 @@ PLANTS = [
     Plant(
         "dropped-retry",
         "A write with the result `retry` counts as delivered.",
-        "outbound.delivery",
+        "stages.outbound.delivery",
         "Delivery._count_attempts",
         'if result.status == "ok":',
         'if result.status in ("ok", "retry"):',
@@ -88,7 +88,7 @@ PLANTS = [
     Plant(
         "unchecked-reconnection",
         "A system's identity is checked at the first connection and by the timer, but not on a reconnection.",
-        "identity.guard",
+        "safety.identity.guard",
         "Guard.admit",
         "if connector.scans_cheaply or has_failed or not is_recent:",
         "if self._passed_at is None:",
@@ -96,7 +96,7 @@ PLANTS = [
     Plant(
         "stranger",
         "Whichever database answers at an address passes for the known one.",
-        "identity.judgement",
+        "safety.identity.judgement",
         "judge",
         "if not obstacle:",
         "if is_at_address:",
@@ -104,7 +104,7 @@ PLANTS = [
     Plant(
         "no-brake",
         "Deletions pass without a question although they exceed `explicit_deletes_max`.",
-        "gate.policy",
+        "safety.gate.policy",
         "judge",
         "return _judge_reported(flow, harm)",
         "return Verdict()",
@@ -112,7 +112,7 @@ PLANTS = [
     Plant(
         "short-brake",
         "The brake counts the deletions of one page, and not those of a minute.",
-        "inbound.brakes",
+        "stages.inbound.brakes",
         "Brake.weigh",
         "self._pages[0].time < now - WINDOW_SECONDS",
         "True",
@@ -120,7 +120,7 @@ PLANTS = [
     Plant(
         "unpaired-row",
         "Of several rows that the hub inserts together, the last gets no pair of ids.",
-        "ids.writing",
+        "schema.ids.writing",
         "Writer._insert",
         "self._pair(pairs, ids)",
         "self._pair(pairs, dict(list(ids.items())[: max(len(ids) - 1, 1)]))",

@@ -18,11 +18,11 @@ from crdtsync.devtools.hub_sim.world import World
 from crdtsync.errors import CrdtsyncError
 from crdtsync.hub.commerce.customers import pairing, people, recognition
 from crdtsync.hub.connector import TransactionRefused, Unavailable
-from crdtsync.hub.ids import blocks, pairs, tables
-from crdtsync.hub.records import shared_links
 from crdtsync.hub.runtime import runner
-from crdtsync.hub.tasks.steps import Task
-from crdtsync.hub.tasks.worker import Worker
+from crdtsync.hub.runtime.tasks.steps import Task
+from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.schema.ids import blocks, pairs, tables
+from crdtsync.hub.store.records import shared_links
 
 EXPECTED = (Unavailable, TransactionRefused, CrdtsyncError)
 

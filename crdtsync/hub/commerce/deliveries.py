@@ -11,15 +11,15 @@ from crdtsync.hub.commerce.shops import is_action
 from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.commerce.stock.unexplained import Judge
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.inbound.log_waits import LogWait
-from crdtsync.hub.logs import verifications
-from crdtsync.hub.outbound.delivery import FlowParts, Interrupted
-from crdtsync.hub.outbound.dues import DueRecords
-from crdtsync.hub.outbound.first_copy import is_backfilled
-from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.stages.inbound.log_waits import LogWait
+from crdtsync.hub.stages.outbound.delivery import FlowParts, Interrupted
+from crdtsync.hub.stages.outbound.dues import DueRecords
+from crdtsync.hub.stages.outbound.first_copy import is_backfilled
+from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
-from crdtsync.hub.tasks.steps import Steps
 
 
 def extend(parts: FlowParts) -> None:

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 from crdtsync.hub.connectors import BUILT_IN
 from crdtsync.hub.kit import expressions
-from crdtsync.hub.logs import change_starts
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store.logs import change_starts
 
 # The built-in connectors that keep more than a record's last state, with the `mode` in which they do.
 MODES = {

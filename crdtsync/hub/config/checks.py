@@ -17,15 +17,15 @@ from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.waiting import pause
-from crdtsync.hub.leases.settings import mistakes as lease_mistakes
-from crdtsync.hub.logs import heartbeats
-from crdtsync.hub.logs.standbys import await_standby
-from crdtsync.hub.mapping.validation import load_schema, threshold
-from crdtsync.hub.privacy.rules import restrict
+from crdtsync.hub.runtime.leases.settings import mistakes as lease_mistakes
+from crdtsync.hub.runtime.tracing.settings import destination
+from crdtsync.hub.safety.privacy.rules import restrict
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Findings, Flow, HubConfig, Keys, System
+from crdtsync.hub.stages.mapping.validation import load_schema, threshold
+from crdtsync.hub.store.logs import heartbeats
+from crdtsync.hub.store.logs.standbys import await_standby
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import FORMAT, FORMAT_KEY, NOTES, POSITIONS, State, short_digest
-from crdtsync.hub.tracing.settings import destination
 
 NAME = re.compile(r"[A-Za-z][\w-]{0,39}", re.ASCII)
 FLOW_NAME = re.compile(r"[\w.-]{1,180}")

@@ -12,13 +12,13 @@ from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.extension import Extension, Traits
 from crdtsync.hub.kit.shares import Share
-from crdtsync.hub.links.edit import EXISTS, IGNORED, NO_BLANKS, NO_DELETES, Rules
-from crdtsync.hub.mapping.fields import Fields
-from crdtsync.hub.mapping.mapper import Mapper
-from crdtsync.hub.mapping.offers import Offer, offers_of
-from crdtsync.hub.privacy.lineage import Lineage
+from crdtsync.hub.safety.privacy.lineage import Lineage
 from crdtsync.hub.spec import Flow, HubConfig, Restriction, Table, location_field
+from crdtsync.hub.stages.mapping.fields import Fields
+from crdtsync.hub.stages.mapping.mapper import Mapper
+from crdtsync.hub.stages.mapping.offers import Offer, offers_of
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import EXISTS, IGNORED, NO_BLANKS, NO_DELETES, Rules
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 

@@ -32,8 +32,8 @@ from crdtsync.hub.connector import Event, Problem, Write
 from crdtsync.hub.connectors import change_messages, cloudevents
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.kit import jsontext
+from crdtsync.hub.runtime.tracing import context
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.tracing import context
 
 Format = Literal["json", "cloudevents", "debezium"]
 FormatOption = Annotated[

@@ -1,7 +1,7 @@
 """What a built-in connector offers if several processes of one hub can each read a share of its stream.
 
 Such a stream consists of *shards*, like the partitions of Kafka's topics.  Each has its own order and its own place in
-the position, and the system decides which process has which.  See `crdtsync.hub.partitions.fetchers`.
+the position, and the system decides which process has which.  See `crdtsync.hub.stages.partitions.fetchers`.
 """
 
 from __future__ import annotations

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from crdtsync.hub.logs import metrics
-from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.operations.reading import Row, instant
+from crdtsync.hub.store.logs import metrics
+from crdtsync.hub.store.logs.stats import Totals
 from crdtsync.hub.store.state import State
 
 

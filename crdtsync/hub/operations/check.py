@@ -19,16 +19,16 @@ from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
-from crdtsync.hub.identity import mix_ups
-from crdtsync.hub.identity.checks import identify
-from crdtsync.hub.ids.checks import problems as id_problems
-from crdtsync.hub.ids.ranges.preview import Preview
 from crdtsync.hub.kit.identities import Identity
-from crdtsync.hub.leases.settings import coordinator_for
 from crdtsync.hub.operations.reading import Row
-from crdtsync.hub.privacy.columns import refused_blanks
+from crdtsync.hub.runtime.leases.settings import coordinator_for
+from crdtsync.hub.safety.identity import mix_ups
+from crdtsync.hub.safety.identity.checks import identify
+from crdtsync.hub.safety.privacy.columns import refused_blanks
+from crdtsync.hub.schema.ids.checks import problems as id_problems
+from crdtsync.hub.schema.ids.ranges.preview import Preview
+from crdtsync.hub.schema.triggers.advice import foresee
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.triggers.advice import foresee
 
 
 def check(

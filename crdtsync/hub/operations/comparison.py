@@ -13,14 +13,14 @@ from xxhash import xxh3_64_digest
 from crdtsync.hub.connector import Connector, Event
 from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.kit.spelling import plain_form
-from crdtsync.hub.links.edit import Version
-from crdtsync.hub.links.link import Link
 from crdtsync.hub.operations.listing import Known, Listed, Listing
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.operations.sides import Difference, Side
-from crdtsync.hub.records.merged import Merged
-from crdtsync.hub.records.places import Places
-from crdtsync.hub.records.work import Work
+from crdtsync.hub.store.links.edit import Version
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.records.merged import Merged
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 KEYS_AT_ONCE = 1000

@@ -7,12 +7,12 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from crdtsync.hub.gate.claims import Claims
-from crdtsync.hub.logs import cursors, metrics, verifications
-from crdtsync.hub.logs.change_log import ChangeLog
-from crdtsync.hub.logs.stats import Histogram
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import Row, instant
+from crdtsync.hub.safety.gate.claims import Claims
+from crdtsync.hub.store.logs import cursors, metrics, verifications
+from crdtsync.hub.store.logs.change_log import ChangeLog
+from crdtsync.hub.store.logs.stats import Histogram
 from crdtsync.hub.store.state import State
 
 FAILING = ("open", "fallback", "retrying")

@@ -10,14 +10,14 @@ from functools import cache, partial
 from itertools import islice
 from typing import Any, NamedTuple
 
-from crdtsync.hub.kept import pages
-from crdtsync.hub.logs import undo_log
-from crdtsync.hub.logs.change_log import ChangeLog, Entry
-from crdtsync.hub.merge.policies import UNDO
 from crdtsync.hub.operations import undo_kept
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import Row, instant, shown
 from crdtsync.hub.operations.selection import Selection, checked, entities_of
+from crdtsync.hub.safety.kept import pages
+from crdtsync.hub.stages.merge.policies import UNDO
+from crdtsync.hub.store.logs import undo_log
+from crdtsync.hub.store.logs.change_log import ChangeLog, Entry
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.state import State

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.reading import Row, backlog, wait_until
 from crdtsync.hub.operations.views import stored_letter
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import State
 
 COPY = "-copy"

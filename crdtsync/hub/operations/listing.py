@@ -15,13 +15,13 @@ import xxhash
 from msgspec.structs import replace
 
 from crdtsync.hub.connector import Connector, Event
-from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.kit.connector_faults import check_page, check_range
-from crdtsync.hub.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.partitions.keys import own_events
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.stages.partitions.keys import own_events
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.store.state import State
 
 JOINED_MAX = 500  # neighbouring ranges with no more records than this become one

@@ -9,7 +9,7 @@ from crdtsync import errors
 from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from crdtsync.hub.partitions.exchange import reachable_holders
+from crdtsync.hub.stages.partitions.exchange import reachable_holders
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import State
 

@@ -19,14 +19,6 @@ from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
-from crdtsync.hub.core.pages import Invalid, chunks
-from crdtsync.hub.gate import cascades
-from crdtsync.hub.gate.claims import Claims
-from crdtsync.hub.gate.policy import Harm, judge
-from crdtsync.hub.identity.checks import require_known
-from crdtsync.hub.ids.translator import connect
-from crdtsync.hub.logs import queues, verifications
-from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch, Vanished
 from crdtsync.hub.operations.description import check_key, describe
@@ -34,10 +26,18 @@ from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.listing import Listed, Listing
 from crdtsync.hub.operations.reading import Row, shown
 from crdtsync.hub.operations.sides import Difference, Side, sides_of
-from crdtsync.hub.partitions.layout import part_in
-from crdtsync.hub.privacy.screen import Withheld
+from crdtsync.hub.safety.gate import cascades
+from crdtsync.hub.safety.gate.claims import Claims
+from crdtsync.hub.safety.gate.policy import Harm, judge
+from crdtsync.hub.safety.identity.checks import require_known
+from crdtsync.hub.safety.privacy.screen import Withheld
+from crdtsync.hub.schema.ids.translator import connect
 from crdtsync.hub.spec import Entity, Flow, HubConfig
+from crdtsync.hub.stages.core.pages import Invalid, chunks
+from crdtsync.hub.stages.mapping.sameness import same
+from crdtsync.hub.stages.partitions.layout import part_in
 from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from datetime import UTC, date, datetime, time, timedelta
 
-from crdtsync.hub.logs import metrics
-from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.status import queue_sizes
+from crdtsync.hub.store.logs import metrics
+from crdtsync.hub.store.logs.stats import Totals
 from crdtsync.hub.store.state import State
 
 

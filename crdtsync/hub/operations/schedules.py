@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from crdtsync.hub.logs import runs
 from crdtsync.hub.operations.description import FlowInfo
 from crdtsync.hub.operations.health import FAILING
 from crdtsync.hub.operations.reading import Row, instant
+from crdtsync.hub.store.logs import runs
 from crdtsync.hub.store.state import State
 
 STATES = ("failed", "running", "due", "done")  # of a run; the worst partition counts

@@ -9,20 +9,20 @@ from collections.abc import Iterator
 from typing import Any, cast
 
 from crdtsync import errors
-from crdtsync.hub.gate.claims import WITHHELD
-from crdtsync.hub.identity.restores import OUTDATED
-from crdtsync.hub.logs import cursors, queues
-from crdtsync.hub.logs.cursors import Lag
-from crdtsync.hub.logs.runs import RUNS
-from crdtsync.hub.merge import level_conflicts
-from crdtsync.hub.merge.undated import UNDATED
 from crdtsync.hub.operations import health, schedules, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import ListedBucket, Row, backlog, instant
 from crdtsync.hub.runtime.roles import MERGE
+from crdtsync.hub.safety.gate.claims import WITHHELD
+from crdtsync.hub.safety.identity.restores import OUTDATED
+from crdtsync.hub.stages.merge import level_conflicts
+from crdtsync.hub.stages.merge.undated import UNDATED
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import cursors, queues
+from crdtsync.hub.store.logs.cursors import Lag
+from crdtsync.hub.store.logs.runs import RUNS
 from crdtsync.hub.store.state import Rows, State
 
 REDELIVERIES = state.ROOT + "redeliveries/"  # + flow: the size of its latest outbound backfill

@@ -10,10 +10,10 @@ from __future__ import annotations
 import re
 import sqlite3
 
-from crdtsync.hub.logs.change_log import Entry
-from crdtsync.hub.logs.event_log import EventLog, logged_at
-from crdtsync.hub.merge.policies import UNDO
 from crdtsync.hub.spec import STORE
+from crdtsync.hub.stages.merge.policies import UNDO
+from crdtsync.hub.store.logs.change_log import Entry
+from crdtsync.hub.store.logs.event_log import EventLog, logged_at
 from crdtsync.hub.store.state import State
 
 # A database's "insert", Debezium's "create", and topics such as "products/create" and "product.created".

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 
 from crdtsync.hub.config import derived
-from crdtsync.hub.logs import verifications
 from crdtsync.hub.operations import health, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import Rejected
@@ -13,6 +12,7 @@ from crdtsync.hub.operations.partitions import in_partition, partitions_with
 from crdtsync.hub.operations.reading import Row, wait_until
 from crdtsync.hub.spec import QUERY
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 from crdtsync.support.threads import ThreadPool
 

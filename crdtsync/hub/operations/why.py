@@ -10,21 +10,21 @@ from typing import TYPE_CHECKING
 from crdtsync import errors
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.config.derived import definition_with
-from crdtsync.hub.links.edit import ACCUMULATING, EXISTS
-from crdtsync.hub.merge.candidates import Editor, candidates_of
-from crdtsync.hub.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record
 from crdtsync.hub.operations.reading import Row, instant, is_key, shown
-from crdtsync.hub.privacy.lineage import closure
-from crdtsync.hub.records.ledger_reads import LONG_AGO
-from crdtsync.hub.records.merged import Merged, doubt_name
-from crdtsync.hub.records.record import Record
-from crdtsync.hub.records.work import Work
+from crdtsync.hub.safety.privacy.lineage import closure
 from crdtsync.hub.spec import QUERY, STORE, Field, location_field
+from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
+from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS
+from crdtsync.hub.store.records.ledger_reads import LONG_AGO
+from crdtsync.hub.store.records.merged import Merged, doubt_name
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import LinkInfo, State
 from crdtsync.query.descriptions import NAMES
 

@@ -10,24 +10,24 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from crdtsync.hub.commit.batches import REFUSED
-from crdtsync.hub.commit.followers import MapFollower
 from crdtsync.hub.config.derived import partitioned_sources
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kit.shares import Share
-from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.reading import chunks, record_keys
-from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.runtime import requests
 from crdtsync.hub.runtime.concurrency import Concurrency
+from crdtsync.hub.runtime.tasks.feeds import refresh_seconds
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
+from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
+from crdtsync.hub.safety.verification.budget import Budget
 from crdtsync.hub.spec import STORE
+from crdtsync.hub.stages.commit.batches import REFUSED
+from crdtsync.hub.stages.commit.followers import MapFollower
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.records.stored import load_published
 from crdtsync.hub.store.state import State
-from crdtsync.hub.tasks.feeds import refresh_seconds
-from crdtsync.hub.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.tasks.worker import WAKE, Worker, WorkerContext
-from crdtsync.hub.verification.budget import Budget
 
 if TYPE_CHECKING:
     from crdtsync import ChangeBatch, Consumer
@@ -63,7 +63,7 @@ def workers(pipeline: Pipeline, context: WorkerContext, exchange: Exchange | Non
         if pipeline.follows_links:  # otherwise every link is merged as it is written
             found.append(Worker(context, f"links/{entity}", partial(_follow_links, pipeline, entity), lane=LANE))
         if pipeline.config.entities[entity].sql:
-            from crdtsync.hub.derived.deriver import derive  # only a hub that has one loads the query's modules
+            from crdtsync.hub.stages.derived.deriver import derive  # only a hub that has one loads the query's modules
 
             found.append(Worker(context, f"derived/{entity}", partial(derive, pipeline, exchange, entity, budget)))
     if exchange is not None and pipeline.config.partition is not None:
@@ -76,7 +76,7 @@ def _outlets(pipeline: Pipeline, context: WorkerContext, exchange: Exchange) -> 
     file = pipeline.config.whole
     for name in file.entities:
         if pipeline.config.entities.keys() & partitioned_sources(file, name):
-            from crdtsync.hub.derived.outlet import serve
+            from crdtsync.hub.stages.derived.outlet import serve
 
             yield Worker(context, f"outlet/{name}", partial(serve, pipeline, exchange, name))
 

@@ -17,11 +17,11 @@ from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.outbound.first_copy import has_had_first_copy
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.outbound.first_copy import has_had_first_copy
 from crdtsync.hub.store import state
-from crdtsync.hub.tasks.steps import Steps
-from crdtsync.hub.tasks.worker import Worker, WorkerContext
 
 log = logging.getLogger("crdtsync.hub")
 

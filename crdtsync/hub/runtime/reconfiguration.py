@@ -11,14 +11,14 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.logs import change_starts, cursors, runs
-from crdtsync.hub.merge import doubted_counts, flow_conflicts, level_conflicts
-from crdtsync.hub.privacy import dependents
-from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import merging
+from crdtsync.hub.safety.privacy import dependents
 from crdtsync.hub.spec import Entity, HubConfig
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import change_starts, cursors, runs
+from crdtsync.hub.store.records.stored import read_published
 
 log = logging.getLogger("crdtsync.hub")
 

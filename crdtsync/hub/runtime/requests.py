@@ -7,23 +7,23 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from crdtsync.hub.core.pages import Invalid
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.edits import overlaps
-from crdtsync.hub.gate.claims import Claims
-from crdtsync.hub.kept import erasure
-from crdtsync.hub.links.edit import EXISTS
-from crdtsync.hub.logs import change_starts
-from crdtsync.hub.logs.event_log import EventLog
-from crdtsync.hub.merge import doubted_counts, flow_conflicts, level_conflicts
-from crdtsync.hub.merge.policies import RESOLUTION
-from crdtsync.hub.merge.publishing import publish
-from crdtsync.hub.records.merged import Merged, Winner
-from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import undoing
+from crdtsync.hub.runtime.tracing.context import TraceMark
+from crdtsync.hub.runtime.upkeep import pieces
+from crdtsync.hub.safety.gate.claims import Claims
+from crdtsync.hub.safety.kept import erasure
+from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.edits import overlaps
+from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts
+from crdtsync.hub.stages.merge.policies import RESOLUTION
+from crdtsync.hub.stages.merge.publishing import publish
 from crdtsync.hub.store import state
-from crdtsync.hub.tracing.context import TraceMark
-from crdtsync.hub.upkeep import pieces
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.logs import change_starts
+from crdtsync.hub.store.logs.event_log import EventLog
+from crdtsync.hub.store.records.merged import Merged, Winner
+from crdtsync.hub.store.records.work import Work
 
 log = logging.getLogger("crdtsync.hub")
 

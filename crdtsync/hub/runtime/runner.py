@@ -17,44 +17,44 @@ from crdtsync.hub.commerce.deliveries import extend
 from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config import added, load
 from crdtsync.hub.config.derived import held_systems
-from crdtsync.hub.core.layouts import Standing
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.gate.addresses import note_addresses
-from crdtsync.hub.gate.gatekeeper import Gatekeeper
-from crdtsync.hub.ids.new_references import note_new_references
-from crdtsync.hub.ids.origins import store_origins
-from crdtsync.hub.inbound.source import Source
-from crdtsync.hub.inbound.webhooks import WebhookApp
-from crdtsync.hub.kept.restorer import restorers
-from crdtsync.hub.logs import heartbeats
-from crdtsync.hub.logs.standbys import offer_confirmations
-from crdtsync.hub.logs.stats import Totals
-from crdtsync.hub.new_tables.watcher import MigrationWatcher
-from crdtsync.hub.outbound.flows import OutboundFlows
-from crdtsync.hub.outbound.ordered.joint import JointWriter
-from crdtsync.hub.partitions import layout
-from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.runtime import merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.coordination import coordination_for
 from crdtsync.hub.runtime.identities import expect_witnesses, with_guard
 from crdtsync.hub.runtime.partitions import PartitionHost, look_for_strays
 from crdtsync.hub.runtime.progress import copy_meters
 from crdtsync.hub.runtime.roles import MERGE, heartbeat_interval
+from crdtsync.hub.runtime.tasks.steps import Scheduler, Steps
+from crdtsync.hub.runtime.tasks.threads import Threads
+from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
+from crdtsync.hub.runtime.tracing.startup import spans_for
+from crdtsync.hub.runtime.upkeep import Upkeep
+from crdtsync.hub.safety.gate.addresses import note_addresses
+from crdtsync.hub.safety.gate.gatekeeper import Gatekeeper
+from crdtsync.hub.safety.kept.restorer import restorers
+from crdtsync.hub.safety.verification.budget import Budget
+from crdtsync.hub.safety.verification.verifier import Verifier
+from crdtsync.hub.schema.ids.new_references import note_new_references
+from crdtsync.hub.schema.ids.origins import store_origins
+from crdtsync.hub.schema.new_tables.watcher import MigrationWatcher
+from crdtsync.hub.schema.tables.describer import describers, publish_names
+from crdtsync.hub.schema.tables.keeper import with_table_keeper
+from crdtsync.hub.schema.tables.references import reference_watchers
+from crdtsync.hub.schema.tables.sequences import set_ranges, with_sequence_keeper
+from crdtsync.hub.schema.triggers.keeper import with_trigger_keeper
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.core.layouts import Standing
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.stages.inbound.webhooks import WebhookApp
+from crdtsync.hub.stages.outbound.flows import OutboundFlows
+from crdtsync.hub.stages.outbound.ordered.joint import JointWriter
+from crdtsync.hub.stages.partitions import layout
+from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import heartbeats
+from crdtsync.hub.store.logs.standbys import offer_confirmations
+from crdtsync.hub.store.logs.stats import Totals
 from crdtsync.hub.store.state import State
-from crdtsync.hub.tables.describer import describers, publish_names
-from crdtsync.hub.tables.keeper import with_table_keeper
-from crdtsync.hub.tables.references import reference_watchers
-from crdtsync.hub.tables.sequences import set_ranges, with_sequence_keeper
-from crdtsync.hub.tasks.steps import Scheduler, Steps
-from crdtsync.hub.tasks.threads import Threads
-from crdtsync.hub.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.tracing.startup import spans_for
-from crdtsync.hub.triggers.keeper import with_trigger_keeper
-from crdtsync.hub.upkeep import Upkeep
-from crdtsync.hub.verification.budget import Budget
-from crdtsync.hub.verification.verifier import Verifier
 
 if TYPE_CHECKING:
     from crdtsync import Node
@@ -365,7 +365,9 @@ class Hub:
             writer.has_record = self.partitions.has_record
             workers.append(writer)
         if self.partitions is not None and any(role in held_systems(self.config, name) for name in pipeline.mergers):
-            from crdtsync.hub.derived.holds import grant_holds  # only a hub that has a derived entity loads those
+            from crdtsync.hub.stages.derived.holds import (
+                grant_holds,  # only a hub that has a derived entity loads those
+            )
 
             job = partial(grant_holds, pipeline.state, self.partitions.exchange.cuts, role)
             workers.append(Worker(context, f"holds/{role}", job))

@@ -1,1 +1,11 @@
-"""How the hub keeps its state in the store: keys, encoding, large values, encryption, and the compiled routines."""
+"""The hub's state in the store.
+
+| module or folder | job                                                                |
+|------------------|--------------------------------------------------------------------|
+| `state`          | the keys of all rows, and access to them                           |
+| `codec`          | their encoding, for which `compiled` loads the compiled routines   |
+| `pieces`, `pii`  | large values, and the encryption of personal fields                |
+| `links`          | the sync state of one record in one system                         |
+| `records`        | a record with all its links, as the stages load and change it      |
+| `logs`           | what is kept beside the records: logs, queues and statistics       |
+"""

@@ -15,7 +15,7 @@ from crdtsync.hub import Connector, Hub, HubConfig, Seconds, parse, run
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.operations import description, views
-from crdtsync.hub.verification import verifier
+from crdtsync.hub.safety.verification import verifier
 from crdtsync.testing.connectors.fixtures import Item
 from crdtsync.testing.connectors.probe import Probe
 

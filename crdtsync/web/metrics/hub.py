@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 from prometheus_client.core import HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from crdtsync.hub.logs.stats import BOUNDS, Totals
 from crdtsync.hub.operations.health import FAILING
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.store.logs.stats import BOUNDS, Totals
 from crdtsync.web.metrics import definitions
 from crdtsync.web.metrics.collector import simple_families
 from crdtsync.web.metrics.definitions import COUNTER, GAUGE

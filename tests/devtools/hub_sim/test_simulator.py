@@ -18,7 +18,7 @@ from crdtsync.devtools.hub_sim.scenarios import ROTATION, SCENARIOS
 from crdtsync.devtools.hub_sim.shrink import shrink
 from crdtsync.devtools.sim.campaign import FAULT
 from crdtsync.devtools.sim.shrink import kind_of
-from crdtsync.hub.inbound.source import Source
+from crdtsync.hub.stages.inbound.source import Source
 
 PLANS, ORDERS, PLANS_IN_A_TEST = 300, 3, 5
 SEEDS = 1000  # among which the plans for a bug are sought

@@ -1,8 +1,8 @@
 """A hub with the source `erp`, and a flow that sends every change to `hook`.  Both systems are in memory."""
 
 from crdtsync.hub.connector import Event
-from crdtsync.hub.logs import cursors
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import cursors
 from tests.hub.helpers import flow, system, until
 
 HOOK = "hook.item"

@@ -9,16 +9,16 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result, Unavailable
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.logs.boundaries import Stamp
-from crdtsync.hub.logs.change_log import Change, ChangeLog
 from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.operations.sides import sides_of
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime import reconfiguration
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.logs.boundaries import Stamp
+from crdtsync.hub.store.logs.change_log import Change, ChangeLog
 from tests.hub.changes.support import HOOK, hub_file, put_statuses, read_all, sent, statuses
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, system, until

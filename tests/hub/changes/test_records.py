@@ -9,11 +9,11 @@ import pytest
 from crdtsync.errors import ConfigError
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.logs.change_log import ChangeLog
-from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.operations import actions
-from crdtsync.hub.outbound.changes import dues, images
+from crdtsync.hub.stages.mapping.large import RECORD_BYTES_MAX
+from crdtsync.hub.stages.outbound.changes import dues, images
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.change_log import ChangeLog
 from tests.hub.changes.support import HOOK, emit_page, hub_file, put_statuses, read_all, sent, statuses
 from tests.hub.helpers import flow, ready, rows, system, until
 

@@ -16,10 +16,10 @@ from cloudevents.core.v1.event import CloudEvent
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Request, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import sign
-from crdtsync.hub.links.link import Link
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.link import Link
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from tests.hub.connectors.messaging import (
     RETRY_SOON,

@@ -11,7 +11,7 @@ import pytest
 import crdtsync
 from crdtsync.hub.connectors.opensearch import indexes
 from crdtsync.hub.runtime import identities
-from crdtsync.hub.verification import verifier
+from crdtsync.hub.safety.verification import verifier
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.shopify_support import stand_in
 from tests.hub.connectors.test_woocommerce import table

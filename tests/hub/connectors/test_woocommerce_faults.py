@@ -9,7 +9,7 @@ import pytest
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.woocommerce import reader
 from crdtsync.hub.operations.reconcile import Reconciler
-from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store import state
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import connect, events_of, skus, table  # noqa: F401

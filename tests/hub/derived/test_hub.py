@@ -12,13 +12,13 @@ import pytest
 from crdtsync.cli.commands.hub.records import _why_lines
 from crdtsync.errors import ConfigError
 from crdtsync.hub import parse
-from crdtsync.hub.derived import records
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.records import edit
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.undo import plan
 from crdtsync.hub.operations.why import why
+from crdtsync.hub.stages.derived import records
 from tests.hub.derived.queries import QUERIES, TABLES, entity, from_scratch, random_change
 from tests.hub.helpers import flow, ready, system, until
 from tests.test_docs import fenced
@@ -159,7 +159,7 @@ def test_rows_that_cannot_be_records_hold_up_no_others(hub, systems):
 @pytest.mark.long
 @pytest.mark.threads
 def test_a_query_that_takes_long_degrades_the_status_and_can_be_stopped(hub, systems, monkeypatch):
-    monkeypatch.setattr("crdtsync.hub.derived.deriver.BEHIND_SECONDS", 0.1)
+    monkeypatch.setattr("crdtsync.hub.stages.derived.deriver.BEHIND_SECONDS", 0.1)
     lists = ", ".join(f"json_each(p.numbers) {name}" for name in "abcd")
     running = ready(
         hub(hub_file({"slow": (["id"], f"select p._key as id, count(*) as n from product p, {lists} group by 1")}))

@@ -66,7 +66,7 @@ def test_the_first_start_waits_for_the_backfills(hub, erp):
 
 
 def test_a_transaction_is_waited_for(hub, erp, monkeypatch):
-    monkeypatch.setattr("crdtsync.hub.derived.deriver.BEHIND_SECONDS", 0.1)
+    monkeypatch.setattr("crdtsync.hub.stages.derived.deriver.BEHIND_SECONDS", 0.1)
     erp.may_scan.set()
     running = ready(hub(hub_file()))
     until(lambda: "reorder:low" in running.node)
@@ -82,8 +82,8 @@ def test_a_transaction_is_waited_for(hub, erp, monkeypatch):
 
 
 def test_a_backlog_of_changes_is_read_before_anything_is_computed(hub, erp, monkeypatch):
-    monkeypatch.setattr("crdtsync.hub.derived.sources.RECORDS_AT_ONCE", 1)
-    monkeypatch.setattr("crdtsync.hub.derived.derivation.RECORDS_AT_ONCE", 1, raising=False)
+    monkeypatch.setattr("crdtsync.hub.stages.derived.sources.RECORDS_AT_ONCE", 1)
+    monkeypatch.setattr("crdtsync.hub.stages.derived.derivation.RECORDS_AT_ONCE", 1, raising=False)
     erp.may_scan.set()
     running = ready(hub(hub_file()))
     until(lambda: "reorder:low" in running.node)

@@ -3,11 +3,11 @@
 import pytest
 
 from crdtsync.cli.commands.hub.records import _reconcile_lines
-from crdtsync.hub.derived import records
-from crdtsync.hub.derived.sources import Source
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.runtime import merging
+from crdtsync.hub.stages.derived import records
+from crdtsync.hub.stages.derived.sources import Source
 from tests.hub.derived.test_hub import NAMES, delivered, hub_file
 from tests.hub.helpers import ready, until
 
@@ -56,8 +56,8 @@ def test_verify_repairs_and_counts_what_differs(damaged, systems):
 
 
 def test_a_regular_pass_repairs_it_unasked(damaged, monkeypatch):
-    monkeypatch.setattr("crdtsync.hub.derived.verification.EVERY", 0)
-    monkeypatch.setattr("crdtsync.hub.verification.budget.SHARE", 1)
+    monkeypatch.setattr("crdtsync.hub.stages.derived.verification.EVERY", 0)
+    monkeypatch.setattr("crdtsync.hub.safety.verification.budget.SHARE", 1)
     until(lambda: stored(damaged) == RIGHT)
 
 

@@ -99,7 +99,7 @@ def test_what_refuses_rows_comes_first_and_the_rest_after_the_first_copy(
     source, target = pair
     source.run(SHOP)
     with monkeypatch.context() as patch:
-        patch.setattr("crdtsync.hub.outbound.first_copy.FirstCopy.is_read", lambda _: False)
+        patch.setattr("crdtsync.hub.stages.outbound.first_copy.FirstCopy.is_read", lambda _: False)
         running = connect(source, target, options=["--two-way"])
         until(lambda: "orders" in names_in(target))
         assert names_in(source) - names_in(target) >= {"buyer", "by_tracking"}

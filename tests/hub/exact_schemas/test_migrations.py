@@ -9,8 +9,8 @@ from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.schema import reading
 from crdtsync.hub.connectors.postgres.schema.writing import holds_all_of
 from crdtsync.hub.connectors.postgres.settings import Settings
+from crdtsync.hub.schema.tables.copier import Copier
 from crdtsync.hub.store import state
-from crdtsync.hub.tables.copier import Copier
 from tests.hub.exact_schemas.dumps import await_same_schema
 from tests.hub.helpers import until
 from tests.hub.whole_databases.comparison import await_equal

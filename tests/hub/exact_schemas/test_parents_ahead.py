@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtsync.hub.gate.claims import CLAIMS
+from crdtsync.hub.safety.gate.claims import CLAIMS
 from tests.hub.whole_databases.databases import has, init
 
 pytestmark = pytest.mark.long
@@ -12,7 +12,7 @@ TABLE = "CREATE TABLE staff (id int PRIMARY KEY, name text, boss int REFERENCES 
 
 def test_a_parent_that_the_targets_trigger_has_changed_still_gets_changes(pair, hub, tmp_path, request, monkeypatch):
     monkeypatch.setattr(
-        "crdtsync.hub.outbound.ordered.window.CHANGES_MIN", 100
+        "crdtsync.hub.stages.outbound.ordered.window.CHANGES_MIN", 100
     )  # so the parent's window is a later one
     source, target = pair
     source.run(TABLE, "INSERT INTO staff SELECT n, 'Name ' || n, 1500 FROM generate_series(1, 1500) n")

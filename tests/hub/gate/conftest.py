@@ -1,7 +1,7 @@
 import pytest
 
-from crdtsync.hub.gate import review
-from crdtsync.hub.verification import budget, passes, verifier
+from crdtsync.hub.safety.gate import review
+from crdtsync.hub.safety.verification import budget, passes, verifier
 from tests.hub.gate.site import Site
 from tests.hub.whole_databases.conftest import database  # noqa: F401
 

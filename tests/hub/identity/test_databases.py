@@ -8,9 +8,9 @@ from contextlib import ExitStack
 import pytest
 
 import crdtsync
-from crdtsync.hub.identity import known
-from crdtsync.hub.identity.restores import RESTORED
 from crdtsync.hub.operations.check import check
+from crdtsync.hub.safety.identity import known
+from crdtsync.hub.safety.identity.restores import RESTORED
 from tests.hub.helpers import ready, until
 from tests.hub.identity.support import all_conflicts, confirm, conflicts, questions, until_healthy
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite, errors, hub_file, until_names

@@ -5,9 +5,9 @@ from contextlib import closing
 import pytest
 
 from crdtsync.hub.config.checks import connector_with_state
-from crdtsync.hub.identity.checks import doubt
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.safety.identity.checks import doubt
 from tests.hub.helpers import flow, ready, until
 from tests.hub.identity.support import all_conflicts, confirm, questions, server, until_healthy
 

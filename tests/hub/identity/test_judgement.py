@@ -3,9 +3,9 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from crdtsync.hub.identity.judgement import Use, judge
-from crdtsync.hub.identity.known import Known
 from crdtsync.hub.kit.identities import Identity, Mark
+from crdtsync.hub.safety.identity.judgement import Use, judge
+from crdtsync.hub.safety.identity.known import Known
 
 SOURCE, TARGET, CACHE = Use(True, False), Use(False, False), Use(False, True)
 

@@ -5,8 +5,8 @@ from itertools import product
 import pytest
 
 from crdtsync.hub.connector import Event
-from crdtsync.hub.ids import blocks, columns
 from crdtsync.hub.kit.packed import PackedEvent
+from crdtsync.hub.schema.ids import blocks, columns
 from crdtsync.hub.store import compiled
 from tests.hub.helpers import packed
 

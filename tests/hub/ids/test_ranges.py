@@ -3,9 +3,9 @@
 import pytest
 
 import crdtsync.hub
-from crdtsync.hub.ids.ranges.division import Claim, Division, Span
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.schema.ids.ranges.division import Claim, Division, Span
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import connect, database
 from tests.hub.whole_databases.databases import has, init, status_of
@@ -24,7 +24,7 @@ DJANGO_RESET = (
 
 @pytest.fixture(autouse=True)
 def quick_looks(monkeypatch):
-    monkeypatch.setattr("crdtsync.hub.tables.sequences.LOOK_SECONDS", 0.1)
+    monkeypatch.setattr("crdtsync.hub.schema.tables.sequences.LOOK_SECONDS", 0.1)
 
 
 @pytest.fixture

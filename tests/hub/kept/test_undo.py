@@ -6,10 +6,10 @@ from contextlib import closing
 import pytest
 
 from crdtsync.hub.connector import Write
-from crdtsync.hub.ids.translator import connect
-from crdtsync.hub.kept import pages
 from crdtsync.hub.operations import actions, verify
 from crdtsync.hub.operations.errors import NotFound
+from crdtsync.hub.safety.kept import pages
+from crdtsync.hub.schema.ids.translator import connect
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until

@@ -10,8 +10,8 @@ from crdtsync.devtools.ports import free_port
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.terms import token_after
-from crdtsync.hub.leases.coordinator import Lease
-from crdtsync.hub.leases.settings import coordinator_for
+from crdtsync.hub.runtime.leases.coordinator import Lease
+from crdtsync.hub.runtime.leases.settings import coordinator_for
 from tests.hub.leases.support import BOTH, NONE, await_roles, finding, flows, hub_file, in_etcd, reported, token, until
 from tests.hub.servers.etcd import Etcd
 from tests.hub.servers.relay import Relay
@@ -66,7 +66,9 @@ def test_nothing_runs_without_etcd_and_tokens_rise_in_a_new_one(etcd, hub, syste
     until(lambda: "No node runs the system erp" in reported(running, "problems"))
     assert "etcd cannot be used" in reported(running, "problems")
     before = token(running)
-    monkeypatch.setattr("crdtsync.hub.leases.keeper.token_after", partial(token_after, clock=StoppedWallClock()))
+    monkeypatch.setattr(
+        "crdtsync.hub.runtime.leases.keeper.token_after", partial(token_after, clock=StoppedWallClock())
+    )
     etcd.recreate()
     flows(systems, 2)
     until(lambda: token(running) > before)

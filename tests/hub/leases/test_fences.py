@@ -12,9 +12,9 @@ import pytest
 from crdtsync.hub import parse
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable, Write
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kit.terms import Term, TermOver, current_term
 from crdtsync.hub.runtime.coordination import ByMajority
+from crdtsync.hub.stages.core.pipeline import Pipeline
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite, hub_file
 from tests.hub.leases.support import until
 

@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from crdtsync.hub import parse
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.leases.coordinator import Session, View
 from crdtsync.hub.runtime.coordination import ByLeases, ByMajority
+from crdtsync.hub.runtime.leases.coordinator import Session, View
 from crdtsync.hub.runtime.roles import MERGE
+from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from tests.hub.helpers import until
 from tests.hub.leases.support import hub_file, in_etcd
@@ -40,7 +40,7 @@ def test_a_session_is_renewed_only_while_heartbeats_are_stored(crdtsync_cluster,
     coordinator = SimpleNamespace(renew=renewed.append, look=lambda: view)
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now, time=time.time)
     monkeypatch.setattr("crdtsync.hub.runtime.coordination.coordinator_for", lambda _: coordinator)
-    monkeypatch.setattr("crdtsync.hub.leases.keeper.time", clock)
+    monkeypatch.setattr("crdtsync.hub.runtime.leases.keeper.time", clock)
     store = Pipeline(node, config).state
     rule = ByLeases(store, config)
 

@@ -3,7 +3,7 @@
 import pytest
 
 from crdtsync.hub import Unavailable
-from crdtsync.hub.inbound.streams import PageReader
+from crdtsync.hub.stages.inbound.streams import PageReader
 from tests.hub.losses.site import execute, flow, rows
 
 LAMP = ("1", "Lamp", 10)

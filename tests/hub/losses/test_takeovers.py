@@ -8,8 +8,8 @@ import pytest
 
 from crdtsync import Node, errors
 from crdtsync.devtools.hub_sim.systems import Cache
-from crdtsync.hub.gate.gate import Gate
 from crdtsync.hub.kit.terms import Term
+from crdtsync.hub.safety.gate.gate import Gate
 from crdtsync.hub.store import state
 from tests.hub import helpers
 from tests.hub.losses.site import execute, flow, rows

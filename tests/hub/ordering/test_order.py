@@ -6,12 +6,12 @@ from contextlib import closing
 import psycopg2
 import pytest
 
-from crdtsync.hub.inbound.source import Source
-from crdtsync.hub.logs import cursors
 from crdtsync.hub.operations import actions, status
-from crdtsync.hub.outbound import dues, first_copy, flows
-from crdtsync.hub.outbound.loop import DeliveryLoop
-from crdtsync.hub.outbound.ordered import retries
+from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.stages.outbound import dues, first_copy, flows
+from crdtsync.hub.stages.outbound.loop import DeliveryLoop
+from crdtsync.hub.stages.outbound.ordered import retries
+from crdtsync.hub.store.logs import cursors
 from tests.hub.helpers import until
 from tests.hub.ordering.support import ORDERS, await_equal, hub_file, letters, series
 

@@ -5,15 +5,15 @@ import random
 import pytest
 
 from crdtsync.hub import Unavailable
-from crdtsync.hub.commit import batches
 from crdtsync.hub.connectors.postgres import replication
 from crdtsync.hub.connectors.sqlite import database as sqlite_database
-from crdtsync.hub.logs import boundaries, cursors
 from crdtsync.hub.operations import actions
-from crdtsync.hub.outbound import first_copy
-from crdtsync.hub.outbound.loop import DeliveryLoop
-from crdtsync.hub.outbound.ordered import finder, window
-from crdtsync.hub.outbound.ordered.transaction import Transaction
+from crdtsync.hub.stages.commit import batches
+from crdtsync.hub.stages.outbound import first_copy
+from crdtsync.hub.stages.outbound.loop import DeliveryLoop
+from crdtsync.hub.stages.outbound.ordered import finder, window
+from crdtsync.hub.stages.outbound.ordered.transaction import Transaction
+from crdtsync.hub.store.logs import boundaries, cursors
 from tests.hub.helpers import ready, until
 from tests.hub.ordering.support import ORDERS, await_equal, contents, hub_file, letters, series
 

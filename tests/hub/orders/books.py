@@ -5,9 +5,9 @@ from decimal import Decimal
 
 import crdtsync.hub
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state
 
 # By entity: its list, its other fields, and its amounts.

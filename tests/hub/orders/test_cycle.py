@@ -8,8 +8,8 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.hub.operations import check, reconcile, verify
-from crdtsync.hub.outbound.ordered import finder
-from crdtsync.hub.outbound.ordered.transaction import Transaction
+from crdtsync.hub.stages.outbound.ordered import finder
+from crdtsync.hub.stages.outbound.ordered.transaction import Transaction
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.orders.conftest import stocked
 from tests.hub.orders.cycle import DATABASES, HUB_FILE, OPENS_ACCOUNTS, eventually, hub_file, letters, shipped

@@ -9,10 +9,10 @@ import urllib3
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.connector import Event
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.operations import verify
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.intake import Intake
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, settle, system
 from tests.hub.orders.cycle import LIST_FLOW, eventually, letters

@@ -9,11 +9,11 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.hub.connector import Backlog, Event, Gap, Unavailable
-from crdtsync.hub.partitions.collector import Collector
-from crdtsync.hub.partitions.divider import DividedPage
-from crdtsync.hub.partitions.fetchers import DividedStream, Fetcher, is_shared
-from crdtsync.hub.partitions.layout import main_part, part_of
-from crdtsync.hub.partitions.parcels import Portion
+from crdtsync.hub.stages.partitions.collector import Collector
+from crdtsync.hub.stages.partitions.divider import DividedPage
+from crdtsync.hub.stages.partitions.fetchers import DividedStream, Fetcher, is_shared
+from crdtsync.hub.stages.partitions.layout import main_part, part_of
+from crdtsync.hub.stages.partitions.parcels import Portion
 from tests.hub.helpers import flow, until
 
 pytest.importorskip("confluent_kafka")

@@ -12,8 +12,8 @@ import pytest
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.operations import actions, status
-from crdtsync.hub.partitions.layout import buckets_by_partition
 from crdtsync.hub.runtime.runner import run_partitions
+from crdtsync.hub.stages.partitions.layout import buckets_by_partition
 from crdtsync.hub.store import state
 from tests.cli.running import started
 from tests.daemon.workers import test_processes as processes
@@ -27,7 +27,7 @@ from tests.system.integration.waiting import until
 
 # isort: split
 from crdtsync.hub.connectors.kafka.share_reader import ShareReader
-from crdtsync.hub.partitions.collector import _Progress
+from crdtsync.hub.stages.partitions.collector import _Progress
 
 # ruff: noqa: F811
 

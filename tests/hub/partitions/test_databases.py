@@ -8,8 +8,8 @@ import pytest
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.operations import actions, check, description, status, verify, why
-from crdtsync.hub.partitions.layout import buckets_by_partition
 from crdtsync.hub.runtime.runner import run_partitions
+from crdtsync.hub.stages.partitions.layout import buckets_by_partition
 from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long

@@ -8,14 +8,14 @@ import pytest
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.connector import Event, Page
-from crdtsync.hub.derived import holds, outlet
-from crdtsync.hub.inbound.partitioned import ParcelReader
 from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations import actions, status, verify, why
 from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.operations.reconcile import Reconciler
-from crdtsync.hub.partitions.layout import buckets_by_partition
 from crdtsync.hub.runtime.runner import run_partitions
+from crdtsync.hub.stages.derived import holds, outlet
+from crdtsync.hub.stages.inbound.partitioned import ParcelReader
+from crdtsync.hub.stages.partitions.layout import buckets_by_partition
 from crdtsync.hub.store import state
 from tests.hub.derived.queries import entity
 from tests.hub.derived.test_hub import said
@@ -70,8 +70,8 @@ def computed(hub, text):
 @pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgres", marks=LONG)])
 @pytest.mark.long
 def test_results_equal_those_of_the_source_database(database, hub, monkeypatch, kind):
-    monkeypatch.setattr("crdtsync.hub.derived.sources.RECORDS_AT_ONCE", 3)
-    monkeypatch.setattr("crdtsync.hub.derived.outlet.RECORDS_AT_ONCE", 3)
+    monkeypatch.setattr("crdtsync.hub.stages.derived.sources.RECORDS_AT_ONCE", 3)
+    monkeypatch.setattr("crdtsync.hub.stages.derived.outlet.RECORDS_AT_ONCE", 3)
     warehouse = Warehouse(database(kind), database(kind))
     for _ in range(1 if kind == "sqlite" else 3):
         running = hub(warehouse.file)
@@ -117,7 +117,7 @@ def test_a_partition_that_is_slow_with_its_page_deletes_nothing(crdtsync_cluster
         return take(self, parcel, worker)
 
     monkeypatch.setattr(ParcelReader, "_take", take_late)
-    monkeypatch.setattr("crdtsync.hub.derived.deriver.BEHIND_SECONDS", 0.5)
+    monkeypatch.setattr("crdtsync.hub.stages.derived.deriver.BEHIND_SECONDS", 0.5)
     created = Event("", {"id": new, "sku": key_in(0), "quantity": 1}, version=100)
     erp.log += [created, Event("", {"id": key_in(0)}, deleted=True, version=101)]  # in one page
     until(lambda: f"stock:{key_in(0)}" not in fast)

@@ -8,7 +8,7 @@ import pytest
 import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.kit.shares import partition_of
-from crdtsync.hub.partitions import layout
+from crdtsync.hub.stages.partitions import layout
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.helpers import flow, system, until

@@ -9,9 +9,9 @@ import crdtsync
 import crdtsync.hub
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.operations import actions, status
-from crdtsync.hub.partitions import dispatcher
-from crdtsync.hub.partitions.layout import buckets_by_partition
 from crdtsync.hub.runtime.runner import run_partitions
+from crdtsync.hub.stages.partitions import dispatcher
+from crdtsync.hub.stages.partitions.layout import buckets_by_partition
 from crdtsync.hub.store import state
 from tests.hub.fakes import Log
 from tests.hub.helpers import flow, system, until

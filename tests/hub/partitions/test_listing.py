@@ -17,8 +17,8 @@ from crdtsync.hub.connectors.sqlite import scanning
 from crdtsync.hub.kit import shares
 from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.operations import description, verify
-from crdtsync.hub.partitions.keys import own_events
-from crdtsync.hub.partitions.layout import part_of
+from crdtsync.hub.stages.partitions.keys import own_events
+from crdtsync.hub.stages.partitions.layout import part_of
 from tests.hub.ordering.conftest import MariaDB
 from tests.hub.partitions.test_databases import ALL, file, pair, until_equal
 

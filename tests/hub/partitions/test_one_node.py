@@ -9,7 +9,7 @@ from crdtsync.hub.connector import Event, Gap, Page
 from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations import actions, description, status, verify, why
 from crdtsync.hub.operations.partitions import partition_state
-from crdtsync.hub.partitions.parcels import Parcel
+from crdtsync.hub.stages.partitions.parcels import Parcel
 from crdtsync.hub.store import codec, state
 from tests.hub.helpers import flow, packed, system, until
 

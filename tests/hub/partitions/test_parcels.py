@@ -7,8 +7,8 @@ import threading
 import pytest
 
 from crdtsync.hub.connector import Event, Gap, Page
-from crdtsync.hub.partitions.dispatcher import _Courier
-from crdtsync.hub.partitions.parcels import JOINED_EVENTS_MAX, Parcel
+from crdtsync.hub.stages.partitions.dispatcher import _Courier
+from crdtsync.hub.stages.partitions.parcels import JOINED_EVENTS_MAX, Parcel
 
 
 def page(*ids, acknowledges=False, **fields):

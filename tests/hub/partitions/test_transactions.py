@@ -9,9 +9,9 @@ import pytest
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.operations import status
-from crdtsync.hub.partitions import remote
-from crdtsync.hub.partitions.layout import buckets_by_partition
 from crdtsync.hub.runtime.runner import run_partitions
+from crdtsync.hub.stages.partitions import remote
+from crdtsync.hub.stages.partitions.layout import buckets_by_partition
 from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long

@@ -6,11 +6,11 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.hub import Event
-from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.logs import queues
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import REREADS
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, until

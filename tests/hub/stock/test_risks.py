@@ -3,10 +3,10 @@
 import pytest
 
 import crdtsync.hub
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime import reconfiguration
+from crdtsync.hub.stages.core.pipeline import Pipeline
 
 FILE = """
 [entities.product.fields]

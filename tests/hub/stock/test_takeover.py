@@ -2,11 +2,11 @@
 
 import pytest
 
-from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.why import why
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import heartbeats
 from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite

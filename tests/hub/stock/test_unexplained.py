@@ -4,11 +4,11 @@ import pytest
 
 from crdtsync.hub import Result
 from crdtsync.hub.commerce.stock.account import ESTIMATES_MAX
-from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.why import why
+from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until

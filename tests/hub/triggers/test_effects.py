@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.stages.outbound.two_way import TwoWay
 from tests.cli.running import call
 from tests.hub.helpers import until
 from tests.hub.triggers.shops import (
@@ -197,8 +197,8 @@ def test_a_trigger_that_a_migration_adds_or_replaces_is_guarded_before_the_next_
     database, write_file, start, monkeypatch, kind
 ):
     for name in ("LOOK_SECONDS", "REST_SECONDS_MAX"):
-        monkeypatch.setattr(f"crdtsync.hub.triggers.keeper.{name}", 3600)
-    monkeypatch.setattr("crdtsync.hub.triggers.keeper.WRITE_REST_FACTOR", 0)  # whatever the machine's load
+        monkeypatch.setattr(f"crdtsync.hub.schema.triggers.keeper.{name}", 3600)
+    monkeypatch.setattr("crdtsync.hub.schema.triggers.keeper.WRITE_REST_FACTOR", 0)  # whatever the machine's load
     office, branch = shops(database, kind, kind)
     start(write_file(office, branch))
     has(branch, STOCK, [(100,)])

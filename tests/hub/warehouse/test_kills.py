@@ -12,8 +12,8 @@ import polars
 import pytest
 
 import crdtsync
-from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.operations.actions import forget
+from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.state import BACKFILLS, State
 from tests.cli.running import call, started
 from tests.hub.servers import sample

@@ -20,7 +20,7 @@ def database(request, tmp_path):
 @pytest.fixture
 def connect(hub, tmp_path, monkeypatch, request):
     """`connect(source, *targets)` runs `hub init`, and starts the file as it is.  Returns the hub."""
-    monkeypatch.setattr("crdtsync.hub.tables.keeper.LOOK_SECONDS_MAX", 0.2)
+    monkeypatch.setattr("crdtsync.hub.schema.tables.keeper.LOOK_SECONDS_MAX", 0.2)
 
     def start(source, *targets, options=()):
         done = init(tmp_path, source, *targets, options=options)

@@ -5,7 +5,7 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from crdtsync.hub.operations.verify import verify
-from crdtsync.hub.verification.passes import COMMIT_SLACK
+from crdtsync.hub.safety.verification.passes import COMMIT_SLACK
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.servers import mysql, postgres

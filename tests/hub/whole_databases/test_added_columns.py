@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.delivery import Delivery
 from tests.hub.clock import clock
 from tests.hub.whole_databases.copying import TWO_WAYS, become_equal
 from tests.hub.whole_databases.databases import has, status_of

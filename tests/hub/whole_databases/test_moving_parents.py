@@ -4,7 +4,7 @@ from contextlib import suppress
 
 import pytest
 
-from crdtsync.hub.outbound.moves import Mover
+from crdtsync.hub.stages.outbound.moves import Mover
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until

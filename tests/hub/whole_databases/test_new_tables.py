@@ -6,14 +6,14 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
-from crdtsync.hub.inbound.gaps import Gaps
-from crdtsync.hub.logs.change_log import ChangeLog
-from crdtsync.hub.new_tables.helper_tables import is_helper
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.plan import plan
 from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.schema.new_tables.helper_tables import is_helper
+from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.change_log import ChangeLog
 from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.helpers import until

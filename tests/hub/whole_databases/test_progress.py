@@ -11,8 +11,8 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors.sql import connector as sql_connector
 from crdtsync.hub.operations import actions, totals
 from crdtsync.hub.runtime.progress import Rows, Stage
+from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.store import state
-from crdtsync.hub.tasks.worker import Worker
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until
 from tests.hub.whole_databases.databases import has, init, status_of

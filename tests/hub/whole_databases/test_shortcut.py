@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from crdtsync.hub.inbound.express import Express
+from crdtsync.hub.stages.inbound.express import Express
 from crdtsync.hub.store import compiled
 from tests.hub.whole_databases.copying import become_equal, cases, databases  # noqa: F401
 

@@ -9,9 +9,9 @@ import pytest
 
 from crdtsync.access import guard_of
 from crdtsync.access.policy import Rule
-from crdtsync.hub.logs import verifications
-from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations import views
+from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.store.logs import verifications
 from crdtsync.testing import Cluster
 from crdtsync.web.server import serve_http
 from tests.web.console.tab import HOSTILE

@@ -10,7 +10,7 @@ COLUMNS = ("system", "table", "action", "rows")
 
 
 def effect_lines(effects: Sequence[Row], further_columns: Sequence[str] = ()) -> Iterator[str]:
-    """`effects` are `crdtsync.hub.gate.effects.Effect`s as dicts.  Each example of a change gets a line of its own."""
+    """`effects` are the gate's `Effect`s as dicts.  Each example of a change gets a line of its own."""
     columns, rows = (*COLUMNS, *further_columns, "examples"), []
     for effect in effects:
         examples = effect["examples"] if effect["action"] == "change" else [", ".join(effect["examples"])]

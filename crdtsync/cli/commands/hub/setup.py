@@ -113,8 +113,8 @@ def check(file: Path, offline: bool, spell_out: bool, output: str) -> int:
 
     Each finding names the line that it is about. Nothing is changed. The exit code is 1 if there is an error.
     """
-    from crdtsync.hub.new_tables.findings import check_new_tables
     from crdtsync.hub.operations.check import check as findings_of
+    from crdtsync.hub.schema.new_tables.findings import check_new_tables
 
     if spell_out:
         return _print_shorthands(file)

@@ -66,8 +66,8 @@ class HubWebhooks(Receiver):
 
     def checks(self, ids: range, expected: Callable[[int], Record]) -> list[Check]:
         """Kill the hub at once, restart it, and check that it processes every acknowledged webhook."""
-        from crdtsync.hub.logs import queues
         from crdtsync.hub.store import state
+        from crdtsync.hub.store.logs import queues
 
         self._hub.close()
         hub = self._hub = self._start()

@@ -19,10 +19,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from crdtsync.hub.core.pages import Arrival
-from crdtsync.hub.links.edit import Time, Version
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.pages import Arrival
 from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.links.edit import Time, Version
 
 STATES_MAX = 16  # of one version
 TIME_STEP = 0.001  # s between two states with the same time

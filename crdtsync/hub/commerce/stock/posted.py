@@ -7,9 +7,9 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from crdtsync.hub.links.edit import Time, Version
 from crdtsync.hub.spec import Flow, Movements
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import Time, Version
 
 
 class PostedLine(Struct, array_like=True):

@@ -25,8 +25,8 @@ from crdtsync.hub.connectors.opensearch.server import INDEX_ERRORS, PAGE, Server
 from crdtsync.hub.connectors.opensearch.settings import index_of
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.batching import chunks, within_size
+from crdtsync.hub.runtime.tracing.context import batch_headers
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.tracing.context import batch_headers
 
 OK = Result()
 ID_BYTES_MAX = 512  # a longer id fails the entire request

@@ -11,8 +11,8 @@ from typing import Any
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.redis.client import PAGE, Client, pack, pairs
+from crdtsync.hub.runtime.tracing import context
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.tracing import context
 
 KEY_FIELD = "key"
 CONSUMER = "hub"  # the same on every node, so that a node that takes over inherits the pending entries

@@ -7,10 +7,10 @@ from itertools import chain
 from crdtsync.hub.commerce.actions.planner import HELD, ActionPlanner
 from crdtsync.hub.commerce.actions.starts import note_starts, scanned_sources
 from crdtsync.hub.commerce.shops import is_action
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.operations.plan.targets import Writes
-from crdtsync.hub.outbound.first_copy import is_backfilled
-from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.outbound.first_copy import is_backfilled
+from crdtsync.hub.store.records.stored import load_published
 
 
 def prepare_actions(pipeline: Pipeline) -> set[str]:

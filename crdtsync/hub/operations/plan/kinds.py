@@ -8,9 +8,9 @@ from typing import Any
 
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.catalogue import Catalogue, ObjectId, SchemaObject
-from crdtsync.hub.tables.choice import Scope
-from crdtsync.hub.tables.closest import detailed, without_triggers
-from crdtsync.hub.tables.likeness import Likeness
+from crdtsync.hub.schema.tables.choice import Scope
+from crdtsync.hub.schema.tables.closest import detailed, without_triggers
+from crdtsync.hub.schema.tables.likeness import Likeness
 
 Row = dict[str, Any]
 

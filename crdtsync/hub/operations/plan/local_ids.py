@@ -11,10 +11,10 @@ from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.ids.existing import Result, TemporaryPairs
-from crdtsync.hub.ids.matching import Tally
-from crdtsync.hub.ids.pairs import Pair, Pairs
-from crdtsync.hub.ids.tables import Tables
+from crdtsync.hub.schema.ids.existing import Result, TemporaryPairs
+from crdtsync.hub.schema.ids.matching import Tally
+from crdtsync.hub.schema.ids.pairs import Pair, Pairs
+from crdtsync.hub.schema.ids.tables import Tables
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.state import State
 

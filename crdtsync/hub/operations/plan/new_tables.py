@@ -8,8 +8,8 @@ from contextlib import closing, suppress
 from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.identity.checks import require_known
-from crdtsync.hub.new_tables.review import Review
+from crdtsync.hub.safety.identity.checks import require_known
+from crdtsync.hub.schema.new_tables.review import Review
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.state import State
 

@@ -10,11 +10,11 @@ from typing import Literal
 import msgspec
 
 from crdtsync.hub.commerce.shops import is_shop
-from crdtsync.hub.gate.effects import Action, Effect
-from crdtsync.hub.merge.flow_conflicts import Kind
 from crdtsync.hub.operations.comparison import KeySet
 from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.safety.gate.effects import Action, Effect
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.stages.merge.flow_conflicts import Kind
 
 ACTIONS: tuple[Action, ...] = ("create", "change", "delete")
 

@@ -12,13 +12,6 @@ from crdtsync.errors import CrdtsyncError
 from crdtsync.hub.commerce import shops
 from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.gate.addresses import note_addresses
-from crdtsync.hub.identity.checks import doubt
-from crdtsync.hub.ids import apis, doubts
-from crdtsync.hub.ids.origins import store_origins
-from crdtsync.hub.ids.ranges.preview import Preview
-from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations.plan.actions import Actions, prepare_actions
 from crdtsync.hub.operations.plan.new_tables import with_new_tables
 from crdtsync.hub.operations.plan.outcome import Outcome, Question
@@ -29,11 +22,18 @@ from crdtsync.hub.operations.plan.targets import Messages, OneWayWrites, TwoWayW
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.sides import Target, sides_of
 from crdtsync.hub.runtime import reconfiguration
+from crdtsync.hub.runtime.tasks.worker import message_for
+from crdtsync.hub.safety.gate.addresses import note_addresses
+from crdtsync.hub.safety.identity.checks import doubt
+from crdtsync.hub.schema.ids import apis, doubts
+from crdtsync.hub.schema.ids.origins import store_origins
+from crdtsync.hub.schema.ids.ranges.preview import Preview
+from crdtsync.hub.schema.tables.describer import describe_tables, model_flows
+from crdtsync.hub.schema.triggers.advice import foresee
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.store import state
-from crdtsync.hub.tables.describer import describe_tables, model_flows
-from crdtsync.hub.tasks.worker import message_for
-from crdtsync.hub.triggers.advice import foresee
 
 
 def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done, total: None) -> Row:

@@ -10,14 +10,14 @@ from typing import Any
 import crdtsync
 from crdtsync.errors import BucketNotHeld
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.kit.json_null import as_none
-from crdtsync.hub.logs import boundaries, copies, cursors
 from crdtsync.hub.operations.description import FlowInfo, describe
-from crdtsync.hub.records.merged import VERSION_STEP, Published, next_version
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.core.pages import chunks
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import boundaries, copies, cursors
+from crdtsync.hub.store.records.merged import VERSION_STEP, Published, next_version
 from crdtsync.hub.store.state import State
 
 # Logs that a plan does not need, and what points into them.  It reads tables whole, so no transaction stays open.

@@ -9,26 +9,26 @@ from itertools import chain
 
 from crdtsync.hub.config.derived import fingerprint, sources_of
 from crdtsync.hub.connector import Event
-from crdtsync.hub.core.pages import Origin, chunks
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.derived.derivation import Derivation
-from crdtsync.hub.gate import addresses, allowances, preview
-from crdtsync.hub.gate.policy import Harm, judge
-from crdtsync.hub.inbound.backfills import Backfills
-from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.inbound.remapping import remap_links
 from crdtsync.hub.kit.connector_faults import check_page
-from crdtsync.hub.logs import verifications
-from crdtsync.hub.merge.flow_conflicts import Kind, open_conflicts_of
-from crdtsync.hub.merge.service_edits import comparable
 from crdtsync.hub.operations.comparison import Comparison, Vanished
 from crdtsync.hub.operations.plan.outcome import Outcome, Question
 from crdtsync.hub.operations.plan.scratch import Previous
 from crdtsync.hub.operations.plan.systems import ReadOnly
 from crdtsync.hub.operations.reading import is_key, record_keys
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.safety.gate import addresses, allowances, preview
+from crdtsync.hub.safety.gate.policy import Harm, judge
+from crdtsync.hub.stages.core.pages import Origin, chunks
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.derived.derivation import Derivation
+from crdtsync.hub.stages.inbound.backfills import Backfills
+from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.inbound.remapping import remap_links
+from crdtsync.hub.stages.merge.flow_conflicts import Kind, open_conflicts_of
+from crdtsync.hub.stages.merge.service_edits import comparable
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.records.stored import load_published
 
 Progress = Callable[[str, int, int | None], None]  # a flow's name, the rows that were read, and their total if known
 

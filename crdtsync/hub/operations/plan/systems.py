@@ -13,19 +13,19 @@ from crdtsync.hub.config.ids import holds_rows, id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Event, Page, Write
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.ids import apis
-from crdtsync.hub.ids.reading import Reader
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.operations.plan import kinds
 from crdtsync.hub.operations.plan.local_ids import PlannedTables
+from crdtsync.hub.schema.ids import apis
+from crdtsync.hub.schema.ids.reading import Reader
+from crdtsync.hub.schema.tables import declared
+from crdtsync.hub.schema.tables.choice import Scope
+from crdtsync.hub.schema.tables.copier import Copier
+from crdtsync.hub.schema.tables.differences import Differences
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
-from crdtsync.hub.tables import declared
-from crdtsync.hub.tables.choice import Scope
-from crdtsync.hub.tables.copier import Copier
-from crdtsync.hub.tables.differences import Differences
-from crdtsync.hub.tables.known import Known
-from crdtsync.hub.tables.likeness import Likeness
 
 
 class ReadOnly(Connector):

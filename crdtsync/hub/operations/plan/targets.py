@@ -9,14 +9,6 @@ from typing import Literal
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Write
-from crdtsync.hub.core.pages import Item, chunks
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.gate import cascades
-from crdtsync.hub.gate.claims import Claim, Claims, Survey
-from crdtsync.hub.gate.effects import change_example
-from crdtsync.hub.gate.policy import CHANGED_QUERY, Cause, Harm, judge
-from crdtsync.hub.links.edit import fields_of
-from crdtsync.hub.mapping.sameness import is_stored_form, same
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch
 from crdtsync.hub.operations.plan.outcome import Effects, Outcome, Question
 from crdtsync.hub.operations.plan.scratch import Previous
@@ -24,11 +16,19 @@ from crdtsync.hub.operations.plan.sources import Progress
 from crdtsync.hub.operations.plan.systems import ReadOnly
 from crdtsync.hub.operations.reading import record_keys
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.outbound.one_way import OneWay
-from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.privacy.screen import Withheld
-from crdtsync.hub.records.merged import Published
-from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.safety.gate import cascades
+from crdtsync.hub.safety.gate.claims import Claim, Claims, Survey
+from crdtsync.hub.safety.gate.effects import change_example
+from crdtsync.hub.safety.gate.policy import CHANGED_QUERY, Cause, Harm, judge
+from crdtsync.hub.safety.privacy.screen import Withheld
+from crdtsync.hub.stages.core.pages import Item, chunks
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.mapping.sameness import is_stored_form, same
+from crdtsync.hub.stages.outbound.one_way import OneWay
+from crdtsync.hub.stages.outbound.two_way import TwoWay
+from crdtsync.hub.store.links.edit import fields_of
+from crdtsync.hub.store.records.merged import Published
+from crdtsync.hub.store.records.stored import load_published
 
 # Writes wait or pass together if they have the same cause, or follow from the answer to the same question.
 Group = Cause | Question | Literal["existing"]

@@ -15,5 +15,5 @@
 | `shops`      | the file for a shop, which has a `[shop]` section                 |
 | `draft`      | runs these steps                                                  |
 
-A running hub applies the same rules to the tables that a source gains: see `hub/new_tables`.
+A running hub applies the same rules to the tables that a source gains: see `hub/schema/new_tables`.
 """

@@ -9,14 +9,14 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.ids.existing import Database, compare_by_key
-from crdtsync.hub.ids.matching import Tally
 from crdtsync.hub.operations.plan.scratch import scratch_copy
 from crdtsync.hub.operations.plan.systems import Systems
 from crdtsync.hub.operations.setup import entities
 from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.names import listed
 from crdtsync.hub.operations.setup.targets import Target
+from crdtsync.hub.schema.ids.existing import Database, compare_by_key
+from crdtsync.hub.schema.ids.matching import Tally
 from crdtsync.hub.spec import HubConfig
 
 Tallies = dict[str, Tally]  # of one target, by entity.  A table that is empty on either side has none

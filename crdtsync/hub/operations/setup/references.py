@@ -6,12 +6,12 @@ from collections.abc import Container, Iterator, Sequence
 from typing import Any
 
 from crdtsync.hub.connectors.numbering import Numbering
-from crdtsync.hub.ids.keys import as_id
-from crdtsync.hub.ids.types import TableNames, type_names
-from crdtsync.hub.ids.undeclared import Undeclared, is_suspect, undeclared_references
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.operations.setup import entities
 from crdtsync.hub.operations.setup.entities import Subject
+from crdtsync.hub.schema.ids.keys import as_id
+from crdtsync.hub.schema.ids.types import TableNames, type_names
+from crdtsync.hub.schema.ids.undeclared import Undeclared, is_suspect, undeclared_references
 from crdtsync.hub.spec import LooseKey
 
 SAMPLE = 1000  # different values of a column

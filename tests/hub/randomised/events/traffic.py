@@ -2,7 +2,7 @@
 
 import time
 
-from crdtsync.hub.new_tables.review import QUIET_SECONDS
+from crdtsync.hub.schema.new_tables.review import QUIET_SECONDS
 from tests.hub.randomised import writes
 from tests.hub.randomised.events.registry import event
 from tests.hub.randomised.setups import POSTGRES

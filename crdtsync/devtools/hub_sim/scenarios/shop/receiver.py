@@ -8,7 +8,7 @@ from unittest import mock
 
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub import Hub
-from crdtsync.hub.inbound import webhooks
+from crdtsync.hub.stages.inbound import webhooks
 from crdtsync.testing.webhooks import Message
 
 

@@ -1,0 +1,37 @@
+"""Lets a task wait for changes in the store without blocking its lane."""
+
+from __future__ import annotations
+
+from crdtsync.hub.runtime.tasks.steps import Signal
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store.state import State
+
+REFRESH_MIN, REFRESH_MAX = 0.2, 30.0  # s
+REFRESH_PER_ENTITY = 0.1  # s, beyond the first few
+FEW_ENTITIES = 5
+
+
+def refresh_seconds(config: HubConfig) -> float:
+    """How often an idle consumer is read, so that it moves past the changes that it ignores and those of other keys.
+
+    All consumers together are read about as often, however many entities there are.
+    """
+    return min(max(REFRESH_PER_ENTITY * (len(config.entities) - FEW_ENTITIES), REFRESH_MIN), REFRESH_MAX)
+
+
+class Changes:
+    """Sets a signal when a row under a prefix changes."""
+
+    def __init__(self, store: State, prefix: str, signal: Signal, bucket: str = "") -> None:
+        self._watcher = store.node.watch(prefix, bucket=bucket or store.name, values=False)
+        self._watcher.wake, self._skipped = signal.set, len(prefix)
+
+    def take(self) -> list[str]:
+        """The keys that have changed since the last call, without the prefix."""
+        keys = []
+        while self._watcher.ready and (change := self._watcher.next(timeout=0)) is not None:
+            keys.append(change.key[self._skipped :])
+        return keys
+
+    def close(self) -> None:
+        self._watcher.close()

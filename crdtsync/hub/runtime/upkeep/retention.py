@@ -1,0 +1,160 @@
+"""Applies `[hub.retention]`.  Rows are searched without the pipeline's lock, and changed under it in small slices."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from operator import itemgetter
+from typing import Any
+
+from crdtsync.hub.operations.reading import chunks, record_keys
+from crdtsync.hub.runtime.tasks.feeds import refresh_seconds
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import Job, Worker
+from crdtsync.hub.safety.kept import jobs, pages
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.outbound.backlog import entities_with_row_readers
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import cursors, metrics, undo_log
+from crdtsync.hub.store.logs.event_log import EventLog
+from crdtsync.hub.store.records.stored import read_merged
+
+log = logging.getLogger("crdtsync.hub")
+
+SLICE = 100
+REST = 0.005  # s between slices
+INTERVAL_MIN = 0.2
+ABSENCE_MARGIN = 3600  # s before a member went out of reach, from which its movements may be unreplicated
+
+
+class Retainer:
+    def __init__(self, pipeline: Pipeline) -> None:
+        self._pipeline, self._store, self._keep = pipeline, pipeline.state, pipeline.config.hub.retention
+        keep = self._keep
+        # Each sweep runs ten times within its period, and at least this often.
+        self._intervals: dict[Job, float] = {
+            self._events: min(keep.events / 10, 60),
+            self._changes: min(keep.changes / 10, max(5, 2 * refresh_seconds(pipeline.config))),
+            self._undos: min(keep.changes / 10, 3600),
+            self._kept_rows: min(keep.changes / 10, 60),
+            self._metrics: min(keep.metrics / 10, 3600),
+            self._conflicts: min(keep.conflicts / 10, 3600),
+            self._movements: min(keep.movements / 10, 6 * 3600),
+        }
+        if keep.dead_letters:
+            self._intervals[self._dead_letters] = min(keep.dead_letters / 10, 3600)
+        self._due = dict.fromkeys(self._intervals, 0.0)
+
+    def run(self, worker: Worker) -> Steps[None]:
+        for sweep, interval in self._intervals.items():
+            if self._pipeline.clock.monotonic() >= self._due[sweep] and not worker.stopping:
+                # It comes first, so that a sweep which fails holds up no other.
+                self._due[sweep] = worker.clock.monotonic() + max(interval, INTERVAL_MIN)
+                yield from sweep(worker) or ()
+        worker.succeeded()
+        yield min(self._due.values()) - self._pipeline.clock.monotonic()
+
+    def _events(self, worker: Worker) -> None:
+        EventLog(self._store, self._keep.event_ids).trim(self._keep.events, self._keep.events_max)
+
+    def _changes(self, worker: Worker) -> None:
+        change_log = self._pipeline.change_log
+        for keys in chunks(
+            change_log.expired(self._pipeline.clock.time() - self._keep.changes, self._keep.changes_bytes_max), SLICE
+        ):
+            with self._pipeline.lock:  # an erasure must not write a removed page back
+                change_log.remove(keys)
+            if worker.stopping:
+                return
+        self._segments()
+
+    def _segments(self) -> None:
+        """A segment's end tells a flow that it has missed pages.  So it stays for every flow that may need that."""
+        change_log, without_cursor = (
+            self._pipeline.change_log,
+            entities_with_row_readers(self._store, self._pipeline.routes),
+        )
+        readers = cursors.load_all(self._store).values()
+        for entity, segment, end in change_log.segments():
+            unread = any(cursor.entity == entity and cursor.unread(segment, end) for cursor in readers)
+            if not unread and entity not in without_cursor:
+                with self._pipeline.lock:
+                    change_log.drop_if_empty(entity, segment, end)
+
+    def _undos(self, worker: Worker) -> Steps[None]:
+        for prefix in (undo_log.REQUESTS, undo_log.OUTCOMES):
+            yield from self._expire(worker, prefix, undo_log.time_of, self._pipeline.clock.time() - self._keep.changes)
+        jobs.expire(self._store, self._pipeline.clock.time() - self._keep.changes)
+
+    def _kept_rows(self, worker: Worker) -> None:
+        cutoff = self._pipeline.clock.time() - self._keep.changes
+        expired = pages.expired(self._store, cutoff, self._keep.changes_bytes_max)
+        if any(name.time >= cutoff and not name.follows for name in expired):
+            log.warning(
+                "Rows that the hub has overwritten or deleted on its own initiative are dropped early, so an undo "
+                "cannot put them back. Raise changes_bytes_max in [hub.retention] to keep more."
+            )
+        for some in chunks(expired, SLICE):
+            with self._pipeline.lock:  # as for the change log
+                pages.remove(self._store, some)
+            if worker.stopping:
+                return
+
+    def _metrics(self, worker: Worker) -> None:
+        logs, cutoff = self._store.logs, self._pipeline.clock.time() - self._keep.metrics - 60
+        keys = logs.bucket.keys(state.METRICS)
+        logs.delete_all(key for key in keys if metrics.minute_of(key.removeprefix(state.METRICS)) < cutoff)
+
+    def _conflicts(self, worker: Worker) -> Steps[None]:
+        closed_before = self._pipeline.clock.time() - self._keep.conflicts
+        yield from self._expire(worker, state.CLOSED_CONFLICTS, itemgetter("closed"), closed_before)
+
+    def _dead_letters(self, worker: Worker) -> Steps[None]:
+        cutoff = self._pipeline.clock.time() - self._keep.dead_letters
+        if count := (yield from self._expire(worker, state.DEAD_LETTERS, itemgetter("time"), cutoff)):
+            log.warning("Dead letters dropped because they are older than retention.dead_letters: %d", count)
+
+    def _expire(self, worker: Worker, prefix: str, time_of: Callable[[Any], float], cutoff: float) -> Steps[int]:
+        """Delete the rows whose time is before the cutoff.  Returns their number."""
+        rows, count = self._store.rows, 0
+        for some in chunks(rows.items(prefix), SLICE):
+            if old := [prefix + name for name, row in some if time_of(row) < cutoff]:
+                with self._pipeline.lock:
+                    old = [key for key in old if (row := rows.get(key)) and time_of(row) < cutoff]
+                    rows.delete_all(old)
+                count += len(old)
+            yield REST
+            if worker.stopping:
+                break
+        return count
+
+    def _movements(self, worker: Worker) -> Steps[None]:
+        """Ledgers first: a document that is forgotten while its movements still count could be posted twice."""
+        entities = {
+            name: merger.fields.stored_ledgers
+            for name, merger in self._pipeline.mergers.items()
+            if merger.fields.ledgers
+        }
+        cutoff = self._pipeline.clock.time() - max(self._keep.movements, self._longest_absence() if entities else 0)
+        for entity, ledgers in entities.items():
+            for keys in chunks(record_keys(self._store, entity), SLICE):
+                for key in keys:
+                    self._fold(entity, key, ledgers, cutoff)
+                yield REST
+                if worker.stopping:
+                    return
+        yield from self._expire(worker, state.DOCUMENTS, self._pipeline.config.extension.posted_at, cutoff)
+
+    def _longest_absence(self) -> float:
+        """A till that is offline has movements that folding would supersede."""
+        members = self._store.node.status()["members"].values()
+        absences = [m["absent"] for m in members if m["state"] == "member" and m["absent"] is not None]
+        return max(absences) + ABSENCE_MARGIN if absences else 0
+
+    def _fold(self, entity: str, key: str, ledgers: frozenset[str], cutoff: float) -> None:
+        bucket = self._store.bucket
+        with self._pipeline.lock:
+            merged = read_merged(bucket.lwwregister(state.merged_prefix(entity) + key).value)
+            # Folding writes a count, which would pass for the opening count of a ledger that has had none.
+            for name in ledgers & merged.winners.keys() if merged.exists and cutoff > 0 else ():
+                bucket.map(f"{entity}:{key}").ledger(name).fold(cutoff)

@@ -1,0 +1,220 @@
+"""Checks each connection of a running hub to one system, and acts on what it finds."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable
+from contextlib import closing, suppress
+
+from msgspec.structs import replace
+
+from crdtsync.hub.config.checks import connector_with_state
+from crdtsync.hub.config.ids import id_columns
+from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.kit.identities import Identity, Mark
+from crdtsync.hub.safety.gate.claims import Claims
+from crdtsync.hub.safety.identity import checks, judgement, known, restores
+from crdtsync.hub.safety.identity.judgement import Verdict
+from crdtsync.hub.safety.identity.known import Known
+from crdtsync.hub.safety.identity.questions import Question
+from crdtsync.hub.safety.identity.witnesses import Witnesses
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import heartbeats
+from crdtsync.hub.store.logs.verifications import GapKind
+
+log = logging.getLogger("crdtsync.hub")
+
+QUOTA_SECONDS = 60.0  # for which one look serves all tasks, where requests use up a quota
+RELOAD_SECONDS = 60.0  # for which a database that has lost its mark gets none, if its ids can do without
+REFUSED_SECONDS = 600.0  # before a mark is offered again to a system that has refused one
+
+
+class InDoubt(Unavailable):
+    """Another system answers at the address than the one that the hub knows."""
+
+
+class Guard:
+    """For one term of a system's role.  All its tasks share it."""
+
+    def __init__(
+        self,
+        pipeline: Pipeline,
+        witnesses: Witnesses,
+        system: str,
+        note_move: Callable[[], None],
+        note_restart: Callable[[], None],
+    ) -> None:
+        """`note_move` is called when the system has moved, and has brought the hub's latest mark.
+
+        `note_restart` is called when its server has restarted, or another one has taken over.
+        """
+        self._pipeline, self._store, self._system, self._note_move = pipeline, pipeline.state, system, note_move
+        self._note_restart = note_restart
+        self._witnesses, self._flows = witnesses, pipeline.config.flows_of(system)
+        self._question = Question(self._store, pipeline.config, system)
+        self._lock = threading.Lock()  # for whatever changes `Known` or the mark
+        self._passed_at: float | None = None  # by the monotonic clock; None before the first time
+        self._reserved_at: float | None = None  # when the counter of the next mark was stored
+        self._is_mark_due = True
+        self._no_mark_before = 0.0  # by the monotonic clock
+        self.doubt = ""  # while there is one, no task may use the system
+
+    def admit(self, connector: Connector, *, has_failed: bool) -> None:
+        """Call it before a new connector is used.  Raises InDoubt, and Unavailable if the system does not answer."""
+        self.require_no_doubt()
+        is_recent = self._passed_at is not None and self._pipeline.clock.monotonic() < self._passed_at + QUOTA_SECONDS
+        if connector.scans_cheaply or has_failed or not is_recent:
+            self.check(connector)
+
+    def require_no_doubt(self) -> None:
+        if doubt := self.doubt:
+            raise InDoubt(doubt)
+
+    def check(self, connector: Connector) -> None:
+        """Like `admit`, but it always asks the system, and so can end a doubt."""
+        try:
+            if not self._is_unchanged(connector) or self._passed_at is None or self.doubt:
+                with self._lock:
+                    self._settle(connector)
+                    self._passed_at = self._pipeline.clock.monotonic()
+        except InDoubt:
+            raise
+        except Unavailable:
+            self._note_failure()
+            raise
+        self._passed_at = self._pipeline.clock.monotonic()
+
+    def _is_unchanged(self, connector: Connector) -> bool:
+        """The usual case.  It takes no lock, so that the tasks do not wait for each other to connect."""
+        before, found = known.load(self._store, self._system), checks.identify(connector)
+        return found is None or (before is not None and before.updated(found) == before)
+
+    def _note_failure(self) -> None:
+        """A standby that takes over from a server that has failed is no clone, whenever it was promoted."""
+        if self._passed_at is not None and not self.doubt:
+            with self._lock:
+                if (before := known.load(self._store, self._system)) is not None and before.busy:
+                    known.save(self._store, self._system, replace(before, busy=0))
+
+    # -- what the system is
+
+    def _settle(self, connector: Connector) -> None:
+        before, found = known.load(self._store, self._system), checks.identify(connector)
+        if found is None:
+            self._witnesses.heard(self._system, has_mark=False)
+            return
+        verdict = checks.verdict_on(self._store, connector, before, found)
+        if before is None and verdict.kind != "doubt":
+            verdict = self._judge_by_former_names(found) or self._judge_by_other_positions(found)
+        if verdict.kind == "doubt" and not self._question.is_confirmed(found):
+            reason = self._pipeline.config.redact(checks.explain(self._system, verdict.reason))
+            conflict = self._question.ask(found, reason, is_renamed=verdict.is_renamed)
+            self.doubt = f"{reason} See: crdtsync hub conflicts show {conflict}"
+            raise InDoubt(self.doubt)
+        # The consequences are stored first, so that a crash in between only repeats them.
+        self._note_consequences(before or Known.new(self._pipeline.clock.random), found, verdict)
+        after = (before or Known.new(self._pipeline.clock.random)).updated(found)
+        if before is not None and (after.instance, after.history) != (before.instance, before.history):
+            self._note_restart()
+        if after != before:
+            known.save(self._store, self._system, after)
+        self._question.withdraw(f"The known {self._system} answers again.")
+        self._witnesses.heard(self._system, has_mark=bool(after.left))
+        if verdict.kind in ("doubt", "successor"):
+            self._no_mark_before = 0
+        self._is_mark_due |= verdict.kind != "same" or after.counter != (before or after).counter
+        # A dump that is being loaded brings the table of marks, and fails if the hub has created that meanwhile.
+        may_be_loading = verdict.kind == "went back" and not (after.left or connector.keeps_only_copies)
+        if may_be_loading and found.ids and found.are_ids_unique:
+            self._no_mark_before = self._pipeline.clock.monotonic() + RELOAD_SECONDS
+        if self._is_mark_due and not (may_be_loading and found.is_empty):
+            self._leave_mark(connector)
+        self._is_mark_due, self.doubt = False, ""
+
+    def _judge_by_former_names(self, found: Identity) -> Verdict | None:
+        """With local ids, the keys of a database's rows depend on its name."""
+        config = self._pipeline.config
+        others = known.load_others(self._store, self._system) if id_columns(config, self._system) else {}
+        for name, other in others.items():
+            if name not in config.systems and (other.counter_in(found) or (found.ids and other.ids == found.ids)):
+                reason = f"It is the database that had the name {name}, and its local ids belong to that name."
+                return Verdict("doubt", reason, is_renamed=True)
+        return None
+
+    def _judge_by_other_positions(self, found: Identity) -> Verdict:
+        """A target has no position of its own.  It may be the very server that another system's log came from."""
+        config = self._pipeline.config
+        for name, system in config.systems.items():
+            if name == self._system or system.type != config.systems[self._system].type:
+                continue
+            if known.load(self._store, name) or self._store.rows.get(f"{state.POSITIONS}{name}/stream") is None:
+                continue
+            with closing(connector_with_state(config, name, self._store)) as other, suppress(Unavailable):
+                theirs = checks.identify(other)
+                is_displaced = theirs is not None and judgement.judge_by_position(theirs).kind == "doubt"
+                if theirs is not None and is_displaced and theirs.ids_in_position.items() <= found.ids.items():
+                    reason = f"Found {judgement.describe(found)}, whose log the hub has read as the system {name}."
+                    return Verdict("doubt", f"{reason} Were the addresses exchanged?")
+        return Verdict("same")
+
+    def _note_consequences(self, before: Known, found: Identity, verdict: Verdict) -> None:
+        system, counter, pipeline = self._system, before.counter_in(found), self._pipeline
+        # A standby's position may be behind what its predecessor had confirmed, and a running stream's is.
+        is_at_rest = self._passed_at is None and pipeline.layouts.standing.alone and pipeline.config.partition is None
+        if counter > before.counter or (found.is_past_position and is_at_rest):
+            restores.note_restore(pipeline, system, self._witnesses.state_time)
+        if verdict.kind == "doubt":
+            log.warning("%s has moved to %s, as a person has confirmed", system, judgement.describe(found))
+            for flow in () if counter else self._flows:
+                if flow.outbound and not pipeline.config.two_way(flow):
+                    Claims(self._store, flow).survey_again()
+            if 0 < counter == before.counter:
+                self._note_move()
+            self._verify("restored" if counter < before.left else "lost", f"{system} has moved.")
+        elif verdict.kind == "went back":
+            self._verify("restored", f"{system} has gone back to an earlier state: it lacks the hub's last mark.")
+
+    def _verify(self, kind: GapKind, reason: str) -> None:
+        """`kind` is for the flows that read."""
+        for flow in self._flows:
+            restores.verify_at_once(self._pipeline, flow, kind if flow.inbound else "lost", reason)
+
+    # -- the mark
+
+    @property
+    def awaits_standbys(self) -> bool:
+        """Whether a mark waits until its counter has reached the nodes that could take over."""
+        return self._reserved_at is not None
+
+    def renew_mark(self, connector: Connector, *, busy: float = 0) -> None:
+        """`check`, and leave a higher mark.  The system has had changes after the time `busy`."""
+        self.check(connector)
+        with self._lock:
+            if (before := known.load(self._store, self._system)) is None:
+                return
+            if busy > before.busy:
+                known.save(self._store, self._system, replace(before, busy=busy))
+            self._leave_mark(connector)
+
+    def _leave_mark(self, connector: Connector) -> None:
+        """A counter is on disk, and with the standbys, before it is used.  Otherwise a crash would be a restore."""
+        current = known.load(self._store, self._system)
+        if (
+            current is None
+            or not connector.can("leave_mark")
+            or self._pipeline.clock.monotonic() < self._no_mark_before
+        ):
+            return
+        if self._reserved_at is None or current.counter <= current.left:
+            known.save(self._store, self._system, current := replace(current, counter=current.counter + 1))
+            self._store.node.sync()
+            self._reserved_at = self._pipeline.clock.time()
+        is_first = current.counter == 1  # a standby that lacks the counter lacks the hub's id too
+        if is_first or heartbeats.replicated_until(self._store, connector.system) >= self._reserved_at:
+            self._reserved_at = None
+            if connector.leave_mark(Mark(current.hub, self._system, current.counter)):
+                known.save(self._store, self._system, replace(current, left=current.counter))
+            elif not current.left and current.instance:  # the role may not, unless the database does not exist yet
+                self._no_mark_before = self._pipeline.clock.monotonic() + REFUSED_SECONDS

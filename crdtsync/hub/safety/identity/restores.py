@@ -1,0 +1,106 @@
+"""A hub whose state was put back to an earlier copy writes nothing until it has read its sources again.
+
+Each inbound flow gets a gap and a row here.  The node that runs its system removes the row once the flow is verified
+and its log is read.  Until then, no flow writes the records of that entity.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from crdtsync.hub.safety.identity.witnesses import Witnesses
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import queues, verifications
+from crdtsync.hub.store.state import Rows
+
+log = logging.getLogger("crdtsync.hub")
+
+RESTORED = state.ROOT + "restored"  # when the hub last noticed its restore, or last finished reading a flow again
+OUTDATED = RESTORED + "/"  # + inbound flow: when the restore was noticed
+
+
+def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_repair: bool = False) -> str:
+    """Empty if an outbound flow may write now.  Ask before each batch, once the connector has been obtained.
+
+    A repair rests on the stored records alone, so it waits for a source that is down for as long as that takes.
+    """
+    rows = pipeline.state.rows
+    if witnesses.are_awaited(flow.system, is_patient=to_repair):
+        systems = (source.system for source in _sources_of(pipeline.config, flow))
+        if silent := witnesses.unheard(pipeline.layouts.standing.systems.intersection(systems)):
+            return f"The hub has not reached {silent[0]} since its start, so its records may be out of date."
+    if rows.get(RESTORED) is None:
+        return ""
+    for source in _sources_of(pipeline.config, flow):
+        if rows.get(OUTDATED + source.name) is not None:
+            return f"The hub's state is from an earlier copy. Writes wait until {source.name} has been read again."
+    return ""
+
+
+def _sources_of(config: HubConfig, flow: Flow) -> list[Flow]:
+    flows = config.flows if config.entities[flow.entity].sql else config.flows_about(flow.entity)
+    return [each for each in flows if each.inbound]
+
+
+def is_before_recovery(rows: Rows, moment: float) -> bool:
+    """Whether the records, as the hub had them at a time, may be older than what the targets have."""
+    return bool(moment <= rows.get(RESTORED, 0))
+
+
+def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
+    """`witness` is the system that has seen a later state of this hub."""
+    store, now = pipeline.state, pipeline.clock.time()
+    reason = f"The hub's state is older than what {witness} has seen of it, as after a restore of its directory."
+    log.warning("%s The hub reads its sources again before it writes.", reason)
+    with pipeline.lock:
+        store.rows.put(RESTORED, now)
+        for flow in pipeline.config.flows:
+            if flow.inbound and not flow.dry_run:
+                store.rows.put(OUTDATED + flow.name, now)
+            verify_at_once(pipeline, flow, "lost", reason, state_time=state_time)
+
+
+def verify_at_once(
+    pipeline: Pipeline, flow: Flow, kind: verifications.GapKind, reason: str, *, state_time: float = 0
+) -> None:
+    """A flow that is not verified is read again instead, if it can be.  `state_time` is that of a restored hub."""
+    store = pipeline.state
+    with pipeline.lock:
+        if _is_verified(pipeline, flow):
+            hides_writes = bool(state_time) and flow.inbound
+            verifications.note_gap(store, flow.name, kind, reason, at_takeover=hides_writes, state_time=state_time)
+        elif flow.inbound and kind != "restored" and store.rows.get(state.BACKFILLS + flow.name) is not None:
+            queues.put(store, queues.inbox(flow.system), {"backfill": flow.name})
+
+
+def _is_verified(pipeline: Pipeline, flow: Flow) -> bool:
+    fingerprint = pipeline.routes[flow.name].fingerprint
+    has_report = verifications.load_report(pipeline.state, flow.name, fingerprint) is not None
+    return has_report and flow.verify
+
+
+def release(pipeline: Pipeline, system: str, has_read_until: Callable[[float], bool]) -> None:
+    """Let writes go on as far as a system's flows have been read again.  `has_read_until` is of its stream."""
+    store = pipeline.state
+    if store.rows.get(RESTORED) is None:
+        return
+    for flow in pipeline.config.flows_of(system):
+        since = store.rows.get(OUTDATED + flow.name)
+        if since is None or not has_read_until(since):
+            continue
+        with pipeline.lock:
+            if store.rows.get(OUTDATED + flow.name) == since and _is_read_again(pipeline, flow, since):
+                store.rows.put(RESTORED, pipeline.clock.time())
+                store.rows.delete(OUTDATED + flow.name)
+
+
+def _is_read_again(pipeline: Pipeline, flow: Flow, since: float) -> bool:
+    backfill = pipeline.state.rows.get(state.BACKFILLS + flow.name)
+    if backfill is not None and backfill["finished"] is None:
+        return False
+    if _is_verified(pipeline, flow):
+        return verifications.open_gap(pipeline.state, flow.name) is None
+    return backfill is None or backfill["started"] >= since

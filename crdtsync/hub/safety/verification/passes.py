@@ -1,0 +1,109 @@
+"""What the passes over a source and over a target share: reading the system, and writing to it what it lacks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from crdtsync.hub.connector import Connector
+from crdtsync.hub.operations.comparison import Comparison, Mismatch
+from crdtsync.hub.operations.listing import Known, Listed
+from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.safety.verification.attempts import Attempts, is_worth_a_repair
+from crdtsync.hub.safety.verification.repairs import Repairs
+from crdtsync.hub.safety.verification.tally import Tally
+from crdtsync.hub.safety.verification.timing import Timing
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report
+
+COMMIT_SLACK = 1.0  # s from the version that a record is given to its commit
+
+
+class Abandoned(Exception):
+    """A pass was given up, and starts again later."""
+
+
+@dataclass
+class Memory:
+    """What the passes over one flow hand on."""
+
+    known: Known = field(default_factory=Known)
+    attempts: Attempts = field(default_factory=Attempts)
+
+
+@dataclass
+class Job:
+    """What a pass works with."""
+
+    pipeline: Pipeline
+    side: Side
+    source: Source
+    connector: Connector
+    timing: Timing
+    memory: Memory
+    gap: OpenGap | None
+    report: Report  # of the pass before
+
+
+class Pass:
+    def __init__(self, job: Job) -> None:
+        self._job, self._side, self._flow, self._timing = job, job.side, job.side.flow, job.timing
+        self._clock = job.pipeline.clock
+        self._comparison = Comparison(job.pipeline.state, job.side, job.connector, self._begin_step, job.memory.known)
+        self._delivered_at_start = self._delivered_at_step = job.timing.delivered_until()
+        self.repairs = Repairs(job.pipeline, job.side, job.source)
+        self.tally = Tally(self._flow.entity, job.pipeline.config.redact)
+        job.memory.attempts.begin_pass(afresh=job.gap is not None)
+
+    def run(self) -> Steps[Question | None]:
+        """Returns what waits for a person."""
+        raise NotImplementedError
+
+    def retry_refused_writes(self) -> None:
+        """The cause may have passed, as with a migration.  A system with a quota is spared this."""
+        if self._flow.repair and self._job.connector.scans_cheaply:
+            note = self._job.memory.attempts.note_refusal
+            self.repairs.queue(key for key in sorted(self.repairs.refused_writes()) if is_worth_a_repair(note(key)))
+
+    def _rest(self, *, asked_system: bool) -> Steps[None]:
+        connector = self._job.connector
+        used_quota = asked_system and not connector.scans_cheaply
+        return self._timing.rest(used_quota=used_quota, page_pause=connector.page_pause())
+
+    def _begin_step(self, _asked_system: bool) -> None:
+        self._delivered_at_step = self._timing.delivered_until()
+
+    def _listed(self) -> Iterator[tuple[Listed, list[Mismatch], float]]:
+        """Each page with its mismatches, and the time before which all had been delivered when it was read."""
+        for page, mismatches in self._comparison.listed():
+            yield page, mismatches, self._delivered_at_step if page.range else self._delivered_at_start
+        self.tally.records += self._comparison.read
+
+    def _obstacle(self, mismatch: Mismatch) -> str:
+        """Why a difference cannot be repaired, or ""."""
+        if obstacle := self._side.obstacle(mismatch.differences[0].kind, mismatch.merged):
+            return obstacle
+        return "It has a dead letter." if mismatch.key in self.repairs.keys_with_dead_letters else ""
+
+    def _may_repair(self, mismatch: Mismatch) -> bool:
+        return self._flow.repair and not self._obstacle(mismatch)
+
+    def _deliver_again(self, mismatches: list[Mismatch]) -> None:
+        """The system lacks the hub's state of these records.  They are drift until another pass shows otherwise."""
+        again = []
+        for each in mismatches:
+            passes = self._job.memory.attempts.note(each)
+            self.tally.add_drifted(each, self._obstacle(each))
+            if each.event is None:
+                self.tally.records += 1
+            if self._may_repair(each) and is_worth_a_repair(passes):
+                again.append(each)
+                self.tally.repaired += 0 if passes else 1
+        self.repairs.deliver(again)
+
+
+def may_be_under_way(mismatch: Mismatch, delivered_until: float) -> bool:
+    """Whether a delivery may have reached the system only after it was read."""
+    return bool(max(mismatch.merged.version / 1e6, mismatch.link.synced) + COMMIT_SLACK >= delivered_until)

@@ -1,0 +1,136 @@
+"""Takes in the edits that were missed, and has records delivered again.  It writes to no system itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import cached_property
+
+from crdtsync.hub.connector import Event
+from crdtsync.hub.operations.actions import deliver_again
+from crdtsync.hub.operations.comparison import Mismatch
+from crdtsync.hub.operations.reading import chunks
+from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.work import Work
+
+RECORDS_AT_ONCE = 250  # under the pipeline's lock
+
+
+class Repairs:
+    """For one pass."""
+
+    def __init__(self, pipeline: Pipeline, side: Side, source: Source) -> None:
+        self._pipeline, self._side, self._source = pipeline, side, source
+        self.has_queued = False  # deliveries, whose success only another pass can show
+
+    @cached_property
+    def keys_with_dead_letters(self) -> set[str]:
+        return self._keys_of_dead_letters("event", "delivery")
+
+    @cached_property
+    def keys_with_refused_events(self) -> set[str]:
+        return self._keys_of_dead_letters("event")
+
+    def refused_writes(self) -> set[str]:
+        """The keys of their records."""
+        return self._keys_of_dead_letters("delivery")
+
+    def _keys_of_dead_letters(self, *kinds: str) -> set[str]:
+        letters = (letter for _, letter in self._pipeline.state.rows.items(state.DEAD_LETTERS))
+        return {letter["key"] for letter in letters if letter["flow"] in self._side.names and letter["kind"] in kinds}
+
+    def take(self, events: list[Event]) -> None:
+        for some in chunks(events, RECORDS_AT_ONCE):
+            self._source.take_verified(self._side.flow, some)
+
+    def deliver(self, mismatches: list[Mismatch]) -> None:
+        """Write the hub's values again.  A write that the system has answered, but does not show, is given up first."""
+        self._rewind([each for each in mismatches if each.link.pending])
+        self.queue(each.key for each in mismatches)
+
+    def overrule(self, mismatches: list[Mismatch]) -> None:
+        """Note what the system has as no edit, so that the hub's values stay and are written back."""
+        self._rewind(mismatches)
+        self.queue(each.key for each in mismatches)
+
+    def queue(self, keys: Iterable[str]) -> None:
+        """Have records delivered again, if the hub writes to the system."""
+        if (writer := self._side.writer) is not None:
+            for some in chunks(keys, min(writer.flow.batch_size, 1000)):
+                deliver_again(self._pipeline.state, writer.flow.name, some)
+                self.has_queued = True
+
+    def assume_created(self, keys: list[str]) -> None:
+        """Take unanswered creations for applied, so that they are not repeated before their absence is judged."""
+        route, writer = self._side.route, self._side.writer
+        assert writer is not None
+        for some in chunks(keys, RECORDS_AT_ONCE):
+            with self._pipeline.work() as work:
+                for record in work.records(route.flow.entity, some):
+                    if (link := work.link(record, route.link_prefix)).has_unanswered_creation:
+                        link.pending = {**writer.mapper.select(record.merged.values), EXISTS: True}
+                        link.synced = 0  # which tells it from a creation that was answered
+                        record.dirty[route.link_prefix] = route.rules
+
+    def note_absence(self, keys: Iterable[str]) -> None:
+        """A person is asked about these missing rows.  A write would bring one back before the answer."""
+        route = self._side.route
+        for some in chunks(keys if route.two_way else (), RECORDS_AT_ONCE):
+            with self._pipeline.work() as work:
+                if work.entity(route.flow.entity).layout.format < 2:  # such a hub refuses a link with the mark
+                    return
+                for record in work.records(route.flow.entity, some):
+                    if (link := work.link(record, route.link_prefix)).exists and not link.is_absent:
+                        link.doubted[EXISTS] = work.clock.time()
+                        record.dirty[route.link_prefix] = route.rules
+
+    def finish_moves(self, answered_before: float, lacks_row: Callable[[str], bool]) -> None:
+        """Note that rows have the keys which the hub has given them, although no echo has said so.
+
+        A move without an answer was made if its row has left the old key.
+        """
+        route, before = self._side.route, Places(Work(self._pipeline.state), self._side.route)
+        for some in chunks(before.all_keys(), RECORDS_AT_ONCE // 2):
+            moves = {key: move for key in some if (move := before.get(key).move) and move.answered < answered_before}
+            moves = {key: move for key, move in moves.items() if move.answered or lacks_row(key)}
+            with self._pipeline.work() as work:
+                work.atomic, places = True, Places(work, route)
+                for key, move in moves.items():
+                    if places.get(key).move != move:
+                        continue
+                    if not move.to and route.exact:
+                        self._note_deletion(work, places.records_at(key))
+                    places.finish_move(key, move.to)
+
+    def _note_deletion(self, work: Work, keys: list[str]) -> None:
+        """Do what the echo of the hub's deletion of a row would have done to its records' links.
+
+        A new record with such a key inherits the link, and would be deleted if that still claimed the row.
+        """
+        route = self._side.route
+        for record in work.records(route.flow.entity, keys):
+            link = work.link(record, route.link_prefix)
+            link.take_echo(EXISTS, True)  # that of the creation may be lost too
+            link.observe(route.rules, {EXISTS: False}, link.version, work.clock.time(), own=True)
+            record.dirty[route.link_prefix] = route.rules
+
+    def _rewind(self, mismatches: list[Mismatch]) -> None:
+        side, route = self._side, self._side.route
+        for some in chunks(mismatches, RECORDS_AT_ONCE):
+            with self._pipeline.work() as work:
+                records = work.records(side.flow.entity, [each.key for each in some])
+                for record, (key, event, _, _, compared) in zip(records, some, strict=True):
+                    link = work.link(record, route.link_prefix)
+                    if (link.version, link.synced) != (compared.version, compared.synced):
+                        continue  # the hub has heard from the system since
+                    values = None if event is None else side.values(event)
+                    if values is not None:
+                        # A value that is new to the hub is left for the next pass, which takes it as an edit.
+                        values = {name: value for name, value in values.items() if not link.has_never_seen(name)}
+                        values = {**route.mapper.fields.seal(key, values, link.known), EXISTS: True}
+                    link.rewind(route.rules, values or {})
+                    record.dirty[route.link_prefix] = route.rules

@@ -1,0 +1,295 @@
+"""A pass over a system that the hub reads.  What it has, and the hub has not heard of, is an edit that was missed."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from typing import NamedTuple
+
+from crdtsync.hub.connector import Write
+from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
+from crdtsync.hub.operations.reading import chunks
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass, may_be_under_way
+from crdtsync.hub.safety.verification.questions import Questions
+from crdtsync.hub.store.links.edit import EXISTS, Version
+from crdtsync.hub.store.logs.verifications import Question
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.spellings import Spellings
+from crdtsync.hub.store.records.work import Work
+
+WAITING_PAGES_MAX = 8  # whose mismatches wait for the stream, before the pass waits too
+DEFERRED_MAX = 500  # missed edits that wait for the end of the listing, which shows whether their keys are unique
+WRITE_DATING_SLACK = 5.0  # s by which a system may date the hub's write too early
+LOST_OR_DELETED = (
+    "The hub has just created these rows there, and the log that would show what became of them is gone. Either "
+    "somebody has deleted them, or the writes were lost."
+)
+
+
+class _Suspects(NamedTuple):
+    """The mismatches of one page, before the stream has shown which of them are changes in flight."""
+
+    mismatches: list[Mismatch]
+    asked: float  # the page was read between these two times
+    answered: float
+    delivered_until: float  # before it was read
+
+
+class SourcePass(Pass):
+    def __init__(self, job: Job) -> None:
+        super().__init__(job)
+        config, routes = job.pipeline.config, job.pipeline.routes.values()
+        self._questions = Questions(config, job.pipeline.state, routes, job.side, job.gap, job.report)
+        self._missed: list[Mismatch] = []
+        self._outside: dict[str, Mismatch] = {}  # by key, a row that has left the flow's filter
+        self._outside_rows = Counter[str]()
+        self._left_filter: list[Mismatch] = []  # of those, the ones whose records have no other row
+        self._has_met_rename = False  # of a record whose row differs
+
+    def run(self) -> Steps[Question | None]:
+        if self._job.gap is not None:
+            yield from self._finish_moves()
+        yield from self._judge_listed()
+        if self._job.gap is not None and self._has_met_rename:
+            raise Abandoned  # its end would let writes go on, over an edit of which the row is the only trace
+        yield from self._judge_absent()
+        if self._job.gap is not None and self._comparison.unjudged:
+            self.tally.add_drift(1, "a record could not be compared, since its key was being changed.")
+            self.repairs.has_queued = True  # so that another pass follows
+        return self._questions.ask()
+
+    def _finish_moves(self) -> Steps[None]:
+        """The gap may have swallowed the echoes of the hub's changes of keys.  Their rows would not be recognised."""
+        if Places(Work(self._job.pipeline.state), self._side.route).any:
+            yield from self._timing.catch_up(now := self._clock.time())
+            self.repairs.finish_moves(now, self._lacks_row)
+
+    def _lacks_row(self, key: str) -> bool:
+        """`key` is that of the row, and not of its record."""
+        connector, route = self._job.connector, self._side.route
+        key_data = route.mapper.key_data(Spellings(Work(self._job.pipeline.state), route).of(key))
+        return connector.can("look_up") and connector.look_up(self._flow, [Write(key, key_data, {}, {})]) == [None]
+
+    def _may_repair(self, mismatch: Mismatch) -> bool:
+        return (self._flow.repair or self._questions.answer != "") and not self._obstacle(mismatch)
+
+    # -- the records that the system has
+
+    def _judge_listed(self) -> Steps[None]:
+        waiting: deque[_Suspects] = deque()
+        for page, mismatches, delivered_until in self._listed():
+            if page.keyless:
+                self.tally.add_drift(len(page.keyless), f"{page.keyless[0]} Correct it, or leave it out with `where`.")
+            if mismatches:
+                waiting.append(_Suspects(mismatches, page.asked, self._clock.time(), delivered_until))
+            while waiting and (len(waiting) > WAITING_PAGES_MAX or self._timing.has_caught_up(waiting[0].answered)):
+                yield from self._judge(waiting.popleft())
+            yield from self._rest(asked_system=True)
+        while waiting:
+            yield from self._judge(waiting.popleft())
+        self.tally.records -= self.tally.foreign
+        if self._missed or self._outside:
+            self._take_deferred()
+
+    def _judge(self, suspects: _Suspects) -> Steps[None]:
+        # A missed edit has no time, so a rival that came after it would lose without a question.
+        yield from self._timing.catch_up(suspects.answered, with_rivals=self._side.route.exact)
+        undelivered = []
+        for each in self._compare_again(suspects.mismatches):
+            assert each.event is not None
+            if not (self._flow.backfill or self._job.gap or _has_link(each)):
+                self.tally.foreign += 1
+            elif _has_later_state(each, suspects.asked) and not _has_unheard_field(each):
+                continue
+            elif not self._is_missed(each):
+                undelivered += [] if may_be_under_way(each, suspects.delivered_until) else [each]
+            elif self._side.leaves_out(each.event):
+                self._outside[each.key] = each
+                self._outside_rows[each.key] += 1
+            else:
+                self._missed.append(each)
+        self._deliver_again(undelivered)
+        if len(self._missed) > DEFERRED_MAX:
+            self._take(self._missed)
+            self._missed = []
+
+    def _compare_again(self, mismatches: list[Mismatch]) -> list[Mismatch]:
+        """A record that was renamed meanwhile is left to the next pass."""
+        rows = [(self._side.key(each.event), each.event) for each in mismatches if each.event is not None]
+        keys = {id(each.event): each.key for each in mismatches}  # by row, since one may get the record of another
+        located = self._side.located(self._job.pipeline.state, rows)
+        self._has_met_rename |= [key for key, _ in located] != [each.key for each in mismatches if each.event]
+        return self._comparison.compare([(key, event) for key, event in located if keys.get(id(event)) == key])
+
+    def _is_missed(self, mismatch: Mismatch) -> bool:
+        return mismatch.event is not None and self._side.is_news(mismatch.key, mismatch.event, mismatch.link)
+
+    def _take_deferred(self) -> None:
+        """Of several rows with one key, only one may be inside the flow's filter.  Two would take turns for ever."""
+        repeats = self._comparison.repeated_keys()
+
+        def rows_inside(key: str) -> int:
+            return 1 + repeats[key] - self._outside_rows[key]
+
+        left_filter = [each for key, each in self._outside.items() if rows_inside(key) < 1]
+        missed, self._left_filter = (left_filter, []) if self._questions.is_restore else ([], left_filter)
+        ambiguous = set()
+        for each in self._missed:
+            if rows_inside(each.key) <= 1 or each.link.outside is not None:
+                missed.append(each)
+            else:
+                ambiguous.add(each.key)
+        for key in sorted(ambiguous):
+            self.tally.add_drift(1, f"{self._flow.entity}:{key} has several rows. Make the flow's `key` unique.")
+        self._take(missed)
+
+    def _take(self, missed: list[Mismatch]) -> None:
+        """Merge the rows as edits, unless a restore has reverted them."""
+        self._timing.go_on()
+        with self._job.source.slow_reads.reading():
+            states = {each.key: _state_of(each) for each in missed}  # one that has had another since is left alone
+            missed = self._compare_again(missed)
+            self._merge([each for each in missed if _state_of(each) == states[each.key] or _has_unheard_field(each)])
+
+    def _merge(self, missed: list[Mismatch]) -> None:
+        self.repairs.take([each.event for each in missed if each.event and not each.differences])  # echoes were lost
+        missed = [each for each in missed if each.differences]
+        if self._questions.is_restore and self._questions.answer != "follow":
+            missed = self._without_reverted(missed)
+        # A row that the hub refuses becomes a dead letter, and one of those is enough.
+        attempts = self._job.memory.attempts
+        is_new = [not attempts.note(each, repr(each.differences)) for each in missed]
+        taken = [each for each, new in zip(missed, is_new, strict=True) if new and self._may_repair(each)]
+        self.repairs.take([each.event for each in taken if each.event])
+        left = [each for each in self._compare_again(missed) if self._is_missed(each)]
+        started = self._comparison.started
+        left = [each for each in left if not _has_later_state(each, started) or _has_unheard_field(each)]
+        self.tally.add_repaired(len(missed) - len(left))
+        for each in left:
+            self.tally.add_drifted(each, self._obstacle(each) if each.differences else "")
+
+    def _without_reverted(self, missed: list[Mismatch]) -> list[Mismatch]:
+        """The rows that are new since a restore.  The others wait for a person, or are overruled as one has decided."""
+        reverted = [each for each in missed if self._is_reverted(each)]
+        if self._questions.answer == "keep":
+            self.repairs.overrule(reverted)
+        else:
+            self._questions.hold_reverted([each.key for each in reverted])
+            self.tally.different += len(reverted)
+        return [each for each in missed if not self._is_reverted(each)]
+
+    def _is_reverted(self, mismatch: Mismatch) -> bool:
+        """Also a row that has refused a write, or the echo of the next one would spread its old values."""
+        if not _may_be_reverted(mismatch) or mismatch.key in self.repairs.keys_with_refused_events:
+            return False
+        return not self._side.obstacle(mismatch.differences[0].kind, mismatch.merged)
+
+    # -- the records that it lacks
+
+    def _judge_absent(self) -> Steps[None]:
+        keys, unanswered = [], []
+        for mismatches in self._comparison.absent():
+            keys += [each.key for each in mismatches if each.link.exists]
+            unanswered += [each.key for each in mismatches if self._may_have_been_created(each)]
+            undelivered = [each for each in mismatches if not (each.link.exists or self._may_have_been_created(each))]
+            self._deliver_again([each for each in undelivered if not may_be_under_way(each, self._delivered_at_start)])
+            yield from self._rest(asked_system=False)
+        if unanswered:
+            self.repairs.assume_created(unanswered)
+            keys += unanswered
+        if keys:
+            yield from self._timing.catch_up(self._clock.time())  # their deletions may be on the way
+        # A shop dates the hub's writes in whole seconds, so one that seems a little older may be from during the pass.
+        before = self._comparison.started - (1 if self._side.route.rules.history else 0)
+        vanished, doubtful = dict[str, Vanished](), dict[str, Vanished]()
+        for some in chunks(keys, KEYS_AT_ONCE):
+            for each in self._comparison.expected(some):
+                if each.link.exists and each.link.synced < before:
+                    may_be_lost = self._questions.is_failover or not each.link.synced
+                    kind = doubtful if may_be_lost and each.link.pending.get(EXISTS) else vanished
+                    kind[each.key] = Vanished(each.link.version, each.link.ref)
+        if self._questions.is_restore or self._questions.answer:  # one question has covered both kinds
+            vanished, doubtful = vanished | doubtful, {}
+        if vanished or self._left_filter:
+            yield from self._judge_missing(vanished)
+        if doubtful:
+            self._left_filter = []
+            yield from self._judge_missing(doubtful, LOST_OR_DELETED)
+
+    def _may_have_been_created(self, mismatch: Mismatch) -> bool:
+        """Whether a write that got no answer may have created the missing row, and the gap hides its deletion."""
+        gaps, route = self._job.source.gaps, self._side.route
+        is_hidden = self._questions.has_lost_changes and route.exact and route.flow.deletes
+        return is_hidden and mismatch.link.has_unanswered_creation and gaps.holds_writes(route)
+
+    def _judge_missing(self, vanished: dict[str, Vanished], doubt: str = "") -> Steps[None]:
+        """With the rows that have left the filter, whose records the targets lose too."""
+        comparison, tally, flow = self._comparison, self.tally, self._flow
+        outside = [each.key for each in self._left_filter]
+        if vanished and not doubt and (comparison.read or not self._questions.is_cascade):
+            doubt = comparison.doubt_about_absence()
+        answer = self._questions.about_missing(list(vanished), outside, comparison.read + len(vanished), doubt)
+        if answer == "keep":
+            self.repairs.overrule(self._left_filter)
+            for keys in chunks(vanished, KEYS_AT_ONCE):
+                self.repairs.overrule(comparison.expected(keys))
+            return
+        tally.records += len(vanished)
+        if not answer:
+            tally.different += len(vanished) + len(outside)
+            if not (self._job.gap and self._job.gap.is_reload):  # which is about to bring the rows back
+                self.repairs.note_absence(vanished)
+            return
+        self._take(self._left_filter)
+        if vanished and not (flow.repair or self._questions.answer):
+            tally.add_drift(len(vanished), f"{flow.entity}:{next(iter(vanished))} is missing.")
+            return
+        for events in comparison.deletions(vanished):
+            if events:
+                yield from self._timing.catch_up(self._clock.time())  # a gap that this shows ends the pass
+                self.repairs.take(events)
+                tally.add_repaired(sum(event.deleted for event in events))
+            yield from self._rest(asked_system=not events or self._job.connector.can("fetch"))
+
+
+def _has_link(mismatch: Mismatch) -> bool:
+    """Whether the hub knows that the system has had the record."""
+    return bool(mismatch.link.known or mismatch.link.pending)
+
+
+def _may_be_reverted(mismatch: Mismatch) -> bool:
+    """A restore cannot have reverted a field of which the hub has no earlier value, as one that a migration hid."""
+    link = mismatch.link
+    is_new = [
+        each.kind == "differing" and each.expected is None and link.has_never_seen(each.field)
+        for each in mismatch.differences
+    ]
+    return _has_link(mismatch) and not all(is_new)
+
+
+def _has_later_state(mismatch: Mismatch, asked: float) -> bool:
+    """Whether the hub has heard of a later state of the record since the system was read."""
+    link = mismatch.link
+    if link.history is not None and link.synced >= asked:  # a write whose response has no version leaves the link's
+        return True
+    return bool(link.version > _version_of(mismatch) and link.synced + WRITE_DATING_SLACK >= asked)
+
+
+def _state_of(mismatch: Mismatch) -> tuple[Version, float]:
+    """It changes with each event, and with each write to a system without an exact log."""
+    link = mismatch.link
+    return link.version, 0 if link.history is None else link.synced
+
+
+def _has_unheard_field(mismatch: Mismatch) -> bool:
+    """Whether a field differs that the later events have left out.  The link takes just that from the older row."""
+    versions, version = mismatch.link.versions, _version_of(mismatch)
+    return any(each.field in versions and versions[each.field] < version for each in mismatch.differences)
+
+
+def _version_of(mismatch: Mismatch) -> Version:
+    event = mismatch.event
+    assert event is not None
+    version = event.time if event.version is None else event.version
+    assert version is not None
+    return version

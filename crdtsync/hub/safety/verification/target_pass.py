@@ -1,0 +1,120 @@
+"""A pass over a system that the hub only writes to.  Whatever differs in the hub's own rows there is written again."""
+
+from __future__ import annotations
+
+from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.safety.gate.claims import Claims
+from crdtsync.hub.safety.verification.passes import Job, Pass, may_be_under_way
+from crdtsync.hub.stages.core.pages import chunks
+from crdtsync.hub.stages.merge import flow_conflicts
+
+DELETIONS_MAX = 20_000  # that wait for the end of the listing, so that the gate judges them together
+
+
+class TargetPass(Pass):
+    def __init__(self, job: Job) -> None:
+        super().__init__(job)
+        others = [flow for flow in job.connector.flows if flow.outbound and flow.name != self._flow.name]
+        self._is_shared = any(flow.resource == self._flow.resource != "" for flow in others)
+        self._claims = Claims(job.pipeline.state, self._flow)
+
+    def run(self) -> Steps[None]:
+        extras: list[tuple[Mismatch, float]] = []
+        for page, mismatches, delivered_until in self._listed():
+            self.tally.foreign += len(page.keyless)
+            self._review_agreeing(page.keys, mismatches)
+            ours = self._own(mismatches)
+            self._repair([each for each in ours if not _is_extra(each)], delivered_until)
+            extras += [(each, delivered_until) for each in ours if _is_extra(each)]
+            if len(extras) > DELETIONS_MAX:
+                self._delete(extras)
+            yield from self._rest(asked_system=True)
+        self._delete(extras)
+        self.tally.records -= self.tally.foreign
+        yield from self._forget_departed()
+        if not self._job.connector.records_expire(self._flow):
+            for mismatches in self._comparison.absent():
+                self._repair(mismatches, self._delivered_at_start)
+                yield from self._rest(asked_system=False)
+
+    def _own(self, mismatches: list[Mismatch]) -> list[Mismatch]:
+        """Count the others.  The hub has never had their records, another flow may have written them, or they wait."""
+        claims = self._claims.of([each.key for each in mismatches]) if mismatches and self._claims.any else {}
+        own, strangers = [], []
+        for each in mismatches:
+            status = claims[each.key].status if each.key in claims else ""
+            if status == "held":
+                self.tally.different += 1
+            elif status == "spared" or (_is_extra(each) and (status == "foreign" or self._is_shared)):
+                self.tally.foreign += 1
+            elif _is_extra(each) and not each.merged.version:
+                strangers.append(each.key)
+            else:
+                own.append(each)
+        self.tally.foreign += len(strangers)
+        if strangers and self._flow.name in self._job.source.surveyed:
+            self._report_forgotten(strangers)
+            self._claims.note_foreign(strangers)
+        return own
+
+    def _report_forgotten(self, keys: list[str]) -> None:
+        """A restored hub may have written these rows, and their source may have deleted them since."""
+        store, gap = self._job.pipeline.state, self._job.gap
+        if gap and gap.state_time and not flow_conflicts.open_conflicts_of(store, self._flow.name, "gap"):
+            reason = (
+                f"The hub was restored, and {self._flow.system} has got rows since that no source has, such as "
+                f"{', '.join(keys[:5])}. Delete them there, unless they are its own."
+            )
+            flow_conflicts.open_conflict(store, self._flow, "gap", reason, keep="Leave the remaining rows alone.")
+
+    def _review_agreeing(self, keys: list[str], mismatches: list[Mismatch]) -> None:
+        """Have the gate look again at the rows that it has not overwritten, and that somebody has corrected since."""
+        if self._claims.withheld_at:
+            claims = self._claims.of(list(set(keys).difference(each.key for each in mismatches)))
+            self.repairs.queue(key for key, claim in claims.items() if claim.status == "held" and not claim.is_own)
+
+    def _forget_departed(self) -> Steps[None]:
+        """The target has deleted these rows of its own.  A claim under a record's key ends with the next write."""
+        foreign = (key for key, claim in self._claims.items() if claim.status == "foreign") if self._claims.any else ()
+        for keys in chunks(foreign, KEYS_AT_ONCE):
+            gone = self._comparison.unlisted(keys)
+            states = zip(gone, self._side.states(self._job.pipeline.state, gone), strict=True)
+            self._claims.drop(key for key, (merged, _) in states if not merged.version)
+            yield from self._rest(asked_system=False)
+
+    def _delete(self, extras: list[tuple[Mismatch, float]]) -> None:
+        """It empties the list."""
+        for delivered_until in {until for _, until in extras}:
+            self._repair([each for each, until in extras if until == delivered_until], delivered_until)
+        extras.clear()
+
+    def _obstacle(self, mismatch: Mismatch) -> str:
+        kind = mismatch.differences[0].kind
+        if kind == "extra" and mismatch.merged.exists:
+            return "The flow leaves this record out, and may never have written it. `reconcile --fix` deletes it."
+        if kind == "missing" and not self._flow.backfill:
+            return "The flow has `backfill = false`. `crdtsync hub backfill` writes all its records again."
+        return super()._obstacle(mismatch)
+
+    def _repair(self, mismatches: list[Mismatch], delivered_until: float) -> None:
+        if mismatches:
+            self._timing.go_on()
+        certain, uncertain = [], []
+        for each in mismatches:
+            if may_be_under_way(each, delivered_until):
+                # After a gap the target may also have lost it, and no change would send it again.
+                uncertain += [each] if self._job.gap else []
+            elif not all(difference.may_be_adapted for difference in each.differences):
+                certain.append(each)
+            elif self._job.memory.attempts.note(each) or not self._flow.repair:
+                # It was written again, and the target has adapted it again.
+                self._side.adapted.update(difference.field for difference in each.differences)
+            else:
+                uncertain.append(each)
+        self.repairs.deliver([each for each in uncertain if self._may_repair(each)])
+        self._deliver_again(certain)
+
+
+def _is_extra(mismatch: Mismatch) -> bool:
+    return mismatch.differences[0].kind == "extra"

@@ -1,0 +1,70 @@
+"""How a pass waits: for its budget, and for the changes that are in flight."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+from crdtsync.hub.operations.reading import backlog
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.safety.verification.budget import Pace
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.inbound.log_waits import LogWait
+from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.store.logs import queues
+
+
+class Timing:
+    """Of one pass.  `go_on` raises if the pass has to be given up.  Without a `pace`, the pass does not rest."""
+
+    def __init__(
+        self,
+        worker: Worker,
+        flow: Flow,
+        source: Source,
+        delivery: Delivery | None,
+        rivals: LogWait,
+        go_on: Callable[[], None],
+        pace: Pace | None,
+    ) -> None:
+        self._worker, self._source, self.go_on, self._pace = worker, source, go_on, pace
+        self._flow, self._delivery, self._rivals = flow, delivery, rivals
+        self._polled_at = 0.0 if "poll" in source.workers else math.inf  # when the last poll that it asked for began
+
+    def rest(self, *, used_quota: bool, page_pause: float | None = None) -> Steps[None]:
+        """Call it after each step."""
+        until = self._pace.end_step(used_quota=used_quota, page_pause=page_pause) if self._pace else 0
+        yield 0
+        yield from self._worker.yield_to_critical()
+        self.go_on()
+        while (left := until - self._worker.clock.monotonic()) > 0:
+            yield min(left, WAKE)
+            self.go_on()
+        if self._pace:
+            self._pace.begin_step()
+
+    def has_caught_up(self, moment: float) -> bool:
+        """Whether the hub has read all that the system reported before a time."""
+        if not self._flow.inbound:
+            return True
+        _, oldest = backlog(self._worker.context.store, queues.inbox(self._flow.system))
+        return self._source.has_read_until(moment) and self._polled_at >= moment and (oldest or math.inf) > moment
+
+    def catch_up(self, moment: float, *, with_rivals: bool = False) -> Steps[None]:
+        """Wait until it has.  `with_rivals`: also for the other databases that edit the flow's records."""
+        began = self._worker.clock.monotonic()
+        if self._flow.inbound and self._polled_at < moment:
+            self._polled_at = self._worker.clock.time()
+            yield from self._source.poll(self._worker)
+        while not self.has_caught_up(moment) or (with_rivals and self._rivals.lasts(moment)):
+            yield WAKE / 10
+            self.go_on()
+        self.go_on()
+        if self._pace:
+            self._pace.leave_out(self._worker.clock.monotonic() - began)
+
+    def delivered_until(self) -> float:
+        """The time before which all changes have been delivered to the system."""
+        return math.inf if self._delivery is None else self._delivery.delivered_until

@@ -1,0 +1,307 @@
+"""The task that verifies the flows of one system, one pass at a time."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from crdtsync import errors
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.operations import actions
+from crdtsync.hub.operations.sides import Side, sides_of
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
+from crdtsync.hub.safety.identity.restores import why_writes_wait
+from crdtsync.hub.safety.verification.budget import Budget, Pace
+from crdtsync.hub.safety.verification.passes import Abandoned, Job
+from crdtsync.hub.safety.verification.schedule import Purpose, Schedule
+from crdtsync.hub.safety.verification.source_pass import SourcePass
+from crdtsync.hub.safety.verification.tally import Tally
+from crdtsync.hub.safety.verification.target_pass import TargetPass
+from crdtsync.hub.safety.verification.timing import Timing
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.log_waits import LogWait
+from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import queues, verifications
+from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report
+
+log = logging.getLogger("crdtsync.hub")
+
+EVERY_IF_CHEAP, EVERY_OTHERWISE = 30.0, 3600.0  # s from the end of a pass to the next
+EPOCH_SECONDS = 2.0  # between the questions to a target whether it has lost its data
+QUIET_SECONDS = 3.0  # after which a reload, or a burst of deletions, counts as over
+QUIET_WAIT_MAX = 30.0  # s; a table that is written all the time never becomes quiet
+RETRY_SECONDS_MAX = 60.0
+REST_FACTOR = 50  # times as long as the search for the next flow has taken
+# While more than MANY_DUE flows are due, regular passes are spaced out, or small tables would use the whole budget.
+MANY_DUE = 60
+PAUSE_IF_MANY = 0.5  # s between those passes
+
+
+class Verifier:
+    def __init__(
+        self,
+        pipeline: Pipeline,
+        context: WorkerContext,
+        system: str,
+        source: Source,
+        deliveries: Mapping[str, Delivery],
+        budget: Budget,
+    ) -> None:
+        self._pipeline, self._store, self._source, self._budget = pipeline, pipeline.state, source, budget
+        self._clock = pipeline.clock
+        routes = [route for route in pipeline.routes.values() if route.flow.system == system]
+        is_cheap = connector_class(pipeline.config.systems[system].type).scans_cheaply
+        self._schedules = [
+            self._schedule_for(side, deliveries, EVERY_IF_CHEAP if is_cheap else EVERY_OTHERWISE)
+            for side in sides_of(routes)
+            if side.flow.name in source.verified
+        ]
+        for route in routes:
+            if route.flow.name not in source.verified:
+                self._forget(route.flow.name)
+        self._unusual: list[Schedule] = []  # those that are not routine, which changes only between passes
+        self._epochs_due = 0.0
+        self.has_flows = bool(self._schedules)
+        self.worker = Worker(context, f"verify/{system}", self._run, system)
+
+    def _forget(self, flow: str) -> None:
+        """The flow is not verified, but may have been."""
+        if (report := self._store.logs.get(state.VERIFIED + flow)) is not None:
+            if report["question"] is not None:
+                flow_conflicts.lapse(self._store, report["question"]["conflict"], "The flow is no longer verified.")
+            self._store.rows.delete(state.GAPS + flow)
+            self._store.logs.delete(state.VERIFIED + flow)
+
+    def _schedule_for(self, side: Side, deliveries: Mapping[str, Delivery], default_every: float) -> Schedule:
+        flow = side.flow
+        report = verifications.begin_report(self._store, flow.name, side.route.fingerprint)
+        every = default_every if flow.verify_every is None else flow.verify_every
+        if not every and (report.error or report.drift):  # no pass would ever clear them
+            verifications.store_report(self._store, flow.name, report := replace(report, error="", drift=0))
+        side.adapted.update(report.adapted)
+        if report.has_changed and report.finished is None and flow.inbound and (flow.where or flow.transform):
+            with self._pipeline.lock:  # until a pass, no row that leaves the filter is withdrawn
+                verifications.note_gap(
+                    self._store, flow.name, "lost", "The flow has changed, and may select other rows."
+                )
+        delivery = deliveries[side.writer.flow.name] if side.writer else None
+        runs = delivery.runs if delivery and flow.outbound else self._source.runs.get(flow.name)
+        return Schedule(side, report, every, delivery, runs, self._clock)
+
+    # -- which flow is next
+
+    def _run(self, worker: Worker) -> Steps[None]:
+        self._watch_epochs(is_idle=True)
+        for schedule, request in self._new_requests():
+            schedule.take_request(request)
+        now, began = self._clock.time(), self._clock.processor_time()
+        self._unusual = [each for each in self._schedules if not each.is_routine]
+        due = sorted((each for each in self._schedules if each.is_due(now)), key=lambda each: each.due)
+        urgent = self._most_urgent()
+        if (chosen := urgent or next(filter(self._is_ready, due), None)) is None:
+            worker.disconnect()
+            yield max(WAKE, REST_FACTOR * (self._clock.processor_time() - began))
+        else:
+            yield from self._verify(chosen)
+            if urgent is None and len(due) > MANY_DUE:
+                yield PAUSE_IF_MANY
+        worker.succeeded()
+
+    def _new_requests(self) -> list[tuple[Schedule, str]]:
+        requests = dict(self._store.rows.items(state.VERIFY_REQUESTS))
+        found = ((each, requests.get(each.flow.name)) for each in (self._schedules if requests else ()))
+        return [(each, request) for each, request in found if request is not None and request != each.request]
+
+    def _most_urgent(self) -> Schedule | None:
+        with_gap = {key.removeprefix(state.GAPS) for key in self._store.bucket.keys(state.GAPS)}
+        candidates = self._schedules if with_gap else self._unusual
+        unusual = (each for each in candidates if each.flow.name in with_gap or not each.is_routine)
+        return next((each for each in unusual if self._is_urgent(each) and self._is_ready(each)), None)
+
+    def _is_urgent(self, schedule: Schedule) -> bool:
+        """Whether the flow has a gap that no pass has seen, a request or an answer, or repairs after those."""
+        if schedule.request != schedule.report.request:
+            return True
+        gap, question = verifications.open_gap(self._store, schedule.flow.name), schedule.report.question
+        if gap is not None and (question is None or question.gap != gap.id):
+            return self._has_calmed_down(schedule, gap)
+        is_answered = question is not None and self._store.rows.get(state.OPEN_CONFLICTS + question.conflict) is None
+        has_waited = question is not None and 0 < question.passes_at <= self._clock.time()
+        if is_answered or has_waited or schedule.purpose is Purpose.CONFIRM_AT_FULL_SPEED:
+            return True
+        return gap is not None and self._may_be_reloaded(schedule, gap)
+
+    def _may_be_reloaded(self, schedule: Schedule, gap: OpenGap) -> bool:
+        """Whether rows have come since a question about an emptied table.  The looks get rarer as that ages."""
+        if not (gap.is_reload or "held" in gap.kinds) or (finished := schedule.report.finished) is None:
+            return False
+        since_pass, quiet = self._clock.time() - finished, self._source.gaps.quiet_for(schedule.flow)
+        return QUIET_SECONDS <= quiet < since_pass and since_pass > (finished - gap.since) / 2
+
+    def _has_calmed_down(self, schedule: Schedule, gap: OpenGap) -> bool:
+        """What is missing in the middle of a reload, or of a burst of deletions, is not what will be missing."""
+        if not {"emptied", "held"}.intersection(gap.kinds) or schedule.seconds_since(gap.id) >= QUIET_WAIT_MAX:
+            return True
+        return self._source.gaps.quiet_for(schedule.flow) >= QUIET_SECONDS
+
+    def _is_ready(self, schedule: Schedule) -> bool:
+        flow, delivery = schedule.flow, schedule.delivery
+        if schedule.is_backing_off or not self._is_running(schedule):
+            return False
+        gap = verifications.open_gap(self._store, flow.name)
+        if gap is not None and not self._has_calmed_down(schedule, gap):
+            return False
+        if delivery is None or schedule.side.writer is None:
+            return True
+        if why_writes_wait(
+            self._pipeline, self.worker.context.witnesses, schedule.side.writer.flow, to_repair=not flow.inbound
+        ):
+            return flow.inbound  # the writes wait for the passes over the sources
+        if flow.inbound and self._source.gaps.holds_writes(schedule.side.route):
+            return True  # the deliveries wait for this pass
+        has_first_copy = flow.inbound or delivery.delivered_until > 0
+        return has_first_copy and not queues.depth(self._store, queues.outbox(schedule.side.writer.flow.name))
+
+    def _is_running(self, schedule: Schedule) -> bool:
+        if any(self._store.is_paused(route.flow.name) for route in schedule.side.routes):
+            return False
+        return not schedule.flow.inbound or self._source.is_following(schedule.flow)
+
+    # -- targets that lose their data
+
+    def _watch_epochs(self, *, is_idle: bool) -> None:
+        """In the middle of a pass, a failure is the pass's."""
+        if self._clock.monotonic() < self._epochs_due:
+            return
+        for schedule in self._schedules:
+            if not schedule.flow.inbound and self._is_running(schedule) and schedule.take_epoch_turn():
+                try:
+                    if self.worker.connector.can("data_epoch"):
+                        self._note_epoch(schedule, self.worker.connector.data_epoch(schedule.flow))
+                except NotImplementedError:
+                    continue
+                except errors.Closed:
+                    raise
+                except Exception:
+                    if not is_idle:
+                        continue
+                    self.worker.disconnect()
+                    schedule.advance()  # a pass reports the failure
+        self._epochs_due = self._clock.monotonic() + EPOCH_SECONDS
+
+    def _note_epoch(self, schedule: Schedule, epoch: str) -> None:
+        flow, known = schedule.flow, schedule.report.epoch
+        if known not in (None, epoch):
+            reason = f"{flow.system} may have lost its data: it was restarted, emptied or replaced."
+            log.warning("%s is verified at once. %s", flow.name, reason)
+            with self._pipeline.lock:
+                verifications.note_gap(self._store, flow.name, "lost", reason)
+        if known != epoch:
+            self._store_report(schedule, replace(schedule.report, epoch=epoch))
+
+    # -- a pass
+
+    def _verify(self, schedule: Schedule) -> Steps[None]:
+        flow, is_urgent = schedule.flow, self._is_urgent(schedule)
+        gap = verifications.open_gap(self._store, flow.name)
+
+        def go_on() -> None:
+            self._watch_epochs(is_idle=False)
+            if self.worker.stopping or not self._is_running(schedule):
+                raise Abandoned
+            if verifications.open_gap(self._store, flow.name) != gap:
+                raise Abandoned
+            if not is_urgent and (self._most_urgent() or self._new_requests()):
+                raise Abandoned
+
+        pace = None if is_urgent else Pace(self._budget, self._clock)
+        others = (each for each in self._pipeline.config.flows_about(flow.entity) if each.system != flow.system)
+        rivals = LogWait(self._pipeline, self.worker.context.progress, (self._pipeline.routes[f.name] for f in others))
+        timing = Timing(self.worker, flow, self._source, schedule.delivery, rivals, go_on, pace)
+        try:
+            connector, memory = self.worker.connector, schedule.memory
+            job = Job(self._pipeline, schedule.side, self._source, connector, timing, memory, gap, schedule.report)
+            current = SourcePass(job) if flow.inbound else TargetPass(job)
+            question = yield from current.run()
+            current.retry_refused_writes()
+            drift_would_stay = current.tally.drift > 0 and not schedule.every
+            to_confirm = (current.repairs.has_queued or drift_would_stay) and question is None
+            schedule.after_pass(to_confirm=to_confirm, was_urgent=is_urgent, had_gap=gap is not None)
+            self._finish(schedule, current.tally, question, gap)
+        except Abandoned:
+            self.worker.disconnect()  # it may be in the middle of a scan
+        except errors.Closed:
+            raise
+        except NotImplementedError as error:
+            self._do_without(schedule, gap, str(error) or f"{flow.system} cannot list this flow's records.")
+        except Exception as error:
+            self.worker.disconnect()
+            self._note_failure(schedule, self.worker.message_for(error))
+
+    def _finish(self, schedule: Schedule, tally: Tally, question: Question | None, gap: OpenGap | None) -> None:
+        flow, before = schedule.flow, schedule.report
+        if tally.repaired:
+            log.warning("%s: verification repairs records that differed: %d", flow.name, tally.repaired)
+        report = replace(
+            before,
+            has_changed=before.has_changed and (tally.drift > 0 or question is not None),
+            finished=self._clock.time(),
+            records=tally.records,
+            different=tally.different,
+            drift=tally.drift,
+            foreign=tally.foreign,
+            example=tally.example,
+            repaired=before.repaired + tally.repaired,
+            adapted=sorted(schedule.side.adapted),
+            question=question,
+            error="",
+            unlisted="",
+        )
+        if gap is not None and gap.hides_edits and question is None:
+            report.recovered = self._clock.time()
+        self._store_report(schedule, report)
+        if question is None:
+            self._close(flow, gap)
+        if report.request != schedule.request and schedule.purpose is not Purpose.CONFIRM_AT_FULL_SPEED:
+            self._store_report(schedule, replace(report, request=schedule.request))
+
+    def _close(self, flow: Flow, gap: OpenGap | None) -> None:
+        """Unless a further gap has come since."""
+        with self._pipeline.lock:
+            if gap is not None and verifications.open_gap(self._store, flow.name) == gap:
+                self._store.rows.delete(state.GAPS + flow.name)
+                self._source.gaps.stop_watching(flow)
+        if gap is not None:
+            self._source.gaps.release_brake(flow)
+
+    def _note_failure(self, schedule: Schedule, message: str) -> None:
+        if self.worker.stopping:
+            return
+        if message != schedule.report.error:
+            log.warning("%s cannot be verified: %s", schedule.flow.name, message)
+        self._store_report(schedule, replace(schedule.report, error=message, request=schedule.request))
+        is_cheap = connector_class(self._pipeline.config.systems[schedule.flow.system].type).scans_cheaply
+        schedule.after_failure(RETRY_SECONDS_MAX if is_cheap else EVERY_OTHERWISE)
+
+    def _do_without(self, schedule: Schedule, gap: OpenGap | None, reason: str) -> None:
+        """The connector cannot list this flow's records after all.  A target that has lost data gets all of them."""
+        flow = schedule.flow
+        if gap is not None and not flow.inbound and flow.repair and flow.backfill:
+            actions.backfill(self._store, flow.name, "out")
+        elif gap is not None:
+            flow_conflicts.open_about_gap(self._store, flow, gap.reason)
+        report = replace(schedule.report, unlisted=reason, error="", drift=0, question=None, request=schedule.request)
+        self._store_report(schedule, report)
+        self._close(flow, gap)
+        schedule.after_pass(to_confirm=False, was_urgent=False, had_gap=False)
+
+    def _store_report(self, schedule: Schedule, report: Report) -> None:
+        verifications.store_report(self._store, schedule.flow.name, report)
+        schedule.report = report

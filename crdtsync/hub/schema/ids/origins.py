@@ -1,0 +1,88 @@
+"""What the hub's state says about an entity with local ids.  It is set once, so the order of the flows may change."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from crdtsync.errors import ConfigError
+from crdtsync.hub.config.ids import IdColumns
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.schema.ids.keys import as_id
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.stages.core.pages import chunks
+from crdtsync.hub.store import state
+from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.state import State
+
+PAGE = 1000
+
+
+class Origins(NamedTuple):
+    first: str  # the system whose ids are the plain keys
+    shared: list[str]  # the systems that had the records before, under shared keys
+
+
+def origins_of(config: HubConfig, store: State, entity: str) -> Origins:
+    if (stored := store.rows.get(state.IDS + entity)) is not None:
+        return Origins(*stored)
+    flows = _flows_of(config, entity, has_own_ids=False)
+    readers = [flow.system for flow in flows if flow.inbound]
+    before = store.rows.get(state.CONFIG, {"flows": []})["flows"] if _has_records(store, entity) else []
+    shared = list(dict.fromkeys(flow["system"] for flow in before if flow["entity"] == entity))
+    return Origins(next(iter([name for name in readers if name in shared] or readers), ""), shared)
+
+
+def _flows_of(config: HubConfig, entity: str, *, has_own_ids: bool) -> list[Flow]:
+    return [flow for flow in config.flows_about(entity) if _has_own_ids(config, flow) == has_own_ids]
+
+
+def _has_own_ids(config: HubConfig, flow: Flow) -> bool:
+    connector = connector_class(config.systems[flow.system].type)
+    return config.extension.traits(config, flow).has_own_ids or connector.has_own_ids(flow)
+
+
+def _has_records(store: State, entity: str) -> bool:
+    return next(iter(store.bucket.keys(state.merged_prefix(entity))), None) is not None
+
+
+def store_origins(config: HubConfig, store: State) -> None:
+    """Call it before the file is published.  Raises ConfigError for an entity that has had local ids."""
+    for name, entity in config.entities.items():
+        is_stored = store.rows.get(state.IDS + name) is not None
+        if entity.ids == "local" and not is_stored:
+            origins = origins_of(config, store, name)
+            numbering = {flow.system for flow in _flows_of(config, name, has_own_ids=True)}
+            if shops := [system for system in origins.shared if system in numbering]:
+                raise ConfigError(
+                    f"{config.where('entities', name, 'ids')}: {name} has records under the ids of {shops[0]}, which "
+                    "local ids would double. Give the entity another name, or keep its shared ids."
+                )
+            store.rows.put(state.IDS + name, list(origins))
+        elif entity.ids != "local" and is_stored and _has_records(store, name):
+            raise ConfigError(
+                f"{config.where('entities', name, 'ids')}: {name} has had local ids, so rows with the same id can be "
+                'different records. Keep ids = "local".'
+            )
+
+
+def shared_ids(store: State, table: IdColumns) -> Iterator[list[int]]:
+    """Pages of the ids that a table had in common with the hub, while its entity had shared keys."""
+    entity, prefix = table.flow.entity, state.merged_prefix(table.flow.entity)
+    link = state.link_prefix(entity, table.flow.link)
+    for names in chunks(store.bucket.keys(prefix), PAGE):
+        keys = [key for name in names if as_id(key := name.removeprefix(prefix)) is not None]
+        if table.is_read:
+            work = Work(store)
+            keys = [record.key for record in work.records(entity, keys) if work.link(record, link).exists]
+        yield list(map(int, keys))
+
+
+def highest_id(store: State, entity: str) -> int:
+    """The highest id that the first system is known to have.  A first copy keeps the ids up to it."""
+    return int(store.rows.get(f"{state.IDS}{entity}/highest", 0))
+
+
+def note_highest_id(store: State, entity: str, id: int) -> None:
+    if id > highest_id(store, entity):
+        store.rows.put(f"{state.IDS}{entity}/highest", id)

@@ -1,0 +1,133 @@
+"""A restore or a truncation sets a database's counters back, so a new row can get the id of a row that it has removed.
+
+Such a row is paired with a key of its own.  The lost record then has no id there, and gets another if it is kept.
+
+A table that was emptied may also be reloaded with the same records.  There a row is the old record if its `match`
+fields are unchanged, or without those, most of its values.
+
+If the log is gone too, no insert shows a new row.  A row whose id is above those of all that the restore has kept is
+then new only if the record has never had its `match` fields, or without those, most of its values.  Any other row
+waits with the reverted ones for a person.
+"""
+
+from __future__ import annotations
+
+from collections import ChainMap
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any
+
+from crdtsync.hub.config.ids import IdColumns, column_of, match_fields, path_of
+from crdtsync.hub.connector import Event, Gap
+from crdtsync.hub.schema.ids.pairs import Pair, Pairs
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.stages.mapping.sameness import same
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
+from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.logs.change_log import ChangeLog
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.state import State
+
+NEWCOMERS = "The database was restored, and has given new rows the ids of lost ones. They are new records."
+
+
+def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
+    """Which of `restored` and `emptied` has happened to a table since it was last brought in line."""
+    stored = verifications.open_gap(store, table.reader)
+    kinds = {
+        *(stored.kinds if stored else ()),
+        *(gap.kind for gap in gaps if gap.resource in ("", table.flow.resource)),
+    }
+    return {kind for kind in ("restored", "emptied") if kind in kinds}
+
+
+def pair_newcomers(
+    config: HubConfig, store: State, pairs: Pairs, kinds: Collection[str], events: Sequence[tuple[Event, Event]]
+) -> bool:
+    """`events` are a page of the log, each also with the hub's keys.  Returns whether it had a newcomer."""
+    flow, work = pairs.flow, Work(store)
+    prefix, seen, found = state.link_prefix(flow.entity, flow.link), set[str](), []
+    for event, row in events:
+        if event.resource != flow.resource or (key := str(row.data.get(pairs.column))) in seen:
+            continue
+        seen.add(key)
+        if event.type != "insert" or event.own or event.version is None:
+            continue
+        link = work.link(work.record(flow.entity, key), prefix)
+        if not (link.known.get(EXISTS) and link.version < event.version):
+            continue
+        if "emptied" in kinds:
+            is_new = not _is_same_row(config, flow, _likeness(config, flow, [link.known], row.data))
+        else:
+            is_new = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
+        if is_new:
+            id, since = int(event.data[pairs.column]), int(event.version)
+            found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
+    pairs.add(found)
+    return bool(found)
+
+
+def pair_unlogged_newcomers(
+    config: HubConfig, store: State, pairs: Pairs, pages: Iterable[Iterable[tuple[Event, Event]]]
+) -> bool:
+    """`pages` have all rows of a restored table, each also with the hub's keys.  Returns whether it had a newcomer."""
+    flow, highest_kept = pairs.flow, 0
+    prefix, states = state.link_prefix(flow.entity, flow.link), dict[str, list[Snapshot]]()  # by the key of a record
+    suspects, deleted = [], set[str]()
+    for page in pages:
+        work = Work(store)
+        for event, row in page:
+            id, key = int(event.data[pairs.column]), str(row.data[pairs.column])
+            link = work.link(work.record(flow.entity, key), prefix)
+            if (exists := link.known.get(EXISTS)) is None:
+                continue
+            if exists and all(_likeness(config, flow, [link.known], row.data).values()):
+                highest_kept = max(highest_kept, id)
+            else:
+                suspects.append((id, int(link.version) + 1, key, row.data))
+                states[key] = [link.known] if exists else []  # only the change log has a deleted record's values
+                if not exists:
+                    deleted.add(key)
+    suspects = [each for each in sorted(suspects, reverse=True) if each[0] > highest_kept]
+    for entry in ChangeLog(store).entries(flow.entity) if suspects else ():
+        if entry.change.key in states and entry.change.old:
+            states[entry.change.key].append(entry.change.old)
+    found = []
+    for id, since, key, data in suspects:
+        if not states[key]:
+            continue
+        is_unchanged = _likeness(config, flow, states[key], data)
+        if all(is_unchanged.values()):
+            break  # the restore has only reverted it, so it has kept the lower ids too
+        is_same = _is_same_row(config, flow, is_unchanged)
+        # In doubt, a row that may be a deleted one waits for a person.  One that may be a living record's is a
+        # newcomer, since either answer would destroy one of two records.
+        if is_same is False or (is_same is None and key not in deleted):
+            found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
+    pairs.add(found)
+    return bool(found)
+
+
+def _likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dict[str, Any]) -> dict[str, bool]:
+    """By field, whether a row has its value in one of the states, each of which may have only some fields.
+
+    Encrypted and large values are not compared.
+    """
+    is_unchanged = {}
+    for name, value in fields_of(dict(ChainMap(*states))).items():
+        column = column_of(path_of(config, flow, name) or "@")
+        is_comparable = column in row and not (flow.transform or is_sealed(value) or Reference.parse(value))
+        if is_comparable and (value is not None or row[column] is not None):
+            is_unchanged[name] = any(name in each and same(each[name], row[column]) for each in states)
+    return is_unchanged
+
+
+def _is_same_row(config: HubConfig, flow: Flow, is_unchanged: dict[str, bool]) -> bool | None:
+    """Whether a row is the one that had its id before.  None if as many values speak for that as against it."""
+    natural_key = match_fields(config.entities[flow.entity])
+    if natural_key and all(name in is_unchanged for name in natural_key):
+        return all(is_unchanged[name] for name in natural_key)
+    lead = 2 * sum(is_unchanged.values()) - len(is_unchanged)
+    return None if is_unchanged and not lead else lead >= 0

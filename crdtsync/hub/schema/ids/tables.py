@@ -1,0 +1,326 @@
+"""The tables of one database that have local ids.  Each is set up before its first row is read or written."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import ExitStack, closing
+from functools import cached_property
+
+from crdtsync.hub.config.ids import IdColumns, holds_rows, id_columns
+from crdtsync.hub.connector import Connector, Event, Unavailable
+from crdtsync.hub.connectors.numbering import NumbersRows
+from crdtsync.hub.safety.identity.checks import known_connector
+from crdtsync.hub.schema.ids import apis, origins
+from crdtsync.hub.schema.ids.checks import obstacle
+from crdtsync.hub.schema.ids.doubts import Doubts, Undecided
+from crdtsync.hub.schema.ids.existing import Database, Pairing, Result, Task, ancestors_of, groups_of, possible_parents
+from crdtsync.hub.schema.ids.keys import Spelling
+from crdtsync.hub.schema.ids.pairs import HAS_BLOCKS, KEPT, SET_UP, Pair, Pairs, PairTable, lost
+from crdtsync.hub.schema.ids.reading import Reader
+from crdtsync.hub.schema.ids.types import Types
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import heartbeats
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+# By system and entity, which is empty for a comparison of tables.  That takes long, and the pair table's own lock is
+# held only at its end.
+_setting_up: dict[tuple[str, str], threading.RLock] = defaultdict(threading.RLock)
+_creating: dict[str, threading.Lock] = defaultdict(threading.Lock)  # by system
+
+
+def _set_up_key(table: IdColumns) -> str:
+    return f"{state.IDS}{table.flow.entity}/set-up/{state.digest(table.flow.link)[:8]}"
+
+
+class Databases:
+    """The connections of one comparison.  Each is opened on first use, and closed with the `stack`."""
+
+    def __init__(
+        self, stack: ExitStack, config: HubConfig, store: State, connect: Callable[[str, ExitStack], Tables]
+    ) -> None:
+        self._stack, self._config, self._store, self._connect = stack, config, store, connect
+        self._tables: dict[str, Tables] = {}
+        self._readers: dict[str, Database] = {}
+
+    def tables(self, system: str) -> Tables:
+        if system not in self._tables:
+            self._tables[system] = self._connect(system, self._stack)
+        return self._tables[system]
+
+    def reader(self, tables: Tables) -> Database:
+        if (name := tables.system) not in self._readers:
+            reader = Database(self._config, self._store, name, tables.translate)
+            self._readers[name] = self._stack.enter_context(closing(reader))
+        return self._readers[name]
+
+
+class Tables:
+    def __init__(self, config: HubConfig, store: State, connector: Connector) -> None:
+        assert isinstance(connector, NumbersRows)
+        self._config, self._store, self._connector, self._system = config, store, connector, connector.system.name
+        self.db = connector.numbering()
+        self.pair_table = PairTable(self.db, self._system, self._takes_blocks)
+        self.types = Types(config, self._system, self.db)
+        self.columns = id_columns(config, self._system)  # by resource
+        self.local = {table.flow.entity: table for table in self.columns.values() if table.id}  # by entity
+        self.generated: set[str] = set()  # the entities whose ids the database generates
+        self._pairs: dict[str, Pairs | None] = {}  # by entity
+        self._kept: dict[str, range] = {}  # by entity
+
+    @property
+    def system(self) -> str:
+        return self._system
+
+    def _takes_blocks(self) -> bool:
+        """A hub that comes back with release 0.3 when it is no longer expected refuses the table."""
+        return not heartbeats.has_old_standby(self._store, self._connector.system)
+
+    def pairs(self, entity: str) -> Pairs | None:
+        """None if the database has the hub's keys of the entity.  Call it first outside a transaction."""
+        if entity in self.local and entity not in self._pairs:
+            self._pairs[entity] = self._open(self.local[entity])
+        return self._pairs.get(entity)
+
+    def logged_pairs(self, entity: str) -> Pairs | None:
+        """Like `pairs`, for a log.  That can have the changes of a table that has been dropped since."""
+        table = self.local.get(entity)
+        if table is None or entity in self._pairs or self.db.has_table(table.flow.resource):
+            return self.pairs(entity)
+        pair_table = self.pair_table if self._has_mark(entity) else None
+        return Pairs(self.db, pair_table, table.flow, table.id, self._spelling(entity))
+
+    def _spelling(self, entity: str) -> Spelling:
+        return Spelling(self._system, self._origins(entity).first == self._system)
+
+    def _open(self, table: IdColumns) -> Pairs | None:
+        flow = table.flow
+        if not self._has_integer_key(table):
+            return None
+        pairs = self._new_pairs(table)
+        was_set_up = self._store.rows.get(_set_up_key(table))
+        if not self._is_set_up(pairs):
+            if not (was_set_up or self._needs_pairs(table)):
+                return Pairs(self.db, None, flow, table.id, pairs.spelling)
+            if was_set_up and self._has_rows(flow.entity):
+                raise lost(self._system, flow.resource)
+            if self._has_rows_to_pair(table):
+                self._pair_existing_rows(flow.entity)
+            elif (reason := apis.why_table_is_late(self._config, self._store, flow)) and self._has_rows(flow.entity):
+                raise Unavailable(reason)
+            else:
+                is_shared = self._system in self._origins(flow.entity).shared and not pairs.spelling.is_plain
+                shared = origins.shared_ids(self._store, table) if is_shared and not was_set_up else ()
+                with _setting_up[self._system, flow.entity]:
+                    self._set_up({pairs: ([Pair(id, 0, str(id)) for id in ids] for ids in shared)})
+        if not was_set_up:
+            self._store.rows.put(_set_up_key(table), True)
+        return pairs
+
+    def _origins(self, entity: str) -> origins.Origins:
+        return origins.origins_of(self._config, self._store, entity)
+
+    def _new_pairs(self, table: IdColumns) -> Pairs:
+        return Pairs(self.db, self.pair_table, table.flow, table.id, self._spelling(table.flow.entity))
+
+    def _needs_pairs(self, table: IdColumns) -> bool:
+        """A table that is only read can do without."""
+        entity = table.flow.entity
+        if table.is_written or entity in self._config.extension.paired_entities(self._config):
+            return True
+        has_old_rows = self._system in self._origins(entity).shared or self._config.entities[entity].match
+        return bool(has_old_rows) and not self._spelling(entity).is_plain
+
+    def _has_table(self, entity: str) -> bool:
+        """Unlike `Numbering.has_table`, it also answers for a file that does not exist yet."""
+        return self._connector.catalogue().table(self.local[entity].flow.resource) is not None
+
+    def _has_rows(self, entity: str) -> bool:
+        return self._has_table(entity) and self._new_pairs(self.local[entity]).highest_row() is not None
+
+    def _has_mark(self, entity: str) -> bool:
+        return self.pair_table.exists() and self.pair_table.mark(self.local[entity].flow.resource, SET_UP) is not None
+
+    def _has_integer_key(self, table: IdColumns) -> bool:
+        """Raises Unavailable if the table needs one."""
+        flow = table.flow
+        definition = self._connector.catalogue().table(flow.resource)
+        if definition is None:
+            raise Unavailable(f"The database has no table {flow.resource!r}. Create it, or correct `resource`.")
+        if reason := obstacle(self._config, table, definition):
+            raise Unavailable(reason)
+        (column,) = (column for column in definition.columns if column.name == table.id)
+        if column.generated:
+            self.generated.add(flow.entity)
+        return column.kind == "integer"
+
+    def _is_set_up(self, pairs: Pairs) -> bool:
+        sample = self.pair_table.mark(pairs.flow.resource, SET_UP) if self.pair_table.exists() else None
+        sample = sample and sample.removesuffix(HAS_BLOCKS)
+        if sample not in (None, pairs.spelling.key(1)):
+            raise Unavailable(
+                f"{self.pair_table.name} was filled by a hub in which the row 1 of {pairs.flow.resource} had the key "
+                f"{sample}, and here it has {pairs.spelling.key(1)}. Start with an empty data directory, and with "
+                "the systems' names and the first inbound flow that that hub had."
+            )
+        return sample is not None
+
+    def _set_up(self, found: Mapping[Pairs, Iterable[list[Pair]]]) -> None:
+        """Store the first pairs of some tables, all or none."""
+        with _creating[self._system]:
+            self.pair_table.create()
+        with self._connector.transaction():
+            self.pair_table.lock()
+            for pairs, pages in found.items():
+                if not self._is_set_up(pairs):
+                    self.pair_table.set_mark(pairs.flow.resource, SET_UP, pairs.spelling.key(1))
+                    for page in pages:
+                        pairs.add(page)
+
+    # -- existing rows
+
+    def _has_rows_to_pair(self, table: IdColumns) -> bool:
+        entity = table.flow.entity
+        if self._spelling(entity).is_plain or self._system in self._origins(entity).shared:
+            return False
+        if self._store.rows.get(_set_up_key(table)) or not (self._config.entities[entity].match or self._is_new(table)):
+            return False
+        return bool(self._other_readers(entity)) and self._has_rows(entity) and not self._has_mark(entity)
+
+    def _is_new(self, table: IdColumns) -> bool:
+        """Whether the hub writes a table, and has taken none of its rows for records yet."""
+        if not table.is_written or self._store.rows.get(state.BACKFILLS + table.reader, {}).get("done"):
+            return False
+        prefix = f"{state.merged_prefix(table.flow.entity)}{self._system}-"
+        return table.flow.backfill or next(iter(self._store.bucket.keys(prefix)), None) is None
+
+    def _other_readers(self, entity: str) -> list[str]:
+        """The other databases from which the entity is read, the first system first.  This node runs them too."""
+        config, nodes = self._config, set(self._config.systems[self._system].nodes)
+        flows = [flow for flow in config.flows_about(entity) if flow.inbound and holds_rows(config, flow)]
+        names = {flow.system: None for flow in flows if set(config.systems[flow.system].nodes) == nodes}
+        first = self._origins(entity).first
+        return sorted((name for name in names if name != self._system), key=lambda name: name != first)
+
+    def _pair_existing_rows(self, entity: str) -> None:
+        """Of its table, and of all others that are due, so that a person gets all questions at once."""
+        needed = ancestors_of(self.local, entity)
+        self._require_answers(needed)
+        with _setting_up[self._system, ""], ExitStack() as stack:
+            if self._has_mark(entity):  # by the task that had the lock
+                return
+            databases, waiting = Databases(stack, self._config, self._store, self._neighbour), set[str]()
+            for group in sorted(groups_of(self.local), key=needed.isdisjoint):
+                has_to_wait = any(possible_parents(self.local[each], waiting) for each in group)
+                try:
+                    if has_to_wait or not self._pair_group(group, databases):
+                        waiting.update(group)
+                except Unavailable:
+                    if needed.isdisjoint(group):  # the task that needs the table will report it
+                        break
+                    raise
+            if not self._has_mark(entity):
+                self._require_answers(needed)
+                raise Undecided(f"The rows of {self.local[entity].flow.resource} are compared again.")
+
+    def _require_answers(self, entities: Iterable[str]) -> None:
+        for entity in sorted(entities):
+            Doubts(self._store, self.local[entity].flow).require_answers()
+
+    def _pair_group(self, group: list[str], databases: Databases) -> bool:
+        """Returns False if it waits for a person."""
+        try:
+            self._require_answers(group)
+        except Undecided:
+            return False
+        due = [self.local[entity] for entity in group if self._has_rows_to_pair(self.local[entity])]
+        tasks = {
+            table.flow.entity: Task(self._new_pairs(table), self._others(table, databases), not self._is_new(table))
+            for table in due
+            if self._has_integer_key(table)
+        }
+        if not tasks:
+            return True
+        with closing(Pairing(self._config, self._store, databases.reader(self), tasks)) as pairing:
+            results = pairing.run()
+            if not self._accepts(results):
+                return False
+            self._set_up({tasks[entity].pairs: result.pairs.pages() for entity, result in results.items()})
+        for task in tasks.values():
+            Doubts(self._store, task.pairs.flow).forget()
+        return True
+
+    def _others(self, table: IdColumns, databases: Databases) -> list[Database]:
+        """Those to compare with: the first system, those before this one, and any other that is set up already."""
+        entity, found = table.flow.entity, []
+        systems = [flow.system for flow in self._config.flows_about(entity)]
+        for name in self._other_readers(entity):
+            other = databases.tables(name)
+            is_earlier = systems.index(name) < systems.index(self._system) or not table.is_read
+            if other.local[entity].flow.may_create_table and not other._has_rows(entity):  # it may not exist yet
+                continue
+            if name == self._origins(entity).first or is_earlier or other._has_marks(entity):
+                other.pairs(entity)
+                found += [databases.reader(other)] if other._has_rows(entity) else []
+        return found
+
+    def _has_marks(self, entity: str) -> bool:
+        return all(map(self._has_mark, ancestors_of(self.local, entity, only_listed=True)))
+
+    def _neighbour(self, system: str, stack: ExitStack) -> Tables:
+        connector = stack.enter_context(closing(known_connector(self._config, system, self._store)))
+        return Tables(self._config, self._store, connector)
+
+    def _accepts(self, results: Mapping[str, Result]) -> bool:
+        """Asks about the doubtful pairs, if there are any."""
+        tallies = [(each.pairs.flow, *item) for each in results.values() for item in each.tallies.items()]
+        doubtful = [(flow, other, tally) for flow, other, tally in tallies if tally.doubtful]
+        for flow, other, tally in doubtful:
+            Doubts(self._store, flow).ask(other, tally)
+        for flow, other, tally in () if doubtful else tallies:
+            log.info("%s: %s", flow.name, tally.describe(self._system, other))
+        return not doubtful
+
+    @cached_property
+    def _reader(self) -> Reader:
+        return Reader(self)
+
+    def translate(self, events: list[Event], trial: Mapping[str, Pairs]) -> list[Event]:
+        """Give rows the hub's keys.  `trial` has the pairs of tables that are not set up yet."""
+        self._pairs |= trial
+        try:
+            return self._reader.present(events)
+        finally:
+            for entity in trial:
+                del self._pairs[entity]
+
+    # -- the first copy
+
+    def note_highest_id(self, entity: str) -> None:
+        pairs = self.pairs(entity)
+        if pairs is not None and pairs.spelling.is_plain:
+            origins.note_highest_id(self._store, entity, pairs.highest_row() or 0)
+
+    def reserve(self, entity: str) -> None:
+        """Have an empty table keep the first system's ids free.  Call it outside a transaction."""
+        pairs = self.pairs(entity)
+        if pairs is None or entity in self._kept or not (highest := origins.highest_id(self._store, entity)):
+            return
+        with _setting_up[self._system, entity]:
+            if (mark := self.pair_table.mark(pairs.flow.resource, KEPT)) is None:
+                if pairs.spelling.is_plain or pairs.highest_row() is not None:
+                    mark = "0 0"
+                else:
+                    mark = f"{self.db.reserve(pairs.flow, highest) if entity in self.generated else 0} {highest}"
+                self.pair_table.set_mark(pairs.flow.resource, KEPT, mark)
+        after, last = map(int, mark.split())
+        self._kept[entity] = range(after + 1, last + 1)
+
+    def kept(self, entity: str) -> range:
+        """The ids that are free for the records with these plain keys."""
+        return self._kept.get(entity, range(0))

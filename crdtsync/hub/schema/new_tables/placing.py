@@ -1,0 +1,85 @@
+"""Finds the tables that the targets have or will get for new entities, or says why a target is not ready for one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from crdtsync.hub.config.additions import Document
+from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.operations.setup import migrations, text
+from crdtsync.hub.operations.setup.addresses import Address
+from crdtsync.hub.operations.setup.entities import Subject
+from crdtsync.hub.operations.setup.targets import Placement, Target, target_of
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store.state import State
+
+IsQuiet = Callable[[str, Sequence[TableDefinition]], bool]  # whether a system's tables have stopped changing
+
+
+class Placer:
+    """For the tables of `source`.  Without a `store`, it assumes that the hub may create tables."""
+
+    def __init__(
+        self,
+        config: HubConfig,
+        store: State | None,
+        source: str,
+        connect: Callable[[str], Connector],
+        is_quiet: IsQuiet,
+    ) -> None:
+        self._config, self._store, self._source = config, store, source
+        self._connect, self._is_quiet = connect, is_quiet
+
+    def place(self, subjects: list[Subject], wildcards: list[Document]) -> tuple[list[Target], dict[str, str]]:
+        """The databases that the flows with "*" write to, and by table, why one of them is not ready."""
+        targets, reasons = [], dict[str, str]()
+        writers = {flow["system"]: flow for flow in wildcards if flow["direction"] != "in"}
+        for system, wildcard in writers.items() if subjects else ():
+            if system == self._source or not is_database(self._config, system):
+                continue
+            try:
+                tables = self._connect(system).catalogue().tables()
+            except Unavailable as error:
+                reason = f"The tables of {system} cannot be looked at. {error}"
+                return [], {each.table.name: reason for each in subjects}
+            targets.append(target := target_of(self._address(system), tables, self._address(self._source), subjects))
+            if any(each.exists for each in target.placements) and not self._is_quiet(system, tables):
+                return [], {
+                    each.table.name: f"It follows once the migration in {system} has ended." for each in subjects
+                }
+            reasons |= {name: f"In {system}, {reason}." for name, reason in target.left_out.items()}
+            reasons |= self._unplaced(target, may_create=self._creates_tables(wildcard, tables))
+        list(migrations.set_apart(subjects, targets))
+        return targets, reasons
+
+    def _address(self, system: str) -> Address:
+        return Address(self._config.systems[system].type, "", "", name=system)
+
+    def _creates_tables(self, wildcard: Document, tables: Sequence[TableDefinition]) -> bool:
+        """Not in a database whose tables come from its own migrations, since those would fail."""
+        if wildcard.get("table_like") != self._source or self._store is None:
+            return wildcard.get("table_like") == self._source
+        present = {table.name for table in tables}
+        flows = [flow for flow in self._config.flows_of(wildcard["system"]) if flow.resource in present]
+        return 2 * sum(Known.load(self._store, flow).is_ours for flow in flows) >= len(flows)
+
+    def _unplaced(self, target: Target, *, may_create: bool) -> Iterator[tuple[str, str]]:
+        system = target.address.name
+        used = {flow.resource.casefold(): flow for flow in self._config.flows_of(system)}
+        for placement in target.placements:
+            table = placement.subject.table.name
+            if flow := used.get(placement.resource.casefold()):
+                yield table, f"In {system}, {flow.resource} is the table of the entity {flow.entity}."
+            elif not (placement.exists or may_create):
+                yield table, f"It follows once {system} has it too, so run the migration there."
+
+
+def flow_keys(placement: Placement) -> Document:
+    """A table that only lacks columns gets no `map`, which would keep them out for ever.  The status names them."""
+    keys = text.flow_keys(placement)
+    if all(ours == theirs for ours, theirs in placement.columns.items()):
+        keys.pop("map", None)
+    return keys

@@ -1,0 +1,136 @@
+"""Which objects of a model's schema belong in an exact copy of some of its tables.  Nothing here calls a system."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.catalogue import Catalogue, ObjectId, SchemaObject, TableDefinition, in_order
+from crdtsync.hub.schema.tables.differences import untranslated
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.likeness import Likeness, has_every_parent
+from crdtsync.hub.spec import HubConfig
+
+
+def is_copied_as_it_is(config: HubConfig, likeness: Likeness) -> bool:
+    """Whether the flow asks for the whole schema, and its table can be just like its model."""
+    flow, reader, names = likeness.flow, likeness.model_flow, likeness.names()
+    if flow.schema != "whole" or config.systems[flow.system].type != config.systems[reader.system].type:
+        return False
+    if flow.read_only or reader.transform or flow.transform or sql.transforms_out(flow):
+        return False
+    columns = [column.name for column in likeness.model.columns]
+    has_own_columns = any(column.name not in names for column in likeness.table().columns)
+    is_masked = any(field.pii for field in flow.fields.values()) and not flow.pii
+    is_masked |= any(not each.nullable for each in likeness.model.columns if likeness.may_be_blanked(each.name))
+    is_alike = flow.resource == reader.resource and all(names.get(name) == name for name in columns)
+    return is_alike and not has_own_columns and not is_masked
+
+
+@dataclass
+class Scope:
+    """The flows of one system that have their models in one other.  A table has the name of its model."""
+
+    likenesses: dict[str, Likeness] = field(default_factory=dict)
+    exact: set[str] = field(default_factory=set)  # those that the hub has created exactly, or is about to
+    foreign: set[str] = field(default_factory=set)  # those that were there, so somebody else migrates their schema
+    withheld: set[ObjectId] = field(default_factory=set)  # columns that wait for the hub file
+
+    def add(self, config: HubConfig, likeness: Likeness, table: TableDefinition | None, known: Known) -> None:
+        """`table` is the flow's.  If it is None, the hub is about to create it."""
+        name = likeness.model.name
+        is_exact = (table is None or known.is_exact) and is_copied_as_it_is(config, likeness)
+        if is_exact or name not in self.exact:
+            self.likenesses[name] = likeness
+        if is_exact:
+            self.exact.add(name)
+            new = (column for column, _ in untranslated(config, likeness) if table and not table.column(column))
+            self.withheld.update(ObjectId("column", column, name) for column in new)
+        elif table is not None and not known.is_ours:
+            self.foreign.add(name)
+
+    def sound_references(self, name: str, model: Catalogue) -> int:
+        """How many of a table's foreign keys hold in the copy."""
+        child = self.likenesses[name]
+        keys = {(key.columns, key.table): key for key in model.fitted(child.model).foreign_keys}.values()
+        pairs = ((key, parent) for key in keys if (parent := self.likenesses.get(key.table)))
+        return sum(
+            has_every_parent(parent, child) and set(key.referenced) in map(set, parent.model.keys)
+            for key, parent in pairs
+        )
+
+
+class Choice:
+    def __init__(self, model: Sequence[SchemaObject], present: Collection[ObjectId], scope: Scope) -> None:
+        self._scope, self._present = scope, present
+        self._by_id = {each.id: each for each in model}
+        # For each object that the copy cannot have, what it lacks: a table or a column, or all rows of a table.
+        self.obstacles: dict[ObjectId, ObjectId] = {}
+        ordered = [self._by_id[each.id] for each in in_order(list(_with_columns_in_a_row(model)))]
+        for each in ordered:
+            if each.id not in present and (obstacle := self._obstacle(each)):
+                self.obstacles[each.id] = obstacle
+        wanted = self._with_needs(self._roots(model))
+        self.wanted = [each for each in ordered if each.id in wanted]  # in the order of their creation
+
+    def left_out(self) -> dict[ObjectId, ObjectId]:
+        """The `obstacles` of what would be copied otherwise."""
+        roots = (id for id in self._roots(self._by_id.values()) if id.kind != "comment")
+        return {id: self.obstacles[id] for id in roots if id in self.obstacles}
+
+    def tables_needed_by(self, id: ObjectId) -> set[str]:
+        found, pending = {id}, [id]
+        while pending:
+            needs = [each for each in self._by_id[pending.pop()].needs if each in self._by_id and each not in found]
+            found.update(needs)
+            pending += needs
+        return {each.table for each in found if each.table}
+
+    def _obstacle(self, wanted: SchemaObject) -> ObjectId | None:
+        scope, id = self._scope, wanted.id
+        if id in scope.withheld:
+            return id
+        if id.table and id.table not in scope.exact:
+            return id if ObjectId.of_table(id.table) in self._present else ObjectId.of_table(id.table)
+        if id.kind == "foreign key" and id.table:
+            for name in {need.table for need in wanted.needs if need.table} - {id.table} or {id.table}:
+                parent = scope.likenesses.get(name)
+                if parent is None or not has_every_parent(parent, scope.likenesses[id.table]):
+                    return ObjectId.of_table(name)
+        return next((self.obstacles[need] for need in wanted.needs if need in self.obstacles), None)
+
+    def _roots(self, objects: Iterable[SchemaObject]) -> list[ObjectId]:
+        owned = self._namespaces(self._scope.exact) - self._namespaces(self._scope.foreign)
+        owned |= {""} if owned else set()
+        exact = self._scope.exact
+        return [each.id for each in objects if (each.id.table in exact if each.id.table else each.namespace in owned)]
+
+    def _namespaces(self, tables: Iterable[str]) -> set[str | None]:
+        return {table.namespace for name in tables if (table := self._by_id.get(ObjectId.of_table(name)))}
+
+    def _with_needs(self, pending: list[ObjectId]) -> set[ObjectId]:
+        found: set[ObjectId] = set()
+        while pending:
+            id = pending.pop()
+            is_ours = not id.table or id.table in self._scope.exact
+            if is_ours and id in self._by_id and id not in found and id not in self.obstacles:
+                found.add(id)
+                pending += [*self._by_id[id].needs, *self._by_id[id].uses]
+        return found
+
+
+def _with_columns_in_a_row(objects: Iterable[SchemaObject]) -> Iterator[SchemaObject]:
+    """Each seems to need the one before it, since `SELECT *` shows the order in which they were added."""
+    last: dict[ObjectId | None, ObjectId] = {}
+    for each in objects:
+        if each.id.kind == "column":
+            yield SchemaObject(each.id, (), (last.get(each.part_of, each.id), *each.needs))
+            last[each.part_of] = each.id
+        else:
+            yield each
+
+
+def lacking(wanted: Iterable[SchemaObject], present: Mapping[ObjectId, SchemaObject]) -> list[SchemaObject]:
+    """Those that have to be created, which leaves out the parts of the others."""
+    return [each for each in wanted if each.id not in present and (each.part_of is None or each.part_of in present)]

@@ -1,0 +1,135 @@
+"""Gives the tables that are no exact copies the indexes, checks and enums of their models, and follows those.
+
+The hub stores a digest of each rule that it has added.  So it replaces a rule that has changed in the model, and does
+not add one again that somebody has dropped from the copy.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+
+import msgspec
+
+from crdtsync.hub.connector import Connector
+from crdtsync.hub.connectors.numbering import NumbersRows
+from crdtsync.hub.connectors.sql.ddl import name_of
+from crdtsync.hub.kit.catalogue import Catalogue, Column, SchemaRefused, TableDefinition
+from crdtsync.hub.kit.rules import Rule
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.likeness import Likeness
+from crdtsync.hub.stages.outbound.first_copy import has_had_first_copy
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+RETRY_SECONDS = 10.0  # after a refusal, or longer if the attempt was slow
+REST_FACTOR = 25
+WAITING = ("index", "stamp")  # until the first copy, which they would slow down
+
+
+def detailed(likeness: Likeness, model: Catalogue) -> Likeness:
+    """With all that its flow asks for.  `model` is the catalogue of its model."""
+    return replace(likeness, model=model.detailed(likeness.model)) if likeness.flow.schema == "whole" else likeness
+
+
+def without_triggers(likenesses: Sequence[Likeness], model: Connector) -> list[Likeness]:
+    """A column that a trigger of the model fills may be null.  A row from the copy gets its value from that trigger."""
+    names = {each.model.name for each in likenesses if each.flow.schema == "whole" and each.flow.inbound}
+    has_triggers = isinstance(model, NumbersRows) and model.can("triggers")
+    triggers = model.triggers().read(names) if names and has_triggers else []
+    filled = {(each.table, name) for each in triggers if "INSERT" in each.events for name in each.stamps}
+
+    def optional(table: TableDefinition, column: Column) -> Column:
+        is_filled = table.name in names and (table.name, column.name.lower()) in filled
+        is_needed = column.default or column.name in table.primary_key
+        return replace(column, nullable=True) if is_filled and not is_needed else column
+
+    return [
+        replace(each, model=replace(each.model, columns=tuple(optional(each.model, one) for one in each.model.columns)))
+        for each in likenesses
+    ]
+
+
+@dataclass
+class _Pass:
+    """The last one over a table."""
+
+    circumstances: object
+    warnings: list[str] = field(default_factory=list)
+    retry_at: float | None = None
+    has_changed_table: bool = False
+
+
+class Rules:
+    """Of one system."""
+
+    def __init__(self, store: State) -> None:
+        self._store, self._clock = store, store.clock
+        self._passes: dict[str, _Pass] = {}  # by flow
+
+    @property
+    def is_used(self) -> bool:
+        return bool(self._passes)
+
+    def warnings(self, likeness: Likeness) -> list[str]:
+        return self._passes[likeness.flow.name].warnings
+
+    def follow(self, catalogue: Catalogue, model: Catalogue, versions: object, likeness: Likeness) -> bool:
+        """`versions` changes with the schema of either database.  Returns whether it has changed the table."""
+        flow, began = likeness.flow, self._clock.monotonic()
+        is_filled = has_had_first_copy(self._store, flow)
+        now, last = _Pass((versions, likeness.model, is_filled)), self._passes.get(flow.name)
+        if last and last.circumstances == now.circumstances and (last.retry_at is None or began < last.retry_at):
+            return False
+        if (table := catalogue.table(flow.resource)) is not None:
+            known = Known.load(self._store, flow)
+            whole = replace(detailed(likeness, model).table(), foreign_keys=table.foreign_keys)
+            wanted = {name_of(rule, table): rule for rule in catalogue.closest(whole).rules}
+            added = {name: known.rules[name] for name in wanted if name in known.rules}
+            for name, rule in wanted.items():
+                is_due = (is_filled or rule.kind not in WAITING) and all(map(table.column, rule.columns()))
+                if not is_due or added.get(name) == (digest := state.digest(repr(rule))):
+                    continue
+                if (name not in added and _is_there(rule, table)) or self._put(catalogue, likeness, rule, now):
+                    added[name] = digest
+            for name, rule in _leftovers(catalogue, table, known.rules.keys() - wanted.keys()).items():
+                added[name] = known.rules[name]
+                now.warnings.append(
+                    f"The table {flow.resource} in {flow.system} still has {rule}, which it no longer gets from "
+                    f"{flow.table_like}. The hub drops nothing. Drop it yourself once nothing needs it."
+                )
+            msgspec.structs.replace(known, rules=added).save(self._store, flow)
+        if now.retry_at is not None:
+            now.retry_at = began + max(RETRY_SECONDS, REST_FACTOR * (self._clock.monotonic() - began))
+        self._passes[flow.name] = now
+        return now.has_changed_table
+
+    def _put(self, catalogue: Catalogue, likeness: Likeness, rule: Rule, now: _Pass) -> bool:
+        flow = likeness.flow
+        try:
+            catalogue.put_rule(flow.resource, rule)
+        except SchemaRefused as error:
+            now.retry_at = 0.0
+            now.warnings.append(
+                f"The table {flow.resource} in {flow.system} cannot get {rule} that it has in {flow.table_like}: "
+                f'{error}. Remove the cause, or give its flow schema = "columns".'
+            )
+            return False
+        log.debug("%s: gave the table %s %s", flow.system, flow.resource, rule)
+        now.has_changed_table = True
+        return True
+
+
+def _is_there(rule: Rule, table: TableDefinition) -> bool:
+    """A table is created with its keys, and with an index for each foreign key."""
+    indexed = [*table.keys, *(key.columns for key in table.foreign_keys if rule.kind == "index")]
+    return rule.kind in ("index", "unique index") and rule.plain_columns in indexed
+
+
+def _leftovers(catalogue: Catalogue, table: TableDefinition, names: set[str]) -> dict[str, Rule]:
+    """Those of these rules that the table still has."""
+    present = {rule.name.lower(): rule for rule in catalogue.detailed(table).rules} if names else {}
+    return {name: present[name.lower()] for name in sorted(names) if name.lower() in present}

@@ -1,0 +1,298 @@
+"""Makes the objects of a system like those of one model of the same kind, and says what it has to leave.
+
+The hub stores the digest of each definition that it has copied.  So it can tell a migration of the model from what
+somebody has done to the copy, and two servers need not spell a definition alike.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass, field, replace
+
+from crdtsync.hub.kit.catalogue import NOT_NULL, Catalogue, ObjectId, SchemaObject, SchemaRefused
+from crdtsync.hub.schema.tables.choice import Choice, Scope, lacking
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+RETRY_SECONDS = 1.0  # after a refusal.  It doubles with each, and a change of either schema ends the wait
+RETRY_SECONDS_MAX = 300.0
+SILENT_ATTEMPTS = 4  # after which a refusal that may pass is a warning too
+STAND_IN = ""  # in place of the digest of a column that was refused, so that the keeper adds a plain one
+OBJECTS_TOGETHER = 500  # or a few more, since a transaction has only so many locks
+
+
+class Listing:
+    """The objects of a database, which are read again when its schema has changed."""
+
+    def __init__(self) -> None:
+        self.objects: dict[ObjectId, SchemaObject] = {}
+        self._version = ""
+
+    def refresh(self, catalogue: Catalogue) -> bool:
+        """Returns whether they have changed."""
+        version, before = catalogue.schema_version(), self.objects
+        if version and version == self._version:
+            return False
+        self.objects, self._version = {each.id: each for each in catalogue.schema_objects()}, version
+        return self.objects != before
+
+
+class Copied:
+    """The digests of the definitions that the hub has copied, or has set out to.  A table's are one row."""
+
+    def __init__(self, store: State, system: str, model: str) -> None:
+        self._store, self._prefix = store, f"{state.SCHEMAS}{state.digest(system, model)}/"
+        rows = (row for _, row in store.rows.items(self._prefix))
+        self.digests = {ObjectId(kind, name, table): digest for row in rows for kind, name, table, digest in row}
+
+    def note(self, changes: dict[ObjectId, str | None]) -> None:
+        """None forgets an object."""
+        rows: dict[str, list[list[str]]] = {id.table: [] for id, new in changes.items() if self.digests.get(id) != new}
+        if not rows:
+            return
+        self.digests = {id: digest for id, digest in (self.digests | changes).items() if digest is not None}
+        for id, digest in self.digests.items():
+            if id.table in rows:
+                rows[id.table].append([*id, digest])
+        for table, row in rows.items():
+            self._store.rows.put(self._prefix + state.digest(table), row)
+        self._store.node.sync()
+
+
+@dataclass
+class Refusal:
+    error: SchemaRefused
+    attempts: int
+    retry_at: float
+
+
+@dataclass
+class Pass:
+    """What one call of `Copier.copy` knows."""
+
+    catalogue: Catalogue
+    choice: Choice
+    unfilled: Collection[str]  # the tables that still wait for rows
+    held: dict[ObjectId, ObjectId] = field(default_factory=dict)  # what is not made now, with the object at fault
+    late_columns: dict[ObjectId | None, ObjectId] = field(default_factory=dict)  # by table.  Its later ones wait
+    made: list[ObjectId] = field(default_factory=list)
+
+
+class Copier:
+    def __init__(self, store: State, system: str, model: str) -> None:
+        self._clock, self._system, self._model_system = store.clock, system, model
+        self._model, self._target, self._copied = Listing(), Listing(), Copied(store, system, model)
+        self._refusals: dict[ObjectId, Refusal] = {}
+        self._held: dict[ObjectId, ObjectId] = {}
+        self._settled: tuple[Scope, set[str]] | None = None  # of the last pass, unless a schema has changed since
+        self.warnings: list[str] = []
+
+    @property
+    def is_retry_due(self) -> bool:
+        return any(each.retry_at <= self._clock.monotonic() for each in self._refusals.values())
+
+    def refresh(self, catalogue: Catalogue, model: Catalogue) -> bool:
+        """Returns whether the system's own schema is new to it."""
+        if self._model.refresh(model):
+            self._unsettle()
+        if has_changed := self._target.refresh(catalogue):
+            self._unsettle()
+        return has_changed
+
+    def _unsettle(self) -> None:
+        self._settled = None
+        for refusal in self._refusals.values():
+            refusal.retry_at = 0
+
+    def can_copy(self, table: str) -> bool:
+        return ObjectId.of_table(table) in self._model.objects
+
+    def with_broken_references(self, tables: Collection[str], scope: Scope, model: Catalogue) -> set[str]:
+        """Those that cannot be created without a foreign key which would refuse some of their rows, as in SQLite."""
+        objects = self._model.objects.values() if tables else ()
+        inside = Counter(each.id.table for each in objects if each.id.kind == "foreign key" and each.part_of)
+        return {name for name in tables if inside[name] and inside[name] != scope.sound_references(name, model)}
+
+    def is_coming(self, id: ObjectId) -> bool:
+        """Whether an object that was not made will be, without anybody's help."""
+        refusal = self._refusals.get(self._held.get(id, id))
+        return refusal is not None and refusal.error.is_passing
+
+    def reason_against(self, id: ObjectId) -> str:
+        """Why an object was not made."""
+        cause = self._held.get(id, id)
+        reason = str(self._refusals[cause].error) if cause in self._refusals else "it is not copied"
+        return reason if cause == id else f"it needs the {cause}, but {reason}"
+
+    def plan(self, scope: Scope) -> Iterator[tuple[str, ObjectId, str]]:
+        """What `copy` would do: ("copy" or "replace", the object, ""), or ("omit", the object, the reason)."""
+        present = self._target.objects
+        choice = Choice(list(self._model.objects.values()), present, scope)
+        yield from (("copy", each.id, "") for each in lacking(choice.wanted, present))
+        for each in choice.wanted:
+            if each.id in present and present[each.id].definition != each.definition and self._has_changed(each):
+                yield "replace", each.id, ""
+        for id, obstacle in choice.left_out().items():
+            yield "omit", id, f"it needs a whole copy of the {obstacle}"
+
+    def copy(
+        self, catalogue: Catalogue, scope: Scope, unfilled: set[str], finish: Callable[[], None]
+    ) -> list[ObjectId]:
+        """Returns the objects that it has created or changed.  Call `refresh` first.
+
+        `finish` is called before others can see new tables and sequences.
+        """
+        if self._settled == (scope, unfilled) and not self.is_retry_due:
+            return []
+        present = self._target.objects
+        choice = Choice(list(self._model.objects.values()), present, scope)
+        self._note(choice.wanted)
+        self._held, self._settled = {}, None
+        new = {each.id for each in lacking(choice.wanted, present)}
+        gaining = {id.table for id in new if id.kind == "column"}
+        work = Pass(catalogue, choice, unfilled | gaining, dict(choice.obstacles))
+        due = [each for each in choice.wanted if each.id not in present or self._has_changed(each)]
+        for objects, are_together in _batches(due, new):
+            with catalogue.one_change() if are_together else nullcontext():
+                made_before = len(work.made)
+                self._make_all(work, objects, new)
+                if are_together and len(work.made) > made_before:
+                    finish()
+        self._refusals = {id: each for id, each in self._refusals.items() if work.held.get(id) == id}
+        absent: dict[ObjectId, str | None] = {id: None for id in self._refusals if id not in present}
+        absent |= {id: STAND_IN for id in new if id.kind == "column" and id in work.held}
+        self._copied.note(absent | {id: _digest(self._model.objects[id]) for id in work.made})
+        self._held, self._settled = work.held, (replace(scope), unfilled)
+        self.warnings = [*self._about_refusals(), *self._about_namesakes(choice)]
+        self.warnings += [*self._about_triggers(choice, scope), *self._about_leftovers(scope)]
+        if work.made:
+            log.info("%s: copied from %s: %s", self._system, self._model_system, summary(work.made))
+        return work.made
+
+    def _note(self, wanted: Sequence[SchemaObject]) -> None:
+        """What is about to be created, or is like its model already, is the hub's to change from now on."""
+        present, model = self._target.objects, self._model.objects
+        changes: dict[ObjectId, str | None] = {
+            id: None for id in self._copied.digests if id not in model and id not in present
+        }
+        for each in wanted:
+            if each.id not in present or present[each.id].definition == each.definition:
+                changes[each.id] = _digest(each)
+        self._copied.note(changes)
+
+    def _has_changed(self, wanted: SchemaObject) -> bool:
+        return self._copied.digests.get(wanted.id) not in (None, _digest(wanted))
+
+    def _make_all(self, work: Pass, objects: list[SchemaObject], new: set[ObjectId]) -> None:
+        for each in objects:
+            is_column = each.id.kind == "column"
+            ahead = work.late_columns.get(each.part_of) if is_column else None
+            if cause := next((work.held[need] for need in each.needs if need in work.held), ahead):
+                work.held[each.id] = cause
+            elif each.id not in new and each.id not in self._target.objects:
+                continue  # it has come with its whole
+            elif self._waits(work, each) or not self._make(work, each):
+                work.held[each.id] = each.id
+                if is_column and self.is_coming(each.id):
+                    work.late_columns[each.part_of] = each.id
+
+    def _waits(self, work: Pass, wanted: SchemaObject) -> bool:
+        if wanted.waits and work.unfilled:
+            tables = work.choice.tables_needed_by(wanted.id)
+            if not tables or not tables.isdisjoint(work.unfilled):
+                self._refusals.pop(wanted.id, None)
+                return True
+        return wanted.id in self._refusals and self._refusals[wanted.id].retry_at > self._clock.monotonic()
+
+    def _make(self, work: Pass, wanted: SchemaObject) -> bool:
+        try:
+            if present := self._target.objects.get(wanted.id):
+                work.catalogue.update_object(wanted, present)
+            else:
+                work.catalogue.create_object(wanted)
+        except SchemaRefused as error:
+            attempts = self._refusals[wanted.id].attempts if wanted.id in self._refusals else 0
+            pause = min(RETRY_SECONDS * 2 ** min(attempts, 20), RETRY_SECONDS_MAX)
+            self._refusals[wanted.id] = Refusal(error, attempts + 1, self._clock.monotonic() + pause)
+            return False
+        work.made.append(wanted.id)
+        return True
+
+    # -- warnings
+
+    def _about_refusals(self) -> Iterator[str]:
+        for id, refusal in self._refusals.items():
+            if not refusal.error.is_passing or refusal.attempts > SILENT_ATTEMPTS:
+                verb = "changed" if id in self._target.objects else "created"
+                yield (
+                    f"The {id} cannot be {verb} in {self._system} as it is in {self._model_system}: {refusal.error}. "
+                    "Remove the cause, or run the migration there yourself."
+                )
+
+    def _about_namesakes(self, choice: Choice) -> Iterator[str]:
+        for id in (each.id for each in choice.wanted):
+            if id in self._target.objects and id not in self._copied.digests:
+                yield (
+                    f"The {id} in {self._system} is not the hub's, and differs from that in {self._model_system}. "
+                    "Make them equal, or drop it so that the hub copies it."
+                )
+
+    def _about_triggers(self, choice: Choice, scope: Scope) -> Iterator[str]:
+        """Where an application writes, the lack of a trigger changes what it does."""
+        for id, obstacle in choice.left_out().items():
+            if id.kind == "trigger" and id.table and scope.likenesses[id.table].flow.inbound:
+                yield (
+                    f"The {id} is not copied to {self._system}, since it needs the {obstacle}. Add that to the hub "
+                    "file, or create it there."
+                )
+
+    def _about_leftovers(self, scope: Scope) -> Iterator[str]:
+        """The keeper sees to columns, and removes NOT NULL.  What needs another leftover goes with that."""
+        present = self._target.objects
+        left = {id for id in self._copied.digests if id in present and id not in self._model.objects}
+        for id in sorted(left):
+            is_in_scope = id.kind not in ("column", NOT_NULL) and (not id.table or id.table in scope.exact)
+            if is_in_scope and left.isdisjoint(present[id].needs):
+                yield (
+                    f"The {id} is no longer in {self._model_system}, but still in {self._system}. The hub drops "
+                    "nothing. Drop it yourself once nothing needs it."
+                )
+
+
+def _batches(due: Sequence[SchemaObject], new: Collection[ObjectId]) -> Iterator[tuple[list[SchemaObject], bool]]:
+    """With whether they are created together.  A new table appears with all that refuses or completes its rows."""
+    joint: dict[ObjectId, SchemaObject] = {}
+    begun: set[ObjectId | None] = set()  # the tables with such a column, which their later ones must follow
+    for each in due:
+        is_column = each.id.kind == "column"
+        is_first = each.id.kind in ("table", "sequence") and each.id in new
+        if is_first or (is_column and each.part_of in begun) or not joint.keys().isdisjoint(each.needs):
+            joint[each.id] = each
+            begun.update([each.part_of] if is_column else [])
+    yield [each for each in due if each.id not in joint], False
+    batch: list[SchemaObject] = []
+    count = 0
+    for each in joint.values():
+        if each.id.kind == "table" and count >= OBJECTS_TOGETHER:
+            yield batch, True
+            batch, count = [], 0
+        batch.append(each)
+        count += each.id in new
+    if batch:
+        yield batch, True
+
+
+def _digest(each: SchemaObject) -> str:
+    return state.digest(each.definition)
+
+
+def summary(ids: Sequence[ObjectId]) -> str:
+    """A few objects by name, or many by their kinds."""
+    if len(ids) <= 5:
+        return ", ".join(map(str, ids))
+    return ", ".join(f"{kind} ({count})" for kind, count in Counter(id.kind for id in ids).items())

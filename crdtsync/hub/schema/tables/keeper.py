@@ -1,0 +1,393 @@
+"""The task that creates and alters the tables of one system.  The system's other tasks wait for its first look."""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
+
+from crdtsync.hub.config.checks import connector_with_state, new_connector
+from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, TableDefinition
+from crdtsync.hub.operations import actions
+from crdtsync.hub.runtime.tasks.feeds import Changes
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
+from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
+from crdtsync.hub.safety.identity.checks import require_known
+from crdtsync.hub.schema.tables import declared
+from crdtsync.hub.schema.tables.choice import Scope
+from crdtsync.hub.schema.tables.closest import Rules, detailed, without_triggers
+from crdtsync.hub.schema.tables.copier import Copier
+from crdtsync.hub.schema.tables.differences import Differences
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
+from crdtsync.hub.schema.tables.sequences import set_new_sequences
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.outbound.first_copy import COPIED, has_had_first_copy
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import verifications
+
+log = logging.getLogger("crdtsync.hub")
+
+GLANCE_SECONDS = 1.0
+LOOK_SECONDS = 2.0  # between two looks, or longer if they are slow
+LOOK_SECONDS_MAX = 60.0
+SECONDS_PER_TABLE = 0.2  # or longer if there are many tables
+REST_FACTOR = 25  # times as long as a look has taken
+BUSY_REST_FACTOR = 3  # the same before a look that a glance calls for
+QUIET_FACTOR = 5  # times `LOOK_SECONDS_MAX`, while glances find no change
+VANISHED_SECONDS = 10.0  # for which a table may be missing, as in a migration, before it is created again
+SECOND_RETRY_SECONDS = 15.0  # for the refusals that were still under way when a schema changed
+WARNINGS_MAX = 50
+
+
+def with_table_keeper(pipeline: Pipeline, context: WorkerContext, system: str, workers: list[Worker]) -> list[Worker]:
+    """The tasks of a system, which have not started yet, and a keeper if its flows need one."""
+    flows = [flow for flow in pipeline.config.flows_of(system) if flow.outbound and not flow.dry_run]
+    flows = [flow for flow in flows if flow.table_like or flow.all_columns]
+    if not (flows or declared.declaring_flows(pipeline.config, system)) or not new_connector(
+        pipeline.config, system
+    ).can("catalogue"):
+        return workers
+    keeper = TableKeeper(pipeline, context, system, flows)
+    for worker in workers:
+        worker.is_held = lambda: not keeper.has_begun
+    return [*workers, keeper.worker]
+
+
+class Glance(NamedTuple):
+    """It changes when a whole schema may have work to do."""
+
+    versions: list[str]  # of the schemas of the system and of its models
+    unfilled: int  # the number of flows before their first copy
+    paused: list[str]
+
+
+class InterruptingWorker(Worker):
+    """An index can take hours, for which neither a stop nor the next keeper should wait."""
+
+    catalogue: Catalogue | None = None  # the one in use
+
+    def stop(self) -> None:
+        super().stop()
+        if (catalogue := self.catalogue) is not None:
+            catalogue.interrupt()
+
+
+class TableKeeper:
+    def __init__(self, pipeline: Pipeline, context: WorkerContext, system: str, flows: list[Flow]) -> None:
+        self._pipeline, self._store, self._system, self._flows = pipeline, pipeline.state, system, flows
+        lane = "" if any(flow.schema == "whole" for flow in flows) else f"care/{system}"  # an index is one step
+        self.worker = InterruptingWorker(context, f"tables/{system}", self._run, system, lane=lane)
+        self.has_begun = False
+        self._model_systems: dict[str, Connector] = {}
+        self._missing_since: dict[str, float] = {}  # by flow
+        self._copiers: dict[str, Copier] = {}  # by the model's system, once a table is copied exactly
+        self._second_retries: dict[str, tuple[float, list[Flow]]] = {}  # likewise: when, and of which flows
+        self._rules = Rules(self._store)
+        self._unfilled = [flow for flow in flows if flow.schema == "whole"]  # before their first copy
+
+    def _run(self, worker: Worker) -> Steps[None]:
+        """A look reads every table.  Between two, a glance at what is cheap to read may call for one."""
+        clock, seen, look_at = self._pipeline.clock, None, 0.0
+        try:
+            while not worker.stopping:
+                started, catalogue = clock.monotonic(), worker.connector.catalogue()
+                self.worker.catalogue = catalogue
+                now = self._glance(catalogue) if self.has_begun else None
+                rest = REST_FACTOR * (clock.monotonic() - started)
+                if now != seen or started >= look_at or any(each.is_retry_due for each in self._copiers.values()):
+                    self._look(catalogue)
+                    seen, self.has_begun, spent = now, True, clock.monotonic() - started
+                    look_at, rest = clock.monotonic() + self._pause(spent, now), BUSY_REST_FACTOR * spent
+                for model, (due, flows) in list(self._second_retries.items()):
+                    if due <= started:
+                        self._retry_refused(flows)
+                        del self._second_retries[model]
+                worker.succeeded()
+                yield from self._rest(min(max(GLANCE_SECONDS, rest), LOOK_SECONDS_MAX))
+        finally:
+            while self._model_systems:
+                self._model_systems.popitem()[1].close()
+
+    def _rest(self, seconds: float) -> Steps[None]:
+        """The end of the last first copy ends it, since indexes and foreign keys wait for that."""
+        clock, copied = self._pipeline.clock, Signal()
+        if not (self._unfilled and (self._copiers or self._rules.is_used)):
+            yield seconds
+            return
+        deadline, waiting = clock.monotonic() + seconds, list(self._unfilled)
+        with closing(Changes(self._store, COPIED, copied)) as changes:
+            while not self.worker.stopping and clock.monotonic() < deadline:
+                copied.clear()
+                changes.take()
+                while waiting and has_had_first_copy(self._store, waiting[-1]):
+                    waiting.pop()
+                if not waiting:
+                    return
+                yield Wait(copied, deadline - clock.monotonic())
+
+    def _pause(self, spent: float, glance: Glance | None) -> float:
+        """Until the next look.  It is long if a glance would notice all that can give the keeper work."""
+        is_waiting = self._missing_since or self._rules.is_used or self.worker.details.get("warnings")
+        if glance is not None and all(glance.versions) and not is_waiting:
+            return QUIET_FACTOR * LOOK_SECONDS_MAX
+        return min(max(LOOK_SECONDS, SECONDS_PER_TABLE * len(self._flows), REST_FACTOR * spent), LOOK_SECONDS_MAX)
+
+    def _glance(self, catalogue: Catalogue) -> Glance | None:
+        """None unless a whole schema is copied."""
+        if not (self._copiers or self._rules.is_used):
+            return None
+        self._unfilled = [flow for flow in self._unfilled if not has_had_first_copy(self._store, flow)]
+        return Glance(self._versions(catalogue), len(self._unfilled), list(self._store.bucket.keys(state.PAUSED)))
+
+    def _versions(self, catalogue: Catalogue) -> list[str]:
+        return [
+            catalogue.schema_version(),
+            *(each.catalogue().schema_version() for each in self._model_systems.values()),
+        ]
+
+    def _look(self, catalogue: Catalogue) -> None:
+        if not self.has_begun:
+            declared.create_tables(self._pipeline.config, self._store, self._system, catalogue)
+        tables = self._read_tables(catalogue, self._flows)
+        # The tables that exist need no model, so they do not wait for one that is down.
+        self.has_begun |= any(self._known(flow).copied for flow in self._flows if flow.resource in tables)
+        wanted = [flow for flow in self._flows if flow.table_like and not self._store.is_paused(flow.name)]
+        likenesses = [likeness for flow in wanted if (likeness := self._likeness(flow))]
+        likenesses = [each for each in likenesses if each.flow.resource in tables or self._is_due(each.flow)]
+        exact = self._copy_exactly(catalogue, likenesses, tables)
+        present = [each for each in likenesses if each.flow.resource in tables]
+        if missing := [each for each in likenesses if each.flow.resource not in tables and each.flow.name not in exact]:
+            tables |= self._create(catalogue, missing, present, tables)
+        warnings = [text for copier in self._copiers.values() for text in copier.warnings]
+        for each in present:
+            warnings += self._follow(catalogue, each, tables[each.flow.resource], is_exact=each.flow.name in exact)
+        closest = [each for each in likenesses if each.flow.schema == "whole" and each.flow.name not in exact]
+        warnings += self._follow_rules(catalogue, closest, tables)
+        self.worker.warn(warnings[:WARNINGS_MAX])
+
+    def _read_tables(self, catalogue: Catalogue, flows: Sequence[Flow]) -> dict[str, TableDefinition]:
+        """Those that exist, by their resource."""
+        found = {flow.resource: catalogue.table(flow.resource) for flow in flows}
+        for flow in flows:
+            self._take(flow, found[flow.resource])
+        return {resource: table for resource, table in found.items() if table is not None}
+
+    # -- what is stored
+
+    def _known(self, flow: Flow) -> Known:
+        return Known.load(self._store, flow)
+
+    def _note(self, flow: Flow, known: Known) -> None:
+        known.save(self._store, flow)
+
+    def _take(self, flow: Flow, table: TableDefinition | None) -> None:
+        """Let the flow write the columns that its table has, and have it deliver what those lack."""
+        known = self._known(flow)
+        if table is None:
+            if known.columns and flow.table_like and flow.name not in self._missing_since:
+                self._note_vanished(flow)
+            return
+        self._missing_since.pop(flow.name, None)
+        columns = [column.name for column in table.columns]
+        if not (flow.map or sql.transforms_out(flow)):
+            self._pipeline.routes[flow.name].mapper.table_columns = frozenset(columns)
+        if known.is_incomplete or (known.columns and set(columns) - set(known.columns)):
+            actions.backfill(self._store, flow.name, "out")
+        elif set(known.columns) - set(columns):
+            self._retry_refused([flow])
+        self._note(flow, msgspec.structs.replace(known, columns=columns, is_incomplete=False))
+
+    def _note_vanished(self, flow: Flow) -> None:
+        """After a gap of this kind, only a person can have the missing rows deleted elsewhere."""
+        self._missing_since[flow.name] = self._pipeline.clock.monotonic()
+        reason = f"The table {flow.resource} has vanished from {self._system}."
+        log.warning("%s The hub creates it again unless it is back in %.0f s.", reason, VANISHED_SECONDS)
+        with self._pipeline.lock:
+            for reader in self._pipeline.config.flows_of(self._system):
+                if reader.inbound and reader.verify and reader.resource == flow.resource:
+                    verifications.note_gap(self._store, reader.name, "restored", reason)
+
+    def _retry_refused(self, flows: Sequence[Flow]) -> None:
+        keys: dict[str, list[str]] = defaultdict(list)
+        for _, letter in self._store.rows.items(state.DEAD_LETTERS):
+            if letter["kind"] == "delivery":
+                keys[letter["flow"]].append(letter["key"])
+        for flow in flows:
+            for some in chunks(keys[flow.name], flow.batch_size):
+                actions.deliver_again(self._store, flow.name, some)
+
+    # -- the models
+
+    def _model_catalogue(self, flow: Flow) -> Catalogue:
+        if flow.table_like not in self._model_systems:
+            model = connector_with_state(self._pipeline.config, flow.table_like, self._store)
+            self._model_systems[flow.table_like] = model  # first, so that it is closed after a doubt
+            require_known(self._store, model)
+        return self._model_systems[flow.table_like].catalogue()
+
+    def _likeness(self, flow: Flow) -> Likeness | None:
+        """None if the model is missing, which the flow that reads it reports."""
+        model_flow = self._pipeline.config.model_of(flow)
+        assert model_flow is not None
+        try:
+            model = self._model_catalogue(flow).table(model_flow.resource)
+        except Unavailable as error:
+            raise Unavailable(f"The tables of {flow.table_like} cannot be looked at. {error}") from None
+        if model is None or not model.columns:
+            return None
+        self._let_write(model_flow, model)
+        return Likeness(flow, model_flow, model)
+
+    def _let_write(self, model_flow: Flow, model: TableDefinition) -> None:
+        """Rows with a model's new column may come back to it before its own keeper has noticed that column."""
+        route = self._pipeline.routes.get(model_flow.name)
+        if route is not None and (columns := route.mapper.table_columns) is not None:
+            route.mapper.table_columns = columns.union(column.name for column in model.columns)
+
+    def _fitted(self, likeness: Likeness) -> Likeness:
+        model = self._model_catalogue(likeness.flow)
+        return detailed(replace(likeness, model=model.fitted(likeness.model)), model)
+
+    # -- exact copies
+
+    def _copy_exactly(
+        self, catalogue: Catalogue, likenesses: list[Likeness], tables: dict[str, TableDefinition]
+    ) -> set[str]:
+        """Brings `tables` up to date.  Returns the flows whose tables are exact copies, or soon will be."""
+        scopes: dict[str, Scope] = defaultdict(Scope)
+        for each in likenesses if any(flow.schema == "whole" for flow in self._flows) else ():
+            flow = each.flow
+            scopes[flow.table_like].add(self._pipeline.config, each, tables.get(flow.resource), self._known(flow))
+        models = [model for model, scope in scopes.items() if scope.exact]
+        self._copiers = {each: self._copiers.get(each) or Copier(self._store, self._system, each) for each in models}
+        for model in models:
+            self._copy_from(catalogue, model, scopes[model], tables)
+        return {scope.likenesses[name].flow.name for scope in scopes.values() for name in scope.exact}
+
+    def _copy_from(self, catalogue: Catalogue, model: str, scope: Scope, tables: dict[str, TableDefinition]) -> None:
+        """Takes the tables that cannot be exact out of the scope."""
+        copier = self._copiers[model]
+        if copier.refresh(catalogue, self._model_systems[model].catalogue()):
+            # A row that was refused may have come before its partition, or before its value of an enum.
+            flows = [scope.likenesses[name].flow for name in sorted(scope.exact)]
+            self._retry_refused(flows)
+            self._second_retries[model] = self._pipeline.clock.monotonic() + SECOND_RETRY_SECONDS, flows
+        scope.exact = {name for name in scope.exact if copier.can_copy(name)}
+        new = [name for name in scope.exact if scope.likenesses[name].flow.resource not in tables]
+        scope.exact -= copier.with_broken_references(new, scope, self._model_systems[model].catalogue())
+        missing = [each for name in sorted(scope.exact) if (each := scope.likenesses[name]).flow.resource not in tables]
+        self._note_creation(missing, is_exact=True)
+        waiting = {flow.name for flow in self._unfilled if not has_had_first_copy(self._store, flow)}
+        unfilled = {name for name, each in scope.likenesses.items() if each.flow.name in waiting}
+        set_ranges = partial(set_new_sequences, self._pipeline.config, self._store, self._system, catalogue)
+        if made := copier.copy(catalogue, scope, unfilled, set_ranges):
+            changed = scope.exact.intersection(id.table for id in made)
+            tables |= self._read_tables(catalogue, [scope.likenesses[name].flow for name in sorted(changed)])
+            self.worker.context.schema_changes[self._system] += 1
+        for each in missing:
+            id = ObjectId.of_table(each.model.name)
+            if each.flow.resource not in tables and not copier.is_coming(id):
+                scope.exact = scope.exact - {id.name}
+                self._note(
+                    each.flow, msgspec.structs.replace(self._known(each.flow), refusal=copier.reason_against(id))
+                )
+
+    # -- the closest copies
+
+    def _follow_rules(
+        self, catalogue: Catalogue, likenesses: list[Likeness], tables: dict[str, TableDefinition]
+    ) -> list[str]:
+        """Returns the warnings."""
+        ours = [each for each in likenesses if each.flow.resource in tables and self._known(each.flow).is_ours]
+        versions = self._versions(catalogue) if ours else None
+        changed = [
+            each.flow
+            for each in ours
+            if self._rules.follow(catalogue, self._model_catalogue(each.flow), versions, each)
+        ]
+        if changed:  # a row that was refused may have come before its value of an enum
+            self.worker.context.schema_changes[self._system] += 1
+            self._retry_refused(changed)
+        return [text for each in ours for text in self._rules.warnings(each)]
+
+    # -- new tables
+
+    def _is_due(self, flow: Flow) -> bool:
+        since = self._missing_since.get(flow.name)
+        return since is None or self._pipeline.clock.monotonic() - since >= VANISHED_SECONDS
+
+    def _create(
+        self, catalogue: Catalogue, missing: list[Likeness], present: list[Likeness], tables: dict[str, TableDefinition]
+    ) -> dict[str, TableDefinition]:
+        fitted: list[Likeness] = []
+        for name, model in self._model_systems.items():
+            fitted += without_triggers([self._fitted(each) for each in missing if each.flow.table_like == name], model)
+        # A foreign key needs the collation of its parent.
+        referenced = {key.table for each in fitted for key in each.model.foreign_keys}
+        parents = {each.flow.resource for each in present if each.model.name in referenced}
+        planned = new_tables(fitted, present, tables | {name: catalogue.detailed(tables[name]) for name in parents})
+        self._note_creation(missing, is_exact=False)
+        catalogue.create_tables(planned)
+        log.info("%s: created the tables %s", self._system, ", ".join(table.name for table in planned))
+        return self._read_tables(catalogue, [likeness.flow for likeness in missing])
+
+    def _note_creation(self, missing: list[Likeness], *, is_exact: bool) -> None:
+        for likeness in missing:
+            known, copied = self._known(likeness.flow), likeness.declared_types()
+            refusal = "" if is_exact else known.refusal
+            self._note(likeness.flow, Known(True, known.columns, copied, bool(known.columns), is_exact, refusal))
+        if missing:
+            self._store.node.sync()
+
+    # -- new and dropped columns
+
+    def _follow(self, catalogue: Catalogue, likeness: Likeness, table: TableDefinition, *, is_exact: bool) -> list[str]:
+        """Alter the table if it is the hub's.  Returns the warnings about what is left to a person."""
+        flow, known = likeness.flow, self._known(likeness.flow)
+        differences = Differences(self._pipeline.config, likeness, table, known.copied, is_exact=is_exact)
+        if is_exact:  # the copier adds them, unless the database refuses that
+            ids = (ObjectId("column", name, likeness.model.name) for name in differences.lacking)
+            differences.lacking = [id.name for id in ids if not self._copiers[flow.table_like].is_coming(id)]
+        self._note(flow, msgspec.structs.replace(known, copied=differences.copied()))
+        if known.is_ours:
+            differences.lacking = self._add_columns(catalogue, likeness, differences.lacking)
+            for column in differences.needlessly_required():
+                self._allow_null(catalogue, flow, column)
+        warnings = list(differences.warnings())
+        if known.refusal and flow.schema == "whole":
+            warnings.append(
+                f"The table {flow.resource} in {flow.system} is not an exact copy, since "
+                f"{known.refusal}. To get one, remove the cause and drop the table. Or give its flow "
+                'schema = "columns".'
+            )
+        return warnings
+
+    def _add_columns(self, catalogue: Catalogue, likeness: Likeness, names: list[str]) -> list[str]:
+        """Returns those that it still lacks, as when the database takes two names for the same."""
+        flow, table = likeness.flow, None
+        for column in self._fitted(likeness).table().columns if names else ():
+            if column.name in names:
+                catalogue.add_column(flow.resource, column)
+        if names and (table := catalogue.table(flow.resource)):
+            self._take(flow, table)
+        added = [name for name in names if table and table.column(name)]
+        if added:
+            log.info("%s: added to the table %s the columns %s", self._system, flow.resource, ", ".join(added))
+        return [name for name in names if name not in added]
+
+    def _allow_null(self, catalogue: Catalogue, flow: Flow, column: Column) -> None:
+        catalogue.allow_null(flow.resource, column.name)
+        altered = catalogue.table(flow.resource)
+        if altered is not None and altered.column(column.name) != column:
+            self._retry_refused([flow])

@@ -1,0 +1,38 @@
+"""The task that warns of columns which look like references to local ids, and which the hub file does not explain."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
+from crdtsync.hub.schema.ids.checks import searched_flows, undeclared_problems
+
+LOOK_SECONDS = 15.0
+SECONDS_PER_TABLE = 0.2  # or longer if there are many tables
+WARNINGS_MAX = 50
+
+
+def reference_watchers(context: WorkerContext, system: str) -> list[Worker]:
+    """One, if the system needs it."""
+    is_needed = context.config.partition is None and searched_flows(context.config, system)
+    return [ReferenceWatcher(context, system).worker] if is_needed else []
+
+
+class ReferenceWatcher:
+    def __init__(self, context: WorkerContext, system: str) -> None:
+        self._config, self._system, self._version = context.config, system, ""
+        self.worker = Worker(context, f"references/{system}", self._run, system, lane=f"care/{system}")
+
+    def _run(self, worker: Worker) -> Steps[None]:
+        """The tasks that need the system report its failures, so this one does not."""
+        with suppress(Unavailable):
+            catalogue = worker.connector.catalogue()
+            if not (version := catalogue.schema_version()) or version != self._version:
+                problems = undeclared_problems(self._config, self._system, catalogue.tables())
+                worker.warn([problem.message for problem in problems][:WARNINGS_MAX])
+                self._version = version
+        worker.disconnect()
+        worker.succeeded()
+        yield max(LOOK_SECONDS, SECONDS_PER_TABLE * len(self._config.entities))

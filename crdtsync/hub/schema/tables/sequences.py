@@ -1,0 +1,123 @@
+"""The task that keeps the sequences of one system in their ranges, or level with those of its source."""
+
+from __future__ import annotations
+
+import itertools
+from contextlib import ExitStack, closing, suppress
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+from crdtsync.hub.config.added import with_additions
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.sequences import Busy, HasSequences
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
+from crdtsync.hub.safety.identity.checks import known_connector
+from crdtsync.hub.schema.ids.ranges.claims import Claims
+from crdtsync.hub.schema.ids.ranges.copies import Follower, copied_flows
+from crdtsync.hub.schema.ids.ranges.setter import Setter, ranged_flows
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store.state import State
+
+if TYPE_CHECKING:
+    from crdtsync import Node
+
+LOOK_SECONDS = 1.0
+THOROUGH_EVERY = 15  # looks
+WARNINGS_MAX = 20
+
+
+def set_ranges(node: Node, config: HubConfig) -> None:
+    """Before a node reports that it is ready.  A system that does not answer is left to its task."""
+    store = State(node, config.hub.bucket)
+    store.check_held()
+    config = with_additions(config, store)
+    for name, system in config.systems.items():
+        if ranged_flows(config, name) and (not system.nodes or node.name in system.nodes):
+            with suppress(Unavailable, Busy):
+                _set_once(config, store, name)
+
+
+def set_new_sequences(config: HubConfig, store: State, system: str, catalogue: Catalogue) -> None:
+    """Call it after creating sequences, if possible before others can see them."""
+    if isinstance(catalogue, HasSequences) and ranged_flows(config.whole, system):
+        with suppress(Busy):
+            _setter(config.whole, store, system, catalogue).keep(is_thorough=True)
+
+
+def _set_once(config: HubConfig, store: State, system: str) -> None:
+    if _has_sequences(config, system):
+        with ExitStack() as stack:
+            _setter(config, store, system, _connect(stack, config, store, system)).keep(is_thorough=True)
+
+
+def _has_sequences(config: HubConfig, system: str) -> bool:
+    with closing(new_connector(config, system)) as connector:
+        return isinstance(connector.catalogue(), HasSequences)
+
+
+def _setter(config: HubConfig, store: State, system: str, catalogue: Catalogue) -> Setter:
+    def look_at(other: str) -> None:
+        try:
+            _set_once(config, store, other)
+        except Unavailable as error:
+            raise Unavailable(f"The ranges of ids depend on the sequences of {other}. {error}") from None
+
+    return Setter(config, Claims(store), system, catalogue, look_at)
+
+
+def _connect(stack: ExitStack, config: HubConfig, store: State, system: str) -> Catalogue:
+    return stack.enter_context(closing(known_connector(config, system, store))).catalogue()
+
+
+def with_sequence_keeper(context: WorkerContext, system: str, workers: list[Worker]) -> list[Worker]:
+    """The tasks of a system, which have not started yet, and a keeper if it needs one.  They wait for its ranges."""
+    config = context.config.whole
+    has_ranges = bool(ranged_flows(config, system))
+    if context.config.partition is not None or not (has_ranges or copied_flows(config, system)):
+        return workers
+    if not _has_sequences(config, system):
+        return workers
+    keeper = SequenceKeeper(context, system)
+    for worker in workers if has_ranges else ():
+        keeper.hold(worker)
+    return [*workers, keeper.worker]
+
+
+class SequenceKeeper:
+    def __init__(self, context: WorkerContext, system: str) -> None:
+        self._config, self._store, self._system = context.config.whole, context.store, system
+        self.worker = Worker(context, f"sequences/{system}", self._run, system, lane=f"guards/{system}")
+        self._has_looked = False
+
+    def hold(self, worker: Worker) -> None:
+        is_held = worker.is_held
+        worker.is_held = lambda: not self._has_looked or is_held()
+
+    def _run(self, worker: Worker) -> Steps[None]:
+        with ExitStack() as stack:
+            parts = self._parts(stack, worker.connector.catalogue())
+            for count in itertools.count():
+                if worker.stopping or (worker.guard is not None and worker.guard.doubt):
+                    return
+                if not all(self._store.is_paused(flow.name) for flow in self._config.flows_of(self._system)):
+                    with suppress(Busy):
+                        is_thorough = count % THOROUGH_EVERY == 0
+                        worker.warn(
+                            [text for part in parts for text in part.keep(is_thorough=is_thorough)][:WARNINGS_MAX]
+                        )
+                        self._has_looked = True
+                worker.succeeded()
+                yield LOOK_SECONDS
+
+    def _parts(self, stack: ExitStack, catalogue: Catalogue) -> list[Setter | Follower]:
+        config, store = self._config, self._store
+        if ranged_flows(config, self._system):
+            return [_setter(config, store, self._system, catalogue)]
+        by_model = grouped(copied_flows(config, self._system), attrgetter("table_like"))
+        return [
+            Follower(config, flows, catalogue, _connect(stack, config, store, name)) for name, flows in by_model.items()
+        ]

@@ -1,0 +1,163 @@
+"""Keeps the guards of one database as they should be.
+
+Its writers call `before_write`, so a trigger that a migration has just made is guarded before it can run for the hub.
+Its task does the same while nothing is written, asks the systems that were down again, and shows the warnings.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Collection
+
+from crdtsync.hub.config.checks import StoredNotes
+from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.triggers import KEPT_COLUMNS, GuardRefused
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
+from crdtsync.hub.schema.triggers import advice
+from crdtsync.hub.schema.triggers.sides import fields_in
+from crdtsync.hub.schema.triggers.survey import WITH_TWINS, Survey, is_written_database
+from crdtsync.hub.schema.triggers.verdicts import Verdict
+from crdtsync.hub.stages.core.pipeline import Pipeline
+
+log = logging.getLogger("crdtsync.hub")
+
+LOOK_SECONDS = 2.0  # between two looks of the task, or longer if they are slow
+# Each write gets a look of its own while the looks take less than one part in so many of the time.  Beyond that they
+# share one, for a while at most.
+WRITE_REST_FACTOR = 100
+CREDIT_SECONDS = 20.0  # of a quiet time that count towards that
+SHARED_SECONDS_MAX = 1.0
+IDLE_REST_FACTOR = 200
+REST_SECONDS_MAX = 30.0
+RETRY_SECONDS = 5.0  # after a refusal, since each attempt locks a table
+JUDGE_SECONDS = 300.0  # after which the triggers are read again in any case, since columns come and go
+WARNINGS_MAX = 50
+JUDGED = "triggers judged"  # a note
+
+
+def with_trigger_keeper(pipeline: Pipeline, context: WorkerContext, system: str, workers: list[Worker]) -> list[Worker]:
+    """The tasks of a system, which have not started yet, and a keeper if it is a database that the hub writes."""
+    if not is_written_database(pipeline.config, system):
+        return workers
+    keeper = TriggerKeeper(pipeline, context, system)
+    for worker in workers:
+        worker.before_write = keeper.before_write
+    return [*workers, keeper.worker]
+
+
+class TriggerKeeper:
+    def __init__(self, pipeline: Pipeline, context: WorkerContext, system: str) -> None:
+        self._pipeline, self._clock, self._system = pipeline, pipeline.clock, pipeline.config.systems[system]
+        self._survey, self._notes = Survey(pipeline.config, pipeline.state, system), StoredNotes(pipeline.state, system)
+        self.worker = Worker(context, f"triggers/{system}", self._run, system, lane=f"guards/{system}")
+        self._lock = threading.Lock()
+        self._look_seconds = 0.0  # that the last look took which found no change
+        self._next_look = self._next_judgement = 0.0
+        self._holds: dict[str, str] = {}  # by table, why it is not written.  The empty name stands for all
+
+    def before_write(self, connector: Connector, resources: Collection[str]) -> None:
+        """Raises Unavailable while a write would set off a trigger that lacks its guard."""
+        with self._lock:
+            if (now := self._clock.monotonic()) >= self._next_look:
+                self._look(connector)
+                cost = WRITE_REST_FACTOR * self._look_seconds
+                self._next_look = min(max(self._next_look, now - CREDIT_SECONDS) + cost, now + SHARED_SECONDS_MAX)
+            for resource in ("", *resources) if self._holds else ():
+                if resource in self._holds:
+                    raise Unavailable(self._holds[resource])
+
+    def _run(self, worker: Worker) -> Steps[None]:
+        try:
+            while not worker.stopping:
+                # No writer uses an origin that has failed, so none has to wait for its timeout.
+                has_returned = [each.retry() for each in self._survey.origins if each.failure]
+                connector = worker.connector
+                with self._lock:
+                    self._next_judgement = 0 if any(has_returned) else self._next_judgement
+                    self._look(connector)
+                worker.succeeded()
+                yield min(max(LOOK_SECONDS, IDLE_REST_FACTOR * self._look_seconds), REST_SECONDS_MAX)
+        finally:
+            with self._lock:
+                self._survey.close()
+
+    def _look(self, connector: Connector) -> None:
+        started = self._clock.monotonic()
+        is_due, later, self._next_judgement = started >= self._next_judgement, self._next_judgement, 0
+        if self._survey.refresh(connector, in_any_case=is_due):
+            self._next_judgement = started + self._judge(connector)
+            return
+        self._look_seconds, self._next_judgement = self._clock.monotonic() - started, later
+
+    def _judge(self, connector: Connector) -> float:
+        """Returns for how many seconds the outcome holds, unless a trigger changes."""
+        system = self._system
+        try:
+            verdicts, computed = self._survey.verdicts(connector), self._computed_only_here(connector)
+        except Unavailable as error:
+            # The guards of an earlier start are as good as any guess.
+            self._holds = {"": str(error)} if system.guard_triggers and not self._notes.get(JUDGED) else self._holds
+            self._warn([advice.undecided(system, error)])
+            return RETRY_SECONDS
+        refusals = self._set_guards(connector, verdicts)
+        self._apply_stamps(verdicts, computed)
+        self._note(WITH_TWINS, [each.trigger.label for each in verdicts if each.has_twin] or None)
+        self._note(JUDGED, True if verdicts and system.guard_triggers else None)
+        self._warn([*refusals, *advice.warnings(system, verdicts, self._survey.reading.lacking_privilege)])
+        return RETRY_SECONDS if refusals else JUDGE_SECONDS
+
+    def _set_guards(self, connector: Connector, verdicts: list[Verdict]) -> list[str]:
+        """Returns what was refused."""
+        triggers, refusals, holds = connector.triggers(), [], dict[str, str]()
+        try:
+            if verdicts and self._system.guard_triggers is not None:
+                triggers.recover()
+        except GuardRefused as error:
+            refusals.append(f"A trigger in {self._system.name} is only half replaced. {error}")
+        for verdict, is_wanted in advice.wanted_guards(self._system, verdicts):
+            subject = advice.subject(self._system, verdict)
+            try:
+                triggers.set_guard(verdict.trigger, is_wanted=is_wanted)
+            except GuardRefused as error:
+                refusals.append(advice.refused(self._system, verdict, str(error), is_wanted=is_wanted))
+                holds |= dict.fromkeys(verdict.set_off_by if is_wanted else (), refusals[-1])
+            else:
+                log.info("%s %s.", subject, f"has got a guard: {verdict.reason}" if is_wanted else "has lost its guard")
+        self._holds = holds
+        return refusals
+
+    def _computed_only_here(self, connector: Connector) -> dict[str, set[str]]:
+        """By flow, the computed fields that are ordinary columns in a two-way copy.  They act like stamps."""
+        config, name, found = self._pipeline.config, self._system.name, {}
+        for flow in (flow for flow in config.flows_of(name) if flow.outbound and config.two_way(flow)):
+            copies = (each for each in config.flows_about(flow.entity) if each.table_like == name and each.inbound)
+            kinds = {_kind(config.systems[each.system].type) if each.schema == "whole" else "" for each in copies}
+            if kinds - {_kind(self._system.type)} and (table := connector.catalogue().table(flow.resource)):
+                computed = [column.name.lower() for column in table.columns if column.computed]
+                found[flow.name] = {field for column in computed for field in fields_in(flow, column)}
+        return found
+
+    def _apply_stamps(self, verdicts: list[Verdict], computed: dict[str, set[str]]) -> None:
+        kept = (each.trigger for each in verdicts if each.trigger.kind == "column" and each.needs_guard)
+        tables = grouped(kept, lambda column: column.table)
+        self._note(KEPT_COLUMNS, {table: [each.name for each in found] for table, found in tables.items()} or None)
+        stamped = grouped((effect for each in verdicts for effect in each.stamped), lambda effect: effect.entity)
+        for flow in self._pipeline.config.flows_of(self._system.name):
+            fields = frozenset(effect.field for effect in stamped.get(flow.entity, ()))
+            self._pipeline.routes[flow.name].mapper.stamped_fields = fields.union(computed.get(flow.name, ()))
+
+    def _note(self, name: str, value: object) -> None:
+        if self._notes.get(name) != value:
+            self._notes.put(name, value)
+
+    def _warn(self, warnings: list[str]) -> None:
+        """The hubs of partitions leave that to the main one."""
+        config = self._pipeline.config
+        self.worker.warn([config.redact(text) for text in warnings[:WARNINGS_MAX] if config.partition is None])
+
+
+def _kind(system_type: str) -> str:
+    return "mysql" if system_type == "mariadb" else system_type

@@ -1,0 +1,14 @@
+"""The path of a change from one system to the others.  docs/design/hub.md follows one edit through it.
+
+| folder       | job                                                                                 |
+|--------------|-------------------------------------------------------------------------------------|
+| `core`       | what the stages share: the pages that they hand on, and the unit of work            |
+| `inbound`    | stage 1 reads each system's events                                                  |
+| `mapping`    | stage 2 turns them into an entity's keys and typed fields                           |
+| `edits`      | stage 3 tells edits from echoes and repeats                                         |
+| `merge`      | stage 4 computes a record from the last edit of each system                         |
+| `commit`     | stage 5 writes the result to the store                                              |
+| `outbound`   | stages 6 to 8 plan, write and confirm what each system lacks                        |
+| `derived`    | computes the entities that have `sql` from the records of others                    |
+| `partitions` | divides an entity among several hubs, each of which runs the stages for its records |
+"""

@@ -1,0 +1,227 @@
+"""Writes a unit of work in batches of bounded size."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import chain
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from crdtsync import errors
+from crdtsync.hub.kit.json_null import EXACT_FORMS, as_none
+from crdtsync.hub.kit.terms import require_current_term
+from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower
+from crdtsync.hub.stages.commit.rows import SETTLED_AT_ONCE, PackedRows, Part, parts_of
+from crdtsync.hub.stages.merge.ledgers import add_entries
+from crdtsync.hub.stages.merge.posts import write_posts
+from crdtsync.hub.store import compiled, state
+from crdtsync.hub.store.logs.boundaries import Boundaries
+from crdtsync.hub.store.logs.change_log import ChangeLog
+from crdtsync.hub.store.logs.copies import Copies
+from crdtsync.hub.store.pieces import ids_in
+from crdtsync.hub.store.records.recent_rows import RecentRows
+from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.state import State
+
+if TYPE_CHECKING:
+    from crdtsync import Consumer
+
+BATCH_BYTES = 2 << 20  # the store bounds a batch at 4 MiB, and the last part and the change log come on top
+COPIED_BATCH_BYTES = 1 << 20  # if a copy of the rows comes on top too
+SINGLE_ROWS_MAX = 5  # that are cheaper to set one by one
+BYSTANDER_RECORDS = 100
+# What `commit` raises if the store cannot hold one of the records.
+REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.FieldTypeError, errors.BatchTooLarge)
+
+T = TypeVar("T")
+
+
+class Committer:
+    def __init__(self, store: State, change_log: ChangeLog, boundaries: Boundaries) -> None:
+        self._store, self._change_log, self._boundaries, self.copies = store, change_log, boundaries, Copies(store)
+        # Their tasks add and remove them.
+        self.map_followers: dict[str, MapFollower] = {}  # by entity
+        self.flow_followers: dict[str, dict[str, FlowFollower]] = defaultdict(dict)  # by entity and flow
+        self.link_followers: dict[str, Consumer] = {}  # by entity; they look for the edits that other nodes have read
+        self.recent_rows = RecentRows()
+        self._noted: dict[int, set[str]] = {}  # see `noting_references`
+
+    @contextmanager
+    def noting_references(self) -> Iterator[set[str]]:
+        """A set that gets the ids of the large values in all rows that are committed meanwhile."""
+        ids: set[str] = set()
+        self._noted[id(ids)] = ids
+        try:
+            yield ids
+        finally:
+            del self._noted[id(ids)]
+
+    def is_untouched(self, entity: str) -> bool:
+        """Whether every write by a service to one of an entity's maps has been merged."""
+        follower = self.map_followers.get(entity)
+        return follower is not None and follower.consumer.caught_up
+
+    @contextmanager
+    def posting(self, work: Work, *, merges: bool) -> Iterator[None]:
+        """Write the movements, for a block that merges and commits the unit.
+
+        If this node `merges`, the maps' followers do not read them back.  They get the keys instead if the block fails.
+        """
+        followers = _of(self.map_followers, work) if merges and work.posts else []
+        keys = {each.entity: work.entities[each.entity].keys_to_merge() - each.unmerged for each in followers}
+        for follower in followers:
+            follower.unmerged |= keys[follower.entity]
+        try:
+            write_posts(work, [follower.consumer for follower in followers])
+            yield
+        except BaseException:
+            for follower in followers:
+                follower.news.set()
+            raise
+        for follower in followers:
+            follower.unmerged -= keys[follower.entity]
+
+    def commit(self, work: Work, *, owns_records: bool = False) -> None:
+        """Write everything else.  Raises one of REFUSED, possibly after some batches were written.
+
+        `owns_records`: this node is the one that writes the records' own rows, and not only those of its links.
+        """
+        flows = [flow for entity in work.entities for flow in list(self.flow_followers[entity].values())]
+        followers: list[MapFollower | FlowFollower] = [*_of(self.map_followers, work), *flows]
+        for flow in flows:
+            flow.hand_over(work)
+        concerned: set[FlowFollower] = set()
+        self._erase_copies(work)
+        step = self._boundaries.now() if work.entities else 0
+        merged_for = _of(self.link_followers, work) if owns_records else []
+        is_copied = any(records.layout.copies for records in work.entities.values())
+        try:
+            parts = parts_of(work, owns_records=owns_records)
+            batches = _batches(parts, COPIED_BATCH_BYTES if is_copied else BATCH_BYTES)
+            for batch in [list(parts)] if work.atomic else batches:
+                ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)] + merged_for
+                copied = [self._copied(work, batch)] if is_copied else []
+                bystanders = self._bystanders(work, batch)
+                for part in batch:
+                    self.recent_rows.discard(part.entity, part.keys)
+                self._write([*batch, self._logged_changes(work, batch, step), *copied], ignored_by + bystanders)
+                concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
+            self._keep_created_rows(work)
+        finally:
+            concerned |= {flow for flow in flows if flow.handed}
+            for follower in followers:
+                if follower.is_idle or follower in concerned:
+                    follower.news.set()
+
+    def _keep_created_rows(self, work: Work) -> None:
+        for entity, records in work.entities.items():
+            if records.settled is not None and records.shared_links is not None and records.shared_links.has_begun:
+                rows = {key: row for key in records.settled.changed if (row := records.rows[key])}
+                self.recent_rows.add_created(entity, rows)
+
+    def _erase_copies(self, work: Work) -> None:
+        """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""
+        for entity, records in work.entities.items():
+            if keys := {
+                key for key, record in records.expanded.items() if record.merged.erased and record.merged_changed
+            }:
+                former_keys = {span.key for key in keys for span in self._change_log.spans(entity, key)}
+                self.copies.erase(entity, keys | former_keys)
+
+    def _logged_changes(self, work: Work, parts: list[Part], step: float) -> Part:
+        """The change log's rows for the records of a batch."""
+        rows: PackedRows = {}
+        for entity, records in work.entities.items():
+            keys = {key for part in parts if part.entity == entity for key in part.keys} if records.changes else ()
+            if changes := [change for change in records.changes if change.key in keys]:
+                rows.update(self._change_log.rows_to_append(entity, changes, self._boundaries.stamp(entity, step)))
+        return Part(rows)
+
+    def _copied(self, work: Work, parts: list[Part]) -> Part:
+        """The rows that copy those of a batch."""
+        layouts = {entity: records.layout for entity, records in work.entities.items() if records.layout.copies}
+        copies = [part.copy() for part in parts if part.entity in layouts]
+        has_settled_links = any(layout.settles and len(layout.links) > 1 for layout in layouts.values())
+        return Part(dict(self.copies.rows_to_append(copies, has_settled_links=has_settled_links)) if copies else {})
+
+    def _bystanders(self, work: Work, parts: list[Part]) -> list[Consumer]:
+        """The followers of other entities, if a batch is so large that telling each costs less than its reading."""
+        if sum(len(part.keys) for part in parts) < BYSTANDER_RECORDS or any(part.expanded for part in parts):
+            return []
+        if any(key.startswith(state.ENTITIES) for part in parts if not part.entity for key in part.rows):
+            return []  # such as the accounts of a stock level
+        flows = [flow for some in list(self.flow_followers.values()) for flow in list(some.values())]
+        followers: list[MapFollower | FlowFollower] = [*self.map_followers.values(), *flows]
+        return [follower.consumer for follower in followers if follower.entity not in work.entities]
+
+    def _write(self, parts: list[Part], ignored_by: list[Consumer]) -> None:
+        """The store takes a batch more cheaply up to its first deletion, so the bulk calls come first."""
+        bucket = self._store.bucket
+        rows: PackedRows = {}
+        for part in parts:
+            rows |= part.rows
+        with bucket.batch(ignored_by=ignored_by):
+            cleared = self._set_rows(rows)
+            self._update_maps([part for part in parts if not part.delete])
+            for key in cleared:
+                bucket.lwwregister(key).clear()
+            for part in parts:
+                if part.delete:
+                    bucket.delete(f"{part.entity}:{part.keys[0]}", "map")
+                    self._update_maps([part])
+                for name, entries in part.ledgers.items():
+                    add_entries(bucket.map(f"{part.entity}:{part.keys[0]}").ledger(name), entries)
+            require_current_term()  # as late as possible
+        for ids in list(self._noted.values()):
+            ids.update(id for row in rows.values() if row for id in ids_in(row))
+
+    def _update_maps(self, parts: list[Part]) -> None:
+        """A dict is stored as one value.  As a nested map it would merge with the old one, and vanish when empty."""
+        updates: dict[str, dict[str, Any]] = {}
+        for part in parts:
+            updates.update(zip(map(f"{part.entity}:".__add__, part.updates), part.updates.values(), strict=True))
+        if has_value_of(updates.values(), EXACT_FORMS):
+            updates = {name: as_none(values) for name, values in updates.items()}
+        if updates:
+            self._store.bucket.update_many(updates, nested=False)
+
+    def _set_rows(self, rows: PackedRows) -> list[str]:
+        """Returns the keys of those that are to be deleted."""
+        bucket = self._store.bucket
+        cleared = [key for key, packed in rows.items() if packed is None] if None in rows.values() else []
+        kept = {key: packed for key, packed in rows.items() if packed is not None} if cleared else rows
+        if len(kept) > SINGLE_ROWS_MAX:
+            bucket.set_many(list(kept), list(kept.values()))
+        else:
+            for key, packed in kept.items():
+                bucket.lwwregister(key).set(packed)
+        return cleared
+
+
+def reference_has_value_of(records: Iterable[dict[str, Any]], kinds: Iterable[type]) -> bool:
+    """Whether a field of any record has exactly one of these types."""
+    return not set(kinds).isdisjoint(map(type, chain.from_iterable(map(dict.values, records))))
+
+
+has_value_of = compiled.native.has_value_of if compiled.AVAILABLE else reference_has_value_of
+
+
+def _of(followers: dict[str, T], work: Work) -> list[T]:
+    return [follower for entity in work.entities if (follower := followers.get(entity)) is not None]
+
+
+def _batches(parts: Iterable[Part], bytes_max: int) -> Iterator[list[Part]]:
+    """Followers read all of a batch that has an expanded record, so many settled ones get batches of their own."""
+    batch: list[Part] = []
+    size = settled = expanded = 0
+    for part in parts:
+        is_mixed = settled >= SETTLED_AT_ONCE if part.expanded else expanded and len(part.keys) >= SETTLED_AT_ONCE
+        if is_mixed or size > bytes_max:
+            yield batch
+            batch, size, settled, expanded = [], 0, 0, 0
+        batch.append(part)
+        size += part.size()
+        settled, expanded = (settled, expanded + 1) if part.expanded else (settled + len(part.keys), expanded)
+    if batch:
+        yield batch

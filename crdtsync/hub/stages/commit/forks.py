@@ -1,0 +1,71 @@
+"""Keeps every unit of work from building on a record that another node has written concurrently.
+
+Such a record's row, links and map can each be from either node.  So all of them are joined before a unit starts, and a
+unit is given up if rows of its records arrive while it runs.  Rows that arrive after that check are concurrent with
+the unit's own, and are joined before the next.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.stages.commit.batches import REFUSED
+from crdtsync.hub.stages.merge.merger import Merger
+from crdtsync.hub.stages.merge.reunion import reunite
+from crdtsync.hub.store.logs.copies import Copies, Head
+from crdtsync.hub.store.records import rivals
+from crdtsync.hub.store.records.rivals import Rivals
+from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+RECORDS_AT_ONCE = 250
+
+NewUnit = Callable[[], AbstractContextManager[Work]]
+
+
+class Forks:
+    """Use it under the pipeline's lock."""
+
+    def __init__(self, store: State, copies: Copies, mergers: Mapping[str, Merger]) -> None:
+        self._store, self._copies, self._mergers = store, copies, mergers
+
+    def join(self, heads: Mapping[str, Head], new_unit: NewUnit) -> None:
+        """If the other nodes' heads show a fork, join its records.  After a failure, the next call starts again."""
+        if (fork := self._copies.follow(heads.values())) is None:
+            return
+        for entity, found in rivals.find(self._store, self._copies, fork).items():
+            if found and entity in self._mergers:
+                log.info(
+                    "Records of %s that another node has written too, as around a failover: %d", entity, len(found)
+                )
+                for some in chunks(found.items(), RECORDS_AT_ONCE):
+                    self._reunite(new_unit, entity, dict(some))
+        self._copies.note_joined(fork)
+
+    def _reunite(self, new_unit: NewUnit, entity: str, found: Rivals) -> None:
+        """A record that the store refuses holds up no other."""
+        try:
+            with new_unit() as work:
+                for record in work.records(entity, list(found)):
+                    reunite(work, self._mergers[entity], record, found[record.key])
+        except REFUSED as error:
+            if len(found) == 1:
+                log.error("The hub cannot merge %s:%s: %s", entity, next(iter(found)), error)
+                return
+            for key in found:
+                self._reunite(new_unit, entity, {key: found[key]})
+
+    def check_unaffected(self, work: Work, heads: Mapping[str, Head]) -> None:
+        """Call it after a unit's last read, with the other nodes' heads from before its first.  Raises Unavailable."""
+        for node, head in self._copies.other_heads().items():
+            known = heads.get(node, {}).get(node, "")
+            for copy in self._copies.read(node, known) if head[node] != known else ():
+                records = work.entities.get(copy.entity)
+                if records is not None and any(key in records.rows for _, key, _ in copy.records()):
+                    raise Unavailable(f"Earlier work of {node} has arrived, so this step is repeated.")

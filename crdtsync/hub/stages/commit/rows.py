@@ -1,0 +1,171 @@
+"""Turns a unit of work into rows.  A record that has changed is settled if it fits that form."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.store import codec, pieces, state
+from crdtsync.hub.store.links.edit import EchoedEdit
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs.copies import Copy
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.settled import SETTLED_BYTES_MAX
+from crdtsync.hub.store.records.settling import settle
+from crdtsync.hub.store.records.work import EntityWork, Work
+
+PackedRows = dict[str, bytes | None]  # by key; None deletes a row
+NO_LINK = Link()
+ROW_OVERHEAD = 400  # bytes; a generous estimate for a row's key and metadata
+FIELD_OVERHEAD = 100  # the same for a field of a map
+SETTLED_AT_ONCE = 100  # records in a part
+PART_BYTES = 1 << 20
+
+
+class Part(Struct):
+    """Changes that go into one batch: all of one expanded record, all of some settled ones, or another row."""
+
+    rows: PackedRows
+    entity: str = ""
+    keys: list[str] = []  # of its records
+    updates: dict[str, dict[str, Any]] = {}  # by key, for their maps
+    delete: bool = False  # the record's map, before any updates
+    expanded: bool = False
+    ledgers: dict[str, list[dict[str, Any]]] = {}  # see `Record.ledgers`
+    is_renamed: bool = False  # its record has come to its key or has left it
+    has_only_moved: bool = False  # see `Record`
+    echoed: dict[str, list[EchoedEdit]] = {}  # by key; see `Record`
+
+    def size(self) -> int:
+        """An upper estimate.  The values in a record's rows may also go into its map and into the change log."""
+        values = sum(map(len, filter(None, self.rows.values())))
+        fields = sum(map(len, self.updates.values())) + len(self.ledgers)
+        return (3 if self.keys else 1) * values + ROW_OVERHEAD * len(self.rows) + FIELD_OVERHEAD * fields
+
+    def copy(self) -> Copy:
+        rows = self.rows
+        if self.expanded:  # without its conflicts and the like
+            prefixes = state.merged_prefix(self.entity), state.entity_prefix(self.entity) + "l/"
+            rows = {key: row for key, row in rows.items() if key.startswith(prefixes)}
+        fields = {key: list(values) for key, values in self.updates.items()}
+        deleted, renamed = self.keys if self.delete else [], self.keys if self.is_renamed else []
+        return Copy(self.entity, rows, fields, deleted, renamed, self.echoed)
+
+
+def parts_of(work: Work, *, owns_records: bool) -> Iterator[Part]:
+    """In the order in which to write them."""
+    yield from (Part({key: packed}) for key, packed in _packed(work.early).items())
+    for records in work.entities.values():
+        if records.shared_links is not None:
+            yield from (Part({key: packed}) for key, packed in _packed(records.shared_links.changed_rows()).items())
+        if records.settled is not None and (changed := records.settled.changed):
+            yield from _settled_parts(records, list(changed), changed)
+        yield from _derived_parts(records)
+        yield from _moved_parts(records)
+        for record in records.expanded.values():
+            if (part := _expanded_part(records, record, owns_records)) is not None:
+                yield part
+    yield from (Part({key: packed}) for key, packed in _packed(work.late).items())
+
+
+def _packed(rows: Mapping[str, Any]) -> PackedRows:
+    return {key: None if value is None else codec.pack(value) for key, value in rows.items()}
+
+
+def _settled_parts(
+    records: EntityWork, keys: list[str], updates: Mapping[str, dict[str, Any] | None]
+) -> Iterator[Part]:
+    for some in chunks(keys, SETTLED_AT_ONCE):
+        rows = {records.prefix + key: records.rows[key] for key in some}
+        part = Part(rows, records.entity, some, {key: values for key in some if (values := updates[key])})
+        if len(some) == 1 or part.size() <= PART_BYTES:
+            yield part
+        else:
+            yield from (one for key in some for one in _settled_parts(records, [key], updates))
+
+
+def _derived_parts(records: EntityWork) -> Iterator[Part]:
+    yield from _settled_parts(records, [key for key in records.derived if key not in records.replaced], records.derived)
+    for key in records.replaced:
+        (part,) = _settled_parts(records, [key], records.derived)
+        part.delete = True
+        yield part
+
+
+def _moved_parts(records: EntityWork) -> Iterator[Part]:
+    for part in _settled_parts(records, records.merged_in_rows, dict.fromkeys(records.merged_in_rows)):
+        part.expanded = part.has_only_moved = True
+        yield part
+
+
+def _expanded_part(records: EntityWork, record: Record, owns_records: bool) -> Part | None:
+    rows = _packed(record.rows) | (_settled_rows(records, record) or _expanded_rows(records, record, owns_records))
+    updates = record.updates if record.delete else record.unwritten | record.updates
+    if not (rows or updates or record.delete):
+        return None
+    by_key = {record.key: updates} if updates else {}
+    part = Part(rows, records.entity, [record.key], by_key, record.delete, True, _ledgers(record), record.is_renamed)
+    part.has_only_moved = record.has_only_moved
+    if record.echoed:
+        part.echoed = {record.key: list(record.echoed.values())}
+    return part
+
+
+def _ledgers(record: Record) -> dict[str, list[dict[str, Any]]]:
+    if not (record.first_counts and record.merged.exists):
+        return record.ledgers
+    return record.ledgers | {name: [{"level": one.level, "at": one.at}] for name, one in record.first_counts.items()}
+
+
+def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
+    """None unless the record is to be stored, and can be settled."""
+    layout = records.layout
+    if not (layout.settles and record.merged.exists and _is_worth_settling(records, record)):
+        return None
+    if not record.inherited.keys() <= layout.links.keys():  # from another node's version of the hub file
+        return None
+    links = {info.name: records.link(record, prefix) for prefix, info in layout.links.items()}
+    settled = settle(record.merged, {name: link for name, link in links.items() if link != NO_LINK})
+    if settled is None or len(packed := settled.pack()) > SETTLED_BYTES_MAX:
+        return None
+    if pieces.MARK in packed:  # the compiled routines would take a reference for the value
+        return None
+    rows: PackedRows = {prefix + record.key: None for prefix in records.link_rows(record.key)}
+    rows[records.prefix + record.key] = packed
+    return rows | _link_rows(records, record, [prefix for prefix in record.dirty if prefix not in layout.links])
+
+
+def _is_worth_settling(records: EntityWork, record: Record) -> bool:
+    """A record that only services write has one row anyway, and each of their edits would expand it again."""
+    if not record.dirty.keys().isdisjoint(records.layout.links):
+        return True
+    if record.to_settle:
+        return bool(records.link_rows(record.key))
+    return record.merged_changed and records.is_stored_settled(record.key)
+
+
+def _expanded_rows(records: EntityWork, record: Record, owns_records: bool) -> PackedRows:
+    rows = _link_rows(records, record, list(record.dirty))
+    if owns_records and record.merged.last_settled is not None:
+        _leave_settled_form(records, record)
+    if record.merged_changed:
+        rows[records.prefix + record.key] = record.merged.pack()
+    return rows
+
+
+def _leave_settled_form(records: EntityWork, record: Record) -> None:
+    """A record that has expanded carries its last settled row along, until each link in that has a row of its own."""
+    current = set(records.link_rows(record.key)) - record.outdated
+    with_own_rows = {*record.dirty, *current} & records.layout.links.keys()
+    if with_own_rows and records.is_stored_settled(record.key):
+        record.merged_changed = True  # a settled row tells a hub that is alone not to look for link rows
+    if with_own_rows >= record.inherited.keys() and (with_own_rows or record.merged_changed):
+        record.merged.last_settled, record.merged_changed = None, True
+
+
+def _link_rows(records: EntityWork, record: Record, prefixes: list[str]) -> PackedRows:
+    links, format = record.links, records.layout.format
+    return {prefix + record.key: links[prefix].pack(record.dirty[prefix].policies, format) for prefix in prefixes}

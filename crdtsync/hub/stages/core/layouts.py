@@ -1,0 +1,111 @@
+"""Decides how each entity's records are stored, which depends on this node's roles among the hubs of its cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.core.lock import FairLock
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import ACCUMULATING
+from crdtsync.hub.store.records.work import Layout, merged_links
+from crdtsync.hub.store.state import LinkInfo, State
+
+
+class Standing(Struct, frozen=True):
+    """This node's place among the hubs of its cluster."""
+
+    format: int  # of the state that it may write
+    merging: bool = True  # it is the node that merges
+    alone: bool = True  # no other node has, or is meant to have, a hub
+    systems: frozenset[str] = frozenset()  # that it runs
+
+
+class Layouts(dict[str, Layout]):
+    """By entity.  They change only under the lock, except when the hub stops."""
+
+    def __init__(
+        self, store: State, config: HubConfig, routes: Mapping[str, list[Route]], expanded: Set[str], lock: FairLock
+    ) -> None:
+        """`routes` are by entity.  The records of the `expanded` entities are never settled."""
+        self._config, self._routes, self._expanded, self._lock = config, routes, expanded, lock
+        self.links = {entity: self._links_of(store, entity) for entity in config.entities}
+        self.is_apart = False  # another hub may be running out of reach; see `runtime/concurrency.py`
+        self.standing = Standing(store.rows.get(state.FORMAT_KEY, state.FORMAT))
+        self._refresh()
+
+    def take_standing(self, standing: Standing) -> None:
+        """It waits for the lock only to change something, so that a long unit of work delays no heartbeat."""
+        if standing != self.standing:
+            with self._lock:
+                self.standing = standing
+                self._refresh()
+
+    def note_apart(self, is_apart: bool) -> None:
+        if is_apart != self.is_apart:
+            with self._lock:
+                self.is_apart = is_apart
+                self._refresh()
+
+    def stop_merging(self) -> None:
+        """It takes no lock, since a thread that was abandoned may hold it."""
+        self.update({entity: replace(each, settles=False, renames=False) for entity, each in self.items()})
+        self.standing = replace(self.standing, merging=False)
+
+    def _refresh(self) -> None:
+        self.update({entity: self._layout_of(entity) for entity in self._config.entities})
+        self.has_copies = any(layout.copies for layout in self.values())
+
+    def _links_of(self, store: State, entity: str) -> dict[str, LinkInfo]:
+        """All that it has ever had, by the prefix of their rows."""
+        links = store.links(entity)
+        for route in self._routes[entity]:
+            flow = route.flow
+            if flow.inbound and not flow.movements:
+                links[route.link_prefix] = LinkInfo(flow.system, flow.link, merged=not flow.dry_run)
+        return links
+
+    def _layout_of(self, entity: str) -> Layout:
+        standing, links = self.standing, merged_links(self.links[entity])
+        writers = [route.flow for route in self._routes[entity] if route.two_way and route.flow.outbound]
+        merged = {link.name for link in links.values()}
+        may_settle = standing.format >= 2 and standing.merging and self._fits_settled_form(entity, links)
+        return Layout(
+            links,
+            settles=may_settle and self._writes_all(links),
+            alone=standing.alone,
+            writers=frozenset(flow.link for flow in writers),
+            renames=standing.format >= 2 and standing.merging and self._runs_all(entity),
+            copies=standing.format >= 2 and standing.merging and bool(links) and not standing.alone,
+            format=standing.format,
+            links_ever=len(self.links[entity]),
+            creators=frozenset(flow.link for flow in writers if flow.creates and not flow.dry_run) & merged,
+        )
+
+    def _runs_all(self, entity: str) -> bool:
+        """Whether this node runs all systems whose sync state a rename changes."""
+        routes = [route for route in self._routes[entity] if not route.flow.movements]
+        systems = {route.flow.system for route in routes if route.flow.inbound or route.moves_rows}
+        return self.standing.alone or systems <= self.standing.systems
+
+    def _writes_all(self, links: dict[str, LinkInfo]) -> bool:
+        """A settled row holds all links.  The copies that make up for that are kept only for a short overlap."""
+        if self.standing.alone:
+            return True
+        # The link of a system that was removed from the file has no writer.
+        systems = {link.system for link in links.values()} & self._config.systems.keys()
+        return systems <= self.standing.systems and not (self.is_apart and len(links) > 1)
+
+    def _fits_settled_form(self, entity: str, links: dict[str, LinkInfo]) -> bool:
+        """Whether all its systems have exact logs, and each of its values is that of one edit."""
+        if entity in self._expanded or any(route.plain_rules for route in self._routes[entity]):
+            return False
+        if any(route.rules.history for route in self._routes[entity] if route.link_prefix in links):
+            return False
+        return all(
+            field.merge not in ("ledger", *ACCUMULATING) for field in self._config.entities[entity].fields.values()
+        )

@@ -1,0 +1,64 @@
+"""Holds a derived entity back while its sources are incomplete.
+
+A result from half of the stock would ask for reorders, and one from half of the categories would delete records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from crdtsync.hub.config import described
+from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.config.derived import sources_of
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.signals import Progress
+from crdtsync.hub.store import state
+
+Condition = tuple[str, Callable[[], bool]]  # what is awaited, and whether it has come
+
+
+def wait_for_sources(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None]:
+    """Until the entities that it builds on have all their records, or the worker is stopped."""
+    columns = sources_of(pipeline.config, entity)
+    for source in _sources(pipeline, entity):
+        for awaited, is_done in completeness(pipeline, worker.context.progress, source, columns.get(source, [])):
+            worker.details = {"warnings": [f"{entity} waits for {awaited}."]}
+            while not (worker.stopping or is_done()):
+                yield WAKE / 4
+
+
+def completeness(pipeline: Pipeline, progress: Progress, source: str, columns: list[str]) -> Iterator[Condition]:
+    """What an entity needs to have all its records, with these columns.  Await each before taking the next."""
+    readers = (flow for flow in pipeline.config.flows_about(source) if flow.inbound and not flow.dry_run)
+    flows = [flow.name for flow in readers if flow.backfill and connector_can(pipeline.config, flow.system, "scan")]
+    yield f"the backfill of {source}", lambda: all(_is_complete(pipeline, flow) for flow in flows)
+    yield f"the columns of {source}", lambda: _is_described(pipeline, source, columns)
+    since = pipeline.clock.monotonic()
+    if pipeline.config.entities[source].sql:
+        yield f"{source} to be computed", lambda: progress.derived.has_reached(source, since)
+        return
+    yield f"the writes to {source} to be merged", lambda: source not in progress.unfollowed
+    if not pipeline.layouts.standing.alone:  # another node may have made the backfill
+        yield f"the edits of {source} to be merged", lambda: progress.merged_links.has_reached(source, since)
+
+
+def _sources(pipeline: Pipeline, entity: str) -> list[str]:
+    """All that it builds on, each after its own.  Those with partitions are awaited by their outlets."""
+    direct = [name for name in sources_of(pipeline.config, entity) if name in pipeline.config.entities]
+    return list(dict.fromkeys(each for source in direct for each in (*_sources(pipeline, source), source)))
+
+
+def _is_described(pipeline: Pipeline, entity: str, columns: list[str]) -> bool:
+    """Without the description of its table, the columns of the key would be null, and equal rows would count once."""
+    flow, key = described.model_flow(pipeline.config, entity), described.key_columns(pipeline.config, entity)
+    if flow is None or not (flow.is_keyless or set(map(str.lower, key)) & set(map(str.lower, columns))):
+        return True
+    table = described.load(pipeline.state, entity)
+    return table is not None and list(table.key_names) == key
+
+
+def _is_complete(pipeline: Pipeline, flow: str) -> bool:
+    backfill = pipeline.state.rows.get(state.BACKFILLS + flow, {})
+    return bool(backfill.get("complete") == pipeline.routes[flow].fingerprint)

@@ -1,0 +1,43 @@
+"""The index from a system's own ids to its keys, for events that carry no key or a new one."""
+
+from __future__ import annotations
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event
+from crdtsync.hub.store import state
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.work import Work
+
+KEYS_MAX = 4000  # under one alias; a Shopify product has up to 2,048 variants
+
+
+def _row(route: Route, alias: str) -> str:
+    return state.ALIASES + state.digest(route.link_prefix, alias)
+
+
+def note_aliases(work: Work, route: Route, key: str, event: Event) -> None:
+    for alias in event.aliases:
+        refs = work.get(row := _row(route, alias)) or {}
+        if key not in refs or (event.ref is not None and refs[key] != event.ref):
+            work.early[row] = dict([*list(refs.items())[-KEYS_MAX:], (key, event.ref)])
+
+
+def has_had(work: Work, route: Route, event: Event, key: str) -> bool:
+    """Whether the event's row has ever been seen under a key."""
+    return key in (work.get(_row(route, event.aliases[0])) or ())
+
+
+def keys_under(work: Work, route: Route, event: Event) -> list[str]:
+    """The records that the system has under the event's first alias, except those that another row has taken over."""
+    return keys_with_alias(work, route, event.aliases[0], even_deleted=event.erase)
+
+
+def keys_with_alias(work: Work, route: Route, alias: str, *, even_deleted: bool = False) -> list[str]:
+    """Like `keys_under`, for any alias."""
+    found, places = {}, Places(work, route)
+    for system_key, ref in (work.get(_row(route, alias)) or {}).items():
+        for key in places.records_at(system_key):
+            link = work.link(work.record(route.flow.entity, key), route.link_prefix)
+            if even_deleted or (link.exists and (ref is None or link.ref in (None, ref))):
+                found[key] = True
+    return list(found)

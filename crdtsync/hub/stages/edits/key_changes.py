@@ -1,0 +1,157 @@
+"""Carries out what follows when a system's row has left its key.
+
+That touches several records, so it is an atomic unit of work of its own: the page is committed up to the event, and
+goes on afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.stages.core.pages import Arrival, Invalid, Reading
+from crdtsync.hub.stages.edits.overlaps import note_survivor
+from crdtsync.hub.stages.merge.renaming import Renamer
+from crdtsync.hub.store.links.edit import EXISTS, Snapshot
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.records.merged import is_parking_key, parking_key
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.work import Work
+
+
+class Located(Struct, gc=False):
+    keys: list[str]  # of the records that get the event's snapshot
+    replaced: list[str] = []  # of records whose rows have left, where that is no rename
+    rest: tuple[str, Snapshot] | None = None  # another row, which is alone under the old key now
+    refusal: Invalid | None = None  # why the record has not got its new key
+    is_placed: bool = False  # the event is about places, so a deletion needs `KeyChanges.finish_deletion`
+    is_renamed: bool = False
+
+
+class KeyChanges:
+    """Of one flow."""
+
+    def __init__(self, route: Route, routes: Sequence[Route]) -> None:
+        """`routes` are those of its entity."""
+        self._route, self._entity, self._renamer = route, route.flow.entity, Renamer(route, routes)
+
+    def rename(self, work: Work, reading: Reading, record_key: str, key: str) -> Located | None:
+        """None if the record is deleted, or the new key is that of an erased one."""
+        arrival, places = reading.arrival, Places(work, self._route)
+        self._merge_first(work, arrival, record_key, key)
+        record, holder = work.record(self._entity, record_key), work.record(self._entity, key)
+        if holder.merged.erased or not (record.merged.exists or is_parking_key(record_key)):
+            return None
+        if holder.merged.exists and self._link(work, key).exists and places.system_key(key) == key:
+            self._renamer.move(work, holder, parking_key(key, holder.merged.version), arrival)
+        location = self._note_new_location(work, arrival, record_key, key)
+        if holder.merged.exists:
+            places.put(key, replace(places.get(key), claimed=True))
+            located = Located([record_key], refusal=self._collision(record_key, key))
+        else:
+            self._renamer.move(work, record, key, arrival)
+            located = Located([key], is_renamed=True)
+        work.flush(atomic=True)
+        if is_parking_key(record_key):
+            work.record(self._entity, key).touch(None)  # with what other systems have edited meanwhile
+        self._return_parked(work, location, arrival)
+        return located
+
+    def _merge_first(self, work: Work, arrival: Arrival, record_key: str, key: str) -> None:
+        """Commit the page so far, services' edits of both keys, and the deletion of a row that was overwritten."""
+        holder, link = work.record(self._entity, key), self._link(work, key)
+        if arrival.event.replaces and link.exists and Places(work, self._route).system_key(key) == key:
+            holder.touch(link.observe(self._route.rules, {EXISTS: False}, arrival.version, arrival.time) or ())
+            holder.caused_by(arrival, self._route.flow.system)
+            holder.dirty[self._route.link_prefix] = self._route.rules
+        holder.touch(())
+        work.record(self._entity, record_key).touch(())
+        work.flush()
+
+    def _collision(self, record_key: str, key: str) -> Invalid:
+        system = self._route.flow.system
+        advice = "The hub gives the row its old key back" if self._route.moves_rows else "The record keeps its old key"
+        then = "change the key again" if self._route.moves_rows else "replay this letter"
+        return Invalid(
+            f"{system} has changed the key {record_key!r} to {key!r}, which belongs to a record of another system. "
+            f"{advice}. Delete or rename the other record, and then {then}."
+        )
+
+    def relocate(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located:
+        """The row has a new key, and the record keeps the one that it has."""
+        work.flush()
+        location = self._note_new_location(work, arrival, record_key, key)
+        work.flush(atomic=True)
+        self._return_parked(work, location, arrival)
+        return Located([record_key])
+
+    def _note_new_location(self, work: Work, arrival: Arrival, record_key: str, key: str) -> str:
+        """Returns the key that the row has left."""
+        places = Places(work, self._route)
+        location = places.system_key(record_key) or record_key
+        places.relocate(record_key, key)
+        self._advance(work, record_key, arrival)
+        self.note_departure(work, location, arrival)
+        return location
+
+    def finish_deletion(self, work: Work, reading: Reading, located: Located) -> None:
+        """Call it once the records have the snapshot of a deletion.  It commits the unit of work."""
+        places, locations = Places(work, self._route), []
+        for key in located.keys:
+            record, location = work.record(self._entity, key), places.system_key(key)
+            if location is not None and not self._link(work, key).known.get(EXISTS):
+                places.release(key)
+                self.note_departure(work, location, reading.arrival)
+                if places.get(location).records or self._link(work, location).exists:
+                    note_survivor(self._route, work.record(self._entity, location), reading.arrival)
+                if is_parking_key(key) and self._route.flow.deletes and not reading.arrival.event.own:
+                    self._discard_if_ours(work, record.key)
+                locations.append(location)
+        work.flush(atomic=True)
+        for location in locations:
+            self._return_parked(work, location, reading.arrival)
+
+    def _discard_if_ours(self, work: Work, key: str) -> None:
+        parked = work.record(self._entity, key)
+        if parked.merged.moved is not None and parked.merged.moved.link == self._route.link_prefix:
+            self._renamer.discard(work, parked)
+
+    def note_departure(self, work: Work, location: str, arrival: Arrival) -> None:
+        """Earlier events under a key that a row has left must not reach another record when they are read again."""
+        places = Places(work, self._route)
+        if self._route.exact and arrival.origin.kind == "stream":
+            places.note_change(arrival.version)
+        for key in places.records_at(location):
+            self._advance(work, key, arrival)
+
+    def _advance(self, work: Work, key: str, arrival: Arrival) -> None:
+        link = self._link(work, key)
+        if not self._route.rules.history and link.version < arrival.version:
+            link.version = arrival.version
+            work.record(self._entity, key).dirty[self._route.link_prefix] = self._route.rules
+
+    def complete(self, work: Work, arrival: Arrival, *keys: str) -> None:
+        """The event may be read again because the hub stopped just after it had moved a record."""
+        if not arrival.event.own:
+            self._return_parked(work, keys[0], arrival)
+            for record in work.records(self._entity, list(keys)):
+                if record.merged.exists:
+                    record.touch(None)
+
+    def _return_parked(self, work: Work, location: str, arrival: Arrival) -> None:
+        """A parked record gets its key back if the row that took the key has gone again."""
+        records = Places(work, self._route).records_at(location)
+        if not records or not all(map(is_parking_key, records)) or work.record(self._entity, location).merged.exists:
+            return
+        work.flush()
+        parked = work.record(self._entity, records[-1])
+        if parked.merged.moved is not None and parked.merged.moved.link == self._route.link_prefix:
+            self._renamer.move(work, parked, location, arrival)
+            work.flush(atomic=True)
+            work.record(self._entity, location).touch(None)
+
+    def _link(self, work: Work, key: str) -> Link:
+        return work.link(work.record(self._entity, key), self._route.link_prefix)

@@ -1,0 +1,278 @@
+"""Finds the records that an event is about, and whether it has changed the key of one.
+
+An event has the system's key.  That can be another spelling of the record's key, or a key that the record has left in
+the hub; see `records/spellings.py` and `records/places.py`.  Where the hub cannot rename a record, it deletes the old
+key and creates the new one.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.spelling import plain_form
+from crdtsync.hub.stages.core.pages import Arrival, Invalid, Reading
+from crdtsync.hub.stages.edits import aliases, echoes
+from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
+from crdtsync.hub.stages.edits.overlaps import Overlaps, has_survived, is_news, likeliest
+from crdtsync.hub.store.links.edit import EXISTS, Version
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.records.merged import WHOLE_RECORD
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.spellings import Spellings
+from crdtsync.hub.store.records.work import Work
+
+
+class KeyReader:
+    """Of one flow."""
+
+    def __init__(self, route: Route, changes: KeyChanges, overlaps: Overlaps) -> None:
+        self._route, self._entity, self._overlaps = route, route.flow.entity, overlaps
+        self._changes = changes
+
+    def is_ordinary(self, work: Work, reading: Reading) -> bool:
+        """Whether the event's key is simply its record's."""
+        event = reading.arrival.event
+        if reading.old_key or event.aliases or event.deleted or Places(work, self._route).any:
+            return False
+        if event.shares_key and reading.values is None:
+            return False
+        return not Spellings(work, self._route).matter
+
+    def locate(self, work: Work, reading: Reading) -> Located:
+        """It may commit the unit of work.  Raises Invalid."""
+        event = reading.arrival.event
+        if reading.key is None:
+            return self._placed(work, aliases.keys_under(work, self._route, event) if event.aliases else [])
+        if self._is_about_an_earlier_row(work, reading.key, reading.arrival):
+            return Located([])
+        if self.is_ordinary(work, reading):
+            return Located([reading.key])
+        old_key = reading.old_key and Spellings(work, self._route).key_of(reading.old_key)
+        known = aliases.keys_under(work, self._route, event) if event.aliases else []
+        is_left_out = reading.values is None and not (event.deleted or event.erase or reading.values_error)
+        if known and not old_key:
+            old_key = Places(work, self._route).system_key(known[-1])
+        key = self._unspelled(work, reading, reading.key, old_key)
+        is_former = bool(known) and aliases.has_had(work, self._route, event, key)
+        self._finish_own_move(work, reading, key, old_key)
+        if is_left_out and not known and (event.aliases or event.shares_key):
+            return Located([])  # it may be another row than the record's
+        if event.deleted or event.erase:
+            located = self._placed(work, known) if known else self._at(work, reading, key)
+        elif record_key := self._changed_row(work, reading, key, old_key, known):
+            located = self._change_key(work, reading, record_key, old_key or record_key, key, is_former)
+        else:
+            located = self._unchanged(work, known, key) if known else self._at(work, reading, key)
+        if old_key and old_key != key and not located.is_renamed:
+            self._changes.complete(work, reading.arrival, old_key, key)
+        if old_key and old_key != key:  # also if the hub stopped just after the rename
+            located.rest = self._overlaps.take_newcomer(work, old_key, reading.arrival)
+        if event.aliases and located.keys and (known or not reading.filtered):
+            location = Places(work, self._route).system_key(located.keys[0])
+            aliases.note_aliases(work, self._route, location or key, event)
+        return located
+
+    # -- rows that keep their keys
+
+    def _is_about_an_earlier_row(self, work: Work, key: str, arrival: Arrival) -> bool:
+        """Whether an event is read again after its row has left, and would meet a record that the hub is creating."""
+        last = self._last_change(work, arrival) if self._route.two_way else None
+        if last is None or arrival.version >= last:
+            return False
+        records = work.records(self._entity, Places(work, self._route).records_at(key))
+        return all(each.merged.exists and not self._link(work, each.key).known.get(EXISTS) for each in records)
+
+    def _last_change(self, work: Work, arrival: Arrival) -> Version:
+        """All events of an exact log before this version have been applied.  None if that is not known."""
+        return Places(work, self._route).last_change if self._route.exact and arrival.origin.kind == "stream" else None
+
+    def _is_repeat(self, work: Work, arrival: Arrival) -> bool:
+        last = self._last_change(work, arrival)
+        return last is not None and bool(arrival.version <= last)
+
+    def _unspelled(self, work: Work, reading: Reading, spelled: str, old_key: str | None) -> str:
+        """The key as the hub has written it.  The echo of a creation or a move may be the first to show a spelling."""
+        spellings, event = Spellings(work, self._route), reading.arrival.event
+        if not self._route.two_way or (key := spellings.key_of(spelled)) != spelled:
+            return key if self._route.two_way else spelled
+        move = Places(work, self._route).get(old_key).move if old_key else None
+        if move is not None and plain_form(move.to) == plain_form(spelled):
+            key = move.to
+        elif (event.own or event.current or not self._route.exact) and not self._is_known(work, spelled):
+            key = spellings.guess([spelled]).get(spelled, spelled)
+        spellings.learn(key, spelled)
+        return key
+
+    def _is_known(self, work: Work, key: str) -> bool:
+        return work.record(self._entity, key).merged.exists or self._link(work, key).exists
+
+    def _placed(self, work: Work, keys: list[str]) -> Located:
+        places = Places(work, self._route)
+        return Located(keys, is_placed=any(places.is_moving(key) for key in keys))
+
+    def _unchanged(self, work: Work, known: list[str], key: str) -> Located:
+        """A row that is known under several keys was being deleted under the others when the hub stopped."""
+        places = Places(work, self._route)
+        here = [each for each in known if places.system_key(each) == key]
+        return Located(here[-1:], [each for each in known if each not in here and not places.is_moving(each)])
+
+    def _at(self, work: Work, reading: Reading, key: str) -> Located:
+        """The record whose row has this key."""
+        places, arrival = Places(work, self._route), reading.arrival
+        if arrival.event.deleted and self._is_repeated_deletion(work, key, arrival):
+            self._changes.complete(work, arrival, key)
+            return Located([])
+        records = places.records_at(key)
+        if not records:
+            return self._at_unowned(work, reading, key)
+        if self._is_repeat(work, arrival):  # a record that has not had the event is not meant, whatever its values
+            records = [each for each in records if self._link(work, each).version >= arrival.version] or records
+        chosen = self._likeliest(work, reading, records if arrival.event.deleted else records[::-1])
+        if chosen != key and arrival.event.deleted and not (self._route.exact or self._route.moves_rows):
+            return self._let_go(work, chosen, arrival)
+        was_refused = chosen != key and reading.old_key == chosen and places.get(key).claimed
+        if was_refused and (arrival.origin.attempts or arrival.version >= self._link(work, chosen).version):
+            return self._changes.rename(work, reading, chosen, key) or Located([])
+        return self._placed(work, [chosen])
+
+    def _is_repeated_deletion(self, work: Work, key: str, arrival: Arrival) -> bool:
+        """Whether a deletion is read again after its row has gone, and would meet another record.
+
+        That record's link can have the deletion's own version, so the link would not refuse it.
+        """
+        if has_survived(work, self._route, work.record(self._entity, key), arrival):
+            return True
+        if not self._is_repeat(work, arrival):
+            return False
+        links = (self._link(work, each) for each in Places(work, self._route).records_at(key))
+        return not any(link.known.get(EXISTS) and link.version < arrival.version for link in links)
+
+    def _likeliest(self, work: Work, reading: Reading, keys: list[str]) -> str:
+        if len(keys) == 1:
+            return keys[0]
+        return keys[likeliest(self._route, reading, [(key, self._link(work, key).known) for key in keys])]
+
+    def _at_unowned(self, work: Work, reading: Reading, key: str) -> Located:
+        """The row belongs to no record, and the record with its key has another row, or waits for this one to go."""
+        places, event = Places(work, self._route), reading.arrival.event
+        place = places.get(key)
+        if place.doomed and event.deleted:
+            work.flush()
+            places.finish_move(key, "")
+            self._changes.note_departure(work, key, reading.arrival)
+            work.flush(atomic=True)
+        if place.doomed or event.deleted or event.erase or reading.filtered or (place.awaits and event.current):
+            return Located([])
+        if event.own or self._is_repeat(work, reading.arrival):
+            return Located([])
+        if not self._route.moves_rows:  # a system that cannot report renames has followed this one
+            work.flush()
+            self._leave_behind(work, place.location)
+            places.relocate(key, key)
+            work.flush(atomic=True)
+            return Located([key])
+        raise Invalid(
+            f"{self._route.flow.system} has a row of its own under the key {key!r}, which is the new key of its row "
+            f"{place.location or place.awaits!r}. Delete the new row or give it another key, and drop this letter."
+        )
+
+    def _leave_behind(self, work: Work, old_key: str) -> None:
+        """The system will delete its row under the old key, which must not delete a new record there."""
+        if not (link := self._link(work, old_key)).known:
+            link.known = {EXISTS: False}
+            work.record(self._entity, old_key).dirty[self._route.link_prefix] = self._route.rules
+
+    def _let_go(self, work: Work, key: str, arrival: Arrival) -> Located:
+        """A system that cannot report renames deletes the old key when it follows one.  That deletes no record."""
+        work.flush()
+        record, link = work.record(self._entity, key), self._link(work, key)
+        Places(work, self._route).release(key)
+        record.links[self._route.link_prefix] = Link(arrival.version, edits=link.edits)
+        record.dirty[self._route.link_prefix] = self._route.rules
+        work.flush(atomic=True)
+        return Located([])
+
+    # -- rows that change their keys
+
+    def _finish_own_move(self, work: Work, reading: Reading, key: str, old_key: str | None) -> None:
+        """If the event shows that the hub has moved a row to this key."""
+        places, arrival = Places(work, self._route), reading.arrival
+        origin = places.get(key).awaits
+        move = places.get(origin).move if origin else None
+        if move is None:
+            return
+        is_later = move.version is not None and arrival.version >= move.version
+        if old_key == origin or is_later or self._has_moved_within_a_gap(work, reading, origin):
+            work.flush()
+            places.finish_move(origin, key)
+            self._changes.note_departure(work, origin, arrival)
+            work.flush(atomic=True)
+
+    def _has_moved_within_a_gap(self, work: Work, reading: Reading, origin: str) -> bool:
+        """If both the answer and the echo of a move are lost, the next update has to be recognised by its values."""
+        values, records = reading.values, Places(work, self._route).records_at(origin)
+        if not (values and records and reading.arrival.event.type == "update" and echoes.open_gap(work, self._route)):
+            return False
+        known = self._link(work, records[0]).known
+        return 2 * sum(known.get(name) == value for name, value in values.items()) >= len(values)
+
+    def _changed_row(self, work: Work, reading: Reading, key: str, old_key: str | None, known: list[str]) -> str | None:
+        """The record whose row has had another key until this event, if there is one."""
+        places = Places(work, self._route)
+        if known:
+            is_unchanged = any(places.system_key(each) == key for each in known)
+            return None if is_unchanged else known[-1]
+        if not old_key or old_key == key or self._is_repeat(work, reading.arrival):
+            return None
+        if places.get(old_key).doomed:
+            work.flush()
+            places.finish_move(old_key, "")
+            work.flush(atomic=True)
+        records = [each for each in places.records_at(old_key) if self._link(work, each).may_exist]
+        return self._likeliest(work, reading, records) if records else None
+
+    def _change_key(
+        self, work: Work, reading: Reading, record_key: str, old_key: str, key: str, is_former: bool
+    ) -> Located:
+        route, arrival = self._route, reading.arrival
+        link = self._link(work, record_key)
+        if not is_news(route, link, arrival) or (is_former and arrival.version == link.version):
+            is_same_row = bool(arrival.event.aliases) and not route.exact
+            return self._placed(work, [record_key]) if is_same_row else self._at(work, reading, key)
+        rest = self._overlaps.rest(work, work.record(self._entity, record_key), reading)
+        is_placed = Places(work, route).is_moving(record_key)
+        is_disputed = work.record(self._entity, record_key).merged.open_conflict(WHOLE_RECORD)  # only this row leaves
+        can_rename = work.entity(self._entity).layout.renames and not (route.flow.dry_run or is_disputed)
+        if is_placed and (record_key == key or arrival.event.own or not can_rename):
+            return self._changes.relocate(work, arrival, record_key, key)
+        if not can_rename or (rest is not None and not rest.is_newcomer) or self._is_overtaken(work, key, arrival):
+            return self._replace(work, reading, record_key, key)
+        if arrival.event.own and route.moves_rows:  # the hub's move has met another row than it was meant for
+            return self._changes.relocate(work, arrival, record_key, key)
+        if rest is not None:
+            self._overlaps.take_back(work, work.record(self._entity, record_key), rest.earlier)
+            self._overlaps.keep_newcomer(work.record(self._entity, record_key), old_key, rest.snapshot, arrival)
+        located = self._changes.rename(work, reading, record_key, key)
+        if rest is not None and (located is None or not located.is_renamed):
+            self._overlaps.drop_newcomer(work, old_key)
+        return self._replace(work, reading, record_key, key) if located is None else located
+
+    def _is_overtaken(self, work: Work, key: str, arrival: Arrival) -> bool:
+        """Whether a scan has found the row under its new key before the log reported the change."""
+        link = self._link(work, key)
+        if self._route.rules.history or Places(work, self._route).system_key(key) != key:
+            return False
+        return bool(arrival.version < link.version or (link.exists and not is_news(self._route, link, arrival)))
+
+    def _replace(self, work: Work, reading: Reading, record_key: str, key: str) -> Located:
+        """Delete the record under the old key, and create one under the new."""
+        if Places(work, self._route).is_moving(record_key):
+            work.flush()
+            Places(work, self._route).release(record_key)
+            work.flush(atomic=True)
+        located = self._at(work, reading, key)
+        return replace(located, replaced=[record_key], is_placed=False)
+
+    def _link(self, work: Work, key: str) -> Link:
+        return work.link(work.record(self._entity, key), self._route.link_prefix)

@@ -1,0 +1,385 @@
+"""Shows a reading's snapshot to the links of its records."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from typing import Any
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.safety.privacy.screen import Screen
+from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Outcome, Reading
+from crdtsync.hub.stages.edits import echoes, missed_edits, slow_reads
+from crdtsync.hub.stages.edits.filters import Filter
+from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
+from crdtsync.hub.stages.edits.keys import KeyReader
+from crdtsync.hub.stages.edits.overlaps import Overlaps
+from crdtsync.hub.stages.edits.restores import Restores
+from crdtsync.hub.stages.edits.settled import SettledEdits
+from crdtsync.hub.stages.mapping.sameness import same
+from crdtsync.hub.stages.mapping.validation import Validator
+from crdtsync.hub.store.links.edit import COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Rules, Snapshot
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.logs.verifications import CORRELATION, OpenGap
+from crdtsync.hub.store.pii import masked
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.spellings import Spellings
+from crdtsync.hub.store.records.work import Work
+
+log = logging.getLogger("crdtsync.hub")
+
+TIME_VERSION_MIN = 1e9  # a version from here on is likely a time since 1970
+SCALE_RATIO = 500  # a version that is so many times lower than such a time is in another unit
+
+
+class RecordReader:
+    """Reads the records of one flow."""
+
+    def __init__(self, route: Route, routes: Sequence[Route], validator: Validator, filter: Filter) -> None:
+        """`routes` are those of its entity."""
+        self._route, self._flow, self._validator = route, route.flow, validator
+        self._fields = route.mapper.fields
+        self._filter, self._overlaps, self._restores = filter, Overlaps(route), Restores(route)
+        self._key_changes = KeyChanges(route, routes)
+        self._keys = KeyReader(route, self._key_changes, self._overlaps)
+        self.settled = SettledEdits(route, validator)
+        self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
+        self._written_counts = _written_fields(route, routes, "ledger")
+        self._written_amounts = self._written_counts + _written_fields(route, routes, "sum")
+        self._has_coarse_rival = any(each.flow.inbound and each.rules.history for each in routes)  # such as a shop
+        self._other_links = sorted({each.link_prefix for each in routes if each.flow.inbound} - {route.link_prefix})
+        self._writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
+        self._merges_each_event = any(each.flow.deliver == "changes" for each in routes)
+
+    def take(self, work: Work, reading: Reading) -> Finding:
+        """Raises Invalid, and has then changed no link, except by a rename.  It may commit the unit of work."""
+        if self._route.share and reading.key and not self._route.share.has(reading.key):  # a letter that was edited
+            raise Invalid(f"The key {reading.key!r} belongs to another partition. Change the row in its system again.")
+        if reading.filtered and self._filter.is_stranger(work, reading) and self._keys.is_ordinary(work, reading):
+            return reading.finding("filtered")
+        if self._merges_each_event and self._follows_unmerged_edit(work, reading):
+            work.flush()
+        located, event = self._keys.locate(work, reading), reading.arrival.event
+        if located.is_placed and event.deleted:
+            work.flush()
+        finding = self._take(work, reading, located)
+        if located.is_placed and event.deleted:
+            self._key_changes.finish_deletion(work, reading, located)
+        return finding if located.refusal is None else reading.finding("quarantined", [], located.refusal)
+
+    def may_be_overtaken(self, work: Work) -> bool:
+        """Whether its events each concern only their own record, so that others' later events may be taken first."""
+        if self._validator.needed or self._merges_each_event:
+            return False
+        return not (Places(work, self._route).any or Spellings(work, self._route).any)
+
+    def _follows_unmerged_edit(self, work: Work, reading: Reading) -> bool:
+        """One merge for both would log nothing of a value that changes back, or of a record that comes and goes.
+
+        A transaction that deletes a row and inserts it again still only updates the record; see `_link`.
+        """
+        record = work.entity(self._flow.entity).expanded.get(reading.key or "")
+        if record is None or not record.to_merge:
+            return False
+        transaction = reading.arrival.event.transaction
+        is_deleted = self._route.link_prefix + record.key in work.before_deletion
+        return not (is_deleted and transaction and transaction == record.cause.transaction)
+
+    def _take(self, work: Work, reading: Reading, located: Located) -> Finding:
+        arrival, event, entity = reading.arrival, reading.arrival.event, self._flow.entity
+        records = [record for key in located.keys if not (record := work.record(entity, key)).merged.erased]
+        if event.erase and not self._flow.dry_run:
+            _request_erasure(work, records, arrival)
+            return reading.finding("applied", [record.name for record in records])
+        gone = event.deleted or event.erase
+        if gone:
+            records = [record for record in records if not self._was_never_taken(work, record, arrival)]
+        elif self._route.never_reuses_refs and self._precedes_deletion(work, records, arrival, located):
+            return reading.finding("unchanged", [record.name for record in records])
+        if not records:
+            return reading.finding("ignored" if gone or reading.values or reading.values_error else "filtered")
+        if reading.values_error is not None:
+            raise reading.values_error
+        left = [work.record(entity, key) for key in located.replaced]
+        if reading.values is None and not gone:
+            withdrawn = [record.name for record in records + left if self._filter.leave(work, record, reading)]
+            return reading.finding(self._outcome(True) if withdrawn else "filtered", withdrawn)
+        snapshots = [(record, found) for record in records if (found := self._snapshot(work, record, reading))]
+        if gone:
+            snapshots, left = [], records + left
+        elif not event.aliases and (left or reading.is_new_row):
+            self._overlaps.arrive(work, records[0], reading)
+        snapshots += [(record, rest) for record in left if (rest := self._overlaps.leave(work, record, reading))]
+        if located.rest is not None:
+            snapshots.append((work.record(entity, located.rest[0]), located.rest[1]))
+        edited = [self._observe(work, record, snapshot, arrival) for record, snapshot in snapshots]
+        edited += [self._filter.enter(work, record, arrival) for record, _ in snapshots]
+        return reading.finding(self._outcome(any(edited) or located.is_renamed), [each.name for each, _ in snapshots])
+
+    def _outcome(self, edited: bool) -> Outcome:
+        if not edited:
+            return "unchanged"
+        return "dry_run" if self._flow.dry_run else "applied"
+
+    def _was_never_taken(self, work: Work, record: Record, arrival: Arrival) -> bool:
+        """Deleting a row that the flow has always skipped is no edit.  It is noted, so a late event cannot undo it."""
+        flow, route = self._flow, self._route
+        if not (flow.where or flow.transform) or route.rules.history or flow.name in arrival.origin.filling:
+            return False
+        link = work.link(record, route.link_prefix)
+        if link.known:
+            return False
+        link.observe(route.rules, {EXISTS: False}, arrival.version, arrival.time, own=True)
+        record.dirty[route.link_prefix] = route.rules
+        return True
+
+    def _precedes_deletion(self, work: Work, records: list[Record], arrival: Arrival, located: Located) -> bool:
+        """Whether the event was read before the deletion of its row, although it has the deletion's version."""
+        if arrival.event.ref is None or located.is_renamed or located.replaced:  # the row may return to an earlier key
+            return False
+        links = (work.link(record, self._route.link_prefix) for record in records)
+        return any(
+            link.known.get(EXISTS) is False and link.ref == arrival.event.ref and link.version == arrival.version
+            for link in links
+        )
+
+    def _snapshot(self, work: Work, record: Record, reading: Reading) -> Snapshot | None:
+        """None if it is left for verification.  Raises Invalid if it is refused, as by the entity's validation."""
+        if reading.values is None:
+            return {EXISTS: False}
+        link, arrival = work.link(record, self._route.link_prefix), reading.arrival
+        snapshot = {**self._fields.seal(record.key, reading.values, link.known, record.merged.values), EXISTS: True}
+        if not (arrival.event.own or arrival.origin.attempts or arrival.origin.baseline):
+            self._check_scale(link, arrival)
+            self._check_revival(record, link, arrival)
+        if self._validator.needed:
+            self._validate(work, record, reading.values, snapshot, arrival.event.own)
+        if arrival.event.own or not (self._route.exact or arrival.event.type == "insert"):
+            return snapshot
+        return self._restores.screen(work, record, snapshot, arrival)
+
+    def _check_scale(self, link: Link, arrival: Arrival) -> None:
+        """A counter or seconds would lose to milliseconds for ever, and pass for late events."""
+        if self._route.exact or link.version < TIME_VERSION_MIN or not 0 < arrival.version * SCALE_RATIO < link.version:
+            return
+        if arrival.time > max((edit.time for edit in link.edits.values()), default=NEVER):
+            raise Invalid(
+                f"The event has the version {arrival.version}, and an earlier one of its record had {link.version}. "
+                "Have all producers use one scale of version, and send it again with a higher one."
+            )
+
+    def _check_revival(self, record: Record, link: Link, arrival: Arrival) -> None:
+        """Without a backfill, the first event of an old row looks like a creation."""
+        if self._flow.backfill or not self._filter.lists_records or arrival.event.type == "insert":
+            return
+        if not (record.merged.exists or link.known or link.written) and record.merged.deleted_at > NEVER:
+            raise Invalid(
+                f"{record.name} was deleted, and {self._flow.system} has changed a row that it may have had since "
+                "before then. Replay this event to create the record again, or delete the row and drop the event."
+            )
+
+    def _validate(self, work: Work, record: Record, values: dict[str, Any], snapshot: Snapshot, own: bool) -> None:
+        link = work.link(record, self._route.link_prefix)
+        differing = {name for name in values if link.known.get(name, UNKNOWN) != snapshot[name]}
+        if own and differing <= link.written.keys():
+            return
+        try:
+            present = self._fields.unseal({**link.known, **record.merged.values})
+        except ValueError as error:
+            raise Invalid(str(error)) from None
+        present.pop(EXISTS, None)
+        try:
+            self._validator.check(present | values, values, work.exists)
+        except Invalid:
+            if not own and not self._route.rules.history:
+                # The echo of the hub's next write will show these values, and must not pass them off as its own.
+                for name in (differing - self._fields.ledgers) & link.written.keys():
+                    del link.written[name]
+                    record.dirty[self._route.link_prefix] = self._route.rules
+            raise
+
+    def _observe(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
+        """Returns whether the snapshot has edits."""
+        route, event = self._route, arrival.event
+        link = self._link(work, record, snapshot, own=event.own)
+        if arrival.origin.replaced and (replaced := arrival.origin.replaced.get(route.link_prefix + record.key)):
+            if (rest := slow_reads.after_writes(snapshot, replaced, link.known)) is None:
+                return False
+            snapshot = rest
+        gap, awaited, echoed = None if route.rules.history else echoes.open_gap(work, route), {}, False
+        if event.own and self._written_amounts:
+            echoes.claim_amounts(snapshot, link, record, self._written_amounts)
+        is_forgotten = gap and gap.state_time and event.own and arrival.version >= link.version
+        forgotten = echoes.forgotten_writes(route, snapshot, link) if is_forgotten else {}
+        remembered = echoes.remembered_writes(snapshot, link) if is_forgotten else {}
+        if gap and event.own:
+            snapshot = echoes.certain_part(snapshot, link, record, gap)
+            # Until verification has judged the other fields, the hub must not write its values to them again.
+            awaited = {name: value for name, value in link.pending.items() if name not in snapshot}
+        elif gap and arrival.version >= link.version:
+            echoed = echoes.take_lost_echoes(work, route, record, snapshot, gap, event.type)
+        baseline = self._is_baseline(record, link, arrival)
+        has_returned = baseline and link.exists and NEVER < record.merged.deleted_at < link.created_at
+        if baseline:
+            self._assume_totals(record, link, snapshot)
+            self._assume_forms(record, link, snapshot)
+        if event.own:
+            echoed = self._observe_echo(record, link, snapshot, arrival)
+            link.pending |= awaited
+        time = arrival.time
+        if arrival.may_be_unknown_write and (record.merged.exists or not self._written_counts):
+            time = COPIED  # it looks like a trigger's edit, so it counts, but as early as it can have been
+        if gap and gap.state_time and event.correlation == CORRELATION and self._has_coarse_rival and not link.known:
+            time = time // 1 - TICK  # it may be a forgotten insert, which a shop's edits of that second have followed
+        rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
+        before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None
+        edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
+        if edited and before is not None:
+            echoes.note_echoed_edits(record, route.link_prefix, before)
+        if edited and has_returned:
+            self._date_after_deletion(record, link, edited)
+        if remembered:
+            link.edits |= remembered
+            edited = list({*(edited or ()), *remembered})
+        if gap and forgotten:
+            others = [work.link(record, prefix) for prefix in self._other_links]
+            edited = list({*(edited or ()), *echoes.note_forgotten_writes(link, others, record, forgotten, gap)})
+        if edited:
+            self._backdate_creation(record, link, arrival, edited, gap)
+        if edited is None and not echoed:
+            return False
+        record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
+        if gap and gap.state_time and edited and baseline and not event.own:
+            echoes.date_first_values(route, link, record, edited, gap)
+        if edited:
+            self._mark_doubts(work, record, arrival, edited, gap)
+        if gap is None:
+            link.forgotten = {}
+        if event.ref is not None and arrival.version >= link.version:
+            link.ref = event.ref
+        if self._flow.dry_run:
+            self._log_dry_run(record, snapshot, edited or [])
+        elif edited:
+            record.touch(edited)
+            record.caused_by(arrival, self._flow.system)
+            link.correlation = arrival.correlation
+            if EXISTS in edited and event.type == "insert" and not event.own:
+                record.inserted.add(self._flow.link)
+        elif not self._fields.ledgers <= record.merged.values.keys():
+            record.touch(())  # the snapshot may have a ledger's opening level
+        return bool(edited)
+
+    def _mark_doubts(
+        self, work: Work, record: Record, arrival: Arrival, edited: list[str], gap: OpenGap | None
+    ) -> None:
+        """Mark the edits about which a person may have to be asked, since a gap hides their author or their time."""
+        route = self._route
+        if gap:
+            echoes.doubt_counts(work, route, record, [name for name in self._written_counts if name in edited], gap)
+            echoes.doubt_first_values(work, route, record, edited, gap)
+        if self._other_links and arrival.origin.kind == "stream" and arrival.event.type != "insert":
+            missed_edits.doubt_times(work, route, work.link(record, route.link_prefix), edited)
+
+    def _backdate_creation(
+        self, record: Record, link: Link, arrival: Arrival, edited: list[str], gap: OpenGap | None
+    ) -> None:
+        """If the event shows a row whose creation the hub has forgotten or missed."""
+        route, event = self._route, arrival.event
+        if event.own and EXISTS in edited and route.two_way and not route.rules.history:
+            echoes.backdate_forgotten_creation(link, record)
+        elif gap and gap.state_time and event.type == "update" and not event.previous and EXISTS in edited:
+            echoes.backdate_missed_creation(link, gap)
+        if event.own and event.type == "insert" and self._has_coarse_rival and not link.written:
+            echoes.backdate_forgotten_insert(route, link, record, edited)
+
+    def _rules_for(self, work: Work, record: Record, link: Link, arrival: Arrival) -> Rules:
+        """In a restricted system, a deletion or a blank is an edit only if it is certainly no removal of the hub's."""
+        route, merged = self._route, record.merged
+        is_foreign = route.exact and arrival.origin.kind == "stream" and not arrival.event.own
+        if not is_foreign or route.plain_rules is None or link.was_deleted_by_hub:
+            return route.rules
+        screen = Screen.of(work.state, self._writer)
+        is_withheld = screen is not None and merged.exists and screen.verdict(record.key, merged.values).level
+        return route.rules if is_withheld else route.plain_rules
+
+    def _link(self, work: Work, record: Record, snapshot: Snapshot, *, own: bool) -> Link:
+        """A record that is deleted and inserted again within a page, as by a reload, is only updated."""
+        prefix, rules = self._route.link_prefix, self._route.rules
+        link = work.link(record, prefix)
+        if not snapshot[EXISTS]:
+            if link.exists and not (rules.history or own):
+                work.before_deletion[prefix + record.key] = link.pack(rules.policies)
+            return link
+        earlier = work.before_deletion.pop(prefix + record.key, None)
+        if earlier is None or own:  # the hub's upsert of a row that was just deleted must not undo the deletion
+            return link
+        restored = record.links[prefix] = Link.unpack(earlier)
+        restored.version = link.version
+        return restored
+
+    def _is_baseline(self, record: Record, link: Link, arrival: Arrival) -> bool:
+        """Whether a field that is new to the link may be an old value of the system, as until a backfill is through."""
+        if arrival.origin.baseline:
+            return True
+        return self._flow.name in arrival.origin.filling and (link.exists or record.merged.deleted_at > NEVER)
+
+    def _date_after_deletion(self, record: Record, link: Link, names: list[str]) -> None:
+        """The record's deletion does not void a new column's values in a row that was created after it."""
+        for name in (link.edits.keys() & names) - self._fields.ledgers:
+            if link.edits[name].time == INITIAL:
+                link.edits[name].time = record.merged.deleted_at + TICK
+
+    def _assume_totals(self, record: Record, link: Link, snapshot: Snapshot) -> None:
+        """A system whose first value of a sum is the total only shows it, and does not add to it."""
+        for name in self._sums:
+            if name not in link.known and snapshot.get(name, UNKNOWN) == record.merged.values.get(name):
+                link.assume(name, snapshot[name])
+
+    def _assume_forms(self, record: Record, link: Link, snapshot: Snapshot) -> None:
+        """A database's first value may be the record's in another type, as a time is text in SQLite."""
+        if link.known or link.written or not (self._route.exact and self._route.two_way):
+            return
+        for name, value in record.merged.values.items():
+            own = snapshot.get(name, value)
+            if own != value and None not in (own, value) and name not in self._written_amounts and same(own, value):
+                link.assume_form(name, value, own, record.merged.time_of(name))
+
+    def _observe_echo(self, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival) -> bool:
+        """Take the part of a snapshot that the hub has written.  Returns whether it is new to the link.
+
+        The system may have computed more, as with a trigger, which is its own edit.  But an update that met a deleted
+        row has inserted all of it, with values from before the deletion, also if only a failed node knew of that write.
+        And the default of a column that is so new that the hub has left it out must not replace the record's value.
+        """
+        if not (link.written or (arrival.may_be_unknown_write and link.deleted_since_creation)):
+            return False
+        if not link.deleted_since_creation:
+            ours = {*link.written, EXISTS}
+            if self._flow.table_like:  # the model's value may still be on its way
+                ours |= snapshot.keys() - link.known.keys() - set(self._flow.read_only)
+            elif self._flow.all_columns:
+                ours |= record.merged.values.keys() - link.known.keys()
+            snapshot = {name: value for name, value in snapshot.items() if name in ours}
+        return link.observe(self._route.rules, snapshot, arrival.version, arrival.time, own=True) is not None
+
+    def _log_dry_run(self, record: Record, snapshot: Snapshot, edited: list[str]) -> None:
+        if edited:
+            values = {name: snapshot.get(name) for name in edited if name != EXISTS}
+            shown = masked(values) if snapshot[EXISTS] else "deleted"
+            log.info("%s (dry run) would set %s: %s", self._flow.name, record.name, shown)
+
+
+def _written_fields(route: Route, routes: Sequence[Route], policy: str) -> list[str]:
+    """The fields with a policy that the hub both reads from a flow's system and writes to it."""
+    linked = [each for each in routes if each.two_way and each.link_prefix == route.link_prefix]
+    writers = [each.mapper for each in linked if each.flow.outbound and not each.flow.dry_run]
+    names = [name for name, found in route.rules.policies.items() if found == policy]
+    return [name for name in names if any(writer.sends(name) for writer in writers)]
+
+
+def _request_erasure(work: Work, records: list[Record], arrival: Arrival) -> None:
+    for record in records:
+        request = {"erase": record.key, "entity": record.entity}
+        queues.put(work.state, queues.MERGE, request | {"trace": arrival.trace} if arrival.trace else request)

@@ -1,0 +1,85 @@
+"""Connects a flow to the compiled routine that finds and merges the edits of a settled record in one step.
+
+The routine, in native/hub_settled_edits.pxi, takes the ordinary cases without expanding the record.  It gives the same
+results as `records.py` and the merge stage, which take whatever it leaves.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.runtime.tracing import context
+from crdtsync.hub.stages.core.pages import Finding, Invalid
+from crdtsync.hub.stages.edits import echoes, missed_edits, restores
+from crdtsync.hub.stages.mapping.validation import Validator
+from crdtsync.hub.stages.merge.policies import is_plain
+from crdtsync.hub.store import compiled
+from crdtsync.hub.store.links.edit import IGNORED
+from crdtsync.hub.store.logs.change_log import PackedChange
+from crdtsync.hub.store.records.merged import next_version
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.spellings import Spellings
+from crdtsync.hub.store.records.work import EntityWork, Work
+
+if TYPE_CHECKING:
+    from crdtsync.hub._native import SettledReader
+
+
+class SettledEdits:
+    """What the routine needs to know of a flow."""
+
+    finding_type, change_type = Finding, PackedChange
+
+    def __init__(self, route: Route, validator: Validator) -> None:
+        flow, fields = route.flow, route.mapper.fields
+        self.entity, self.system, self.link = flow.entity, flow.system, flow.link
+        self.seal = fields.seal if fields.personal else None
+        self.ranked = frozenset(name for name, field in flow.fields.items() if field.merge == "rank")
+        # The fields whose change takes more than noting an edit and publishing its value.
+        self.special = frozenset(name for name, field in flow.fields.items() if not is_plain(field)) | frozenset(
+            name for name, policy in route.rules.policies.items() if policy == IGNORED
+        )
+        self._route, self._validator = route, validator
+        self.is_two_way = self._has_rivals = route.two_way
+
+    def reader(self, work: Work) -> SettledReader | None:
+        """For one page, whose records and maps are loaded.  None if the flow's records are not settled."""
+        records = work.entity(self.entity)
+        if records.settled is None or self._route.flow.dry_run:
+            return None
+        if echoes.open_gap(work, self._route) or restores.is_undecided(work, self._route):
+            return None
+        if len(records.layout.links) > 1 and missed_edits.may_be_hidden(work, self._route):
+            return None
+        for key in self._unusual_keys(work, records):
+            records.record(key)  # the routine leaves expanded records alone
+        self._has_rivals = self._route.two_way or len(records.layout.links) > 1
+        is_valid = partial(self._is_valid, work) if self._validator.needed else None
+        return compiled.native.SettledReader(
+            records.settled, self, records.maps, records.changes, is_valid, next_version(0, work.clock.time())
+        )
+
+    def _unusual_keys(self, work: Work, records: EntityWork) -> list[str]:
+        """The loaded keys that may stand for another record in the system."""
+        places, spellings = Places(work, self._route), Spellings(work, self._route)
+        if not (places.any or spellings.matter):
+            return []
+        keys, absent = list(records.rows), [key for key, row in records.rows.items() if row is None]
+        return [*places.among(keys), *spellings.among(keys), *spellings.guess(absent)]
+
+    def _is_valid(self, work: Work, values: dict[str, Any]) -> bool:
+        """`values` are all that the record has."""
+        try:
+            self._validator.check(dict(values), values, work.exists)
+        except Invalid:
+            return False
+        return True
+
+    def shows_merge(self, trace: str) -> bool:
+        """Whether an event's trace has a span for the merge, which takes an expanded record."""
+        return self._has_rivals and context.sampled(trace)
+
+    def extend_traces(self, marks: list[list[Any]], version: int, trace: str) -> list[context.TraceMark]:
+        return context.extended([context.TraceMark(*mark) for mark in marks], version, [trace])

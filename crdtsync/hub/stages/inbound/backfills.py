@@ -1,0 +1,164 @@
+"""Reads all records of a flow, beside its stream, with a checkpoint after each page."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from typing import Any, Literal
+
+import msgspec
+from msgspec import Struct
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event, Page
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.connector_faults import check_page
+from crdtsync.hub.kit.cycles import parents_first
+from crdtsync.hub.kit.page_sizes import events_at_once
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.stages.core.lock import FairLock
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.partitions.keys import own_events
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+# Records at a time, so that streams get the lock in between: through the stages, and through the compiled shortcut.
+SCAN_STEP, EXPRESS_STEP = 250, 5000  # each step costs a turn of every flow that delivers the records
+STEP_BESIDE_CRITICAL = 1000  # through the shortcut, in a hub that has a critical flow
+
+
+class Backfill(Struct):
+    """A flow's latest backfill.  It is stored as a dict."""
+
+    id: str
+    fingerprint: str  # of the flow when it began
+    started: float
+    complete: str  # the fingerprint of the last backfill that came to its end
+    state: Literal["running", "done"] = "running"
+    position: Any = None
+    done: int = 0
+    total: int | None = None
+    finished: float | None = None
+
+
+class Backfills:
+    """Of the inbound flows of one system."""
+
+    def __init__(self, store: State, lock: FairLock, intake: Intake, *, can_scan: bool) -> None:
+        self._rows, self._clock, self._lock = store.rows, store.clock, lock
+        self._intake, self.can_scan = intake, can_scan
+        self.blocked: dict[str, str] = {}  # see `Page.blocked`
+        self._tried: dict[str, float] = {}  # by flow, when its scan last began.  One that fails must hold up no other
+        self._unfinished = {route.flow.name: route for route in _parents_first(intake.routes)}  # as far as is known
+
+    def _latest(self, route: Route) -> Backfill | None:
+        row = self._rows.get(state.BACKFILLS + route.flow.name)
+        return None if row is None else Backfill(**row)
+
+    def is_complete(self, route: Route) -> bool:
+        """Whether the flow, as it is now, has had its backfill or gets none."""
+        if not (self.can_scan and route.flow.backfill):
+            return True
+        latest = self._latest(route)
+        return latest is not None and latest.complete == route.fingerprint
+
+    def is_running(self, route: Route) -> bool:
+        latest = self._latest(route)
+        return self.can_scan and latest is not None and latest.state == "running"
+
+    def prepare(self, route: Route) -> None:
+        """Call it before the flow's first event."""
+        if not self.is_complete(route):
+            self._intake.filling.add(route.flow.name)
+
+    def restart(self, route: Route) -> None:
+        with self._lock:
+            latest = self._latest(route)
+            complete = latest.complete if latest else ""
+            backfill = Backfill(self._clock.unique_id(), route.fingerprint, self._clock.time(), complete)
+            self._rows.put(state.BACKFILLS + route.flow.name, msgspec.structs.asdict(backfill))
+            self._unfinished[route.flow.name] = route
+
+    def advance(self, worker: Worker, has_read_until: Callable[[float], bool]) -> Steps[bool]:
+        """Start or continue one backfill.  Returns False if none is due.  `has_read_until` is of the stream."""
+        waiting = {*self.blocked, *self._intake.gaps.unread}
+        routes = [route for name, route in list(self._unfinished.items()) if name not in waiting]
+        routes.sort(key=lambda route: not route.traits.is_read_first)
+        for route in sorted(routes, key=lambda route: self._tried.get(route.flow.name, 0)):
+            self._unfinished.pop(route.flow.name)  # first, since another task may start it again
+            latest = self._latest(route)
+            if route.flow.backfill and (latest is None or latest.fingerprint != route.fingerprint):
+                self.restart(route)
+                return True
+            if latest is not None and latest.state == "running":
+                self._unfinished[route.flow.name] = route
+                self._tried[route.flow.name] = self._clock.monotonic()
+                yield from self._scan(worker, route, latest, has_read_until)
+                return True
+        return False
+
+    def _scan(
+        self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]
+    ) -> Steps[None]:
+        flow = route.flow
+        follows_log = route.exact and route.traits.scans_after_log
+        for page in worker.connector.scan(flow, backfill.position):
+            check_page(page, "scan")
+            scanned = self._clock.time()
+            while follows_log and page.events and not has_read_until(scanned):
+                if worker.stopping or worker.paused:
+                    return
+                yield WAKE / 4
+            if not (yield from self._take_page(worker, route, backfill, page)) or worker.paused:
+                return
+        level = logging.INFO if backfill.complete else logging.DEBUG  # a first copy is reported for all tables together
+        backfill.state, backfill.finished = "done", self._clock.time()
+        backfill.total, backfill.complete = backfill.done, route.fingerprint
+        if self._store(worker, route, backfill, []):
+            self._intake.filling.discard(flow.name)
+            log.log(level, "%s: the backfill is complete (records: %d)", flow.name, backfill.done)
+
+    def _take_page(self, worker: Worker, route: Route, backfill: Backfill, page: Page) -> Steps[bool]:
+        """Returns whether to go on."""
+        if page.total is not None:
+            backfill.total = page.total // (route.share.partitions if route.share else 1)
+        page.events = own_events(route, page.events)
+        for event in page.events if route.flow.resource else ():
+            event.resource = route.flow.resource
+        has_critical = any(flow.tier == "critical" for flow in worker.context.config.flows)
+        end, quick_step = 0, STEP_BESIDE_CRITICAL if has_critical else EXPRESS_STEP
+        while True:
+            step = quick_step if self._intake.is_quick("scan") else SCAN_STEP
+            events = page.events[end : end + events_at_once([route.flow], step)]
+            end += len(events)
+            if end == len(page.events):  # until then, a restart reads the whole page again
+                backfill.done += end
+                backfill.position = backfill.position if page.position is None else page.position
+            if not self._store(worker, route, backfill, events):
+                return False
+            yield 0
+            yield from worker.yield_to_critical()
+            if end == len(page.events):
+                return True
+
+    def _store(self, worker: Worker, route: Route, backfill: Backfill, events: list[Event]) -> bool:
+        """Apply events together with the checkpoint.  Returns False if the backfill was stopped or started again."""
+        with self._lock:
+            latest = self._latest(route)
+            if worker.stopping or latest is None or latest.id != backfill.id:
+                return False
+            checkpoint = {state.BACKFILLS + route.flow.name: msgspec.structs.asdict(backfill)}
+            self._intake.apply(events, Origin("scan", self._clock.time(), route.flow.name, baseline=True), checkpoint)
+        worker.succeeded()
+        return True
+
+
+def _parents_first(routes: Sequence[Route]) -> list[Route]:
+    """A target takes a table's first copy only after those of the tables that it refers to."""
+    by_entity = grouped(routes, lambda route: route.flow.entity)
+    parents = {entity: some[0].flow.foreign_keys.values() for entity, some in by_entity.items()}
+    return [route for entity in parents_first(parents) for route in by_entity[entity]]

@@ -1,0 +1,158 @@
+"""Counts the deletions that a system reports for one flow, and asks the gate's policy whether they may pass.
+
+A share of the table needs the table's size, and how far a deletion will go that has only begun to arrive.  So in a
+burst the brake counts the hub's records, and the rows that the system has left.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, deque
+from contextlib import closing, suppress
+from typing import NamedTuple
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.safety.gate import allowances
+from crdtsync.hub.safety.gate.policy import BRAKE_ROWS_MIN, Harm, judge
+from crdtsync.hub.schema.ids.translator import connect
+from crdtsync.hub.spec import COPIES, HubConfig
+from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.stages.edits.filters import columns_of
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.records.stored import load_published
+from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.state import BRAKES, State
+
+WINDOW_SECONDS = 60
+RECOUNT_SHARE = 0.1  # of the table.  After so many further deletions, the system's rows are counted again
+
+
+class _Page(NamedTuple):
+    time: float
+    deletions: int
+    net: int  # its deletions less its inserts
+    has_passed: bool
+
+
+class _Count(NamedTuple):
+    time: float
+    table_rows: int  # before the burst
+    lost: int  # of those
+    net: int  # all that the brake had seen by then
+
+
+class Brake:
+    def __init__(self, config: HubConfig, store: State, route: Route) -> None:
+        flow = self.flow = route.flow
+        self._config, self._store, self._fingerprint = config, store, route.fingerprint
+        self._mapper, self._link_prefix, self._columns = route.mapper, route.link_prefix, columns_of(flow.where)
+        self._partitions = route.share.partitions if route.share else 1
+        readers = [each for each in config.flows_about(flow.entity) if each.inbound]
+        has_all_records = route.two_way or all(each.movements for each in readers if each.name != flow.name)
+        self._rows_are_records = has_all_records and not (flow.where or flow.transform)
+        self._key = BRAKES + flow.name
+        self._pages: deque[_Page] = deque()
+        self._deletions = self._net = self._net_ever = 0  # the first two are of the window
+        self._count: _Count | None = None
+        for second, deletions in store.rows.get(self._key, []) if flow.explicit_deletes_max else ():
+            self._pages.append(_Page(store.clock.monotonic() - max(store.clock.time() - second, 0), deletions, 0, True))
+            self._deletions += deletions
+
+    def release(self) -> None:
+        """Start again, since all deletions so far have been dealt with."""
+        self._pages.clear()
+        self._deletions = self._net = self._net_ever = 0
+        self._count = None
+        if self._store.rows.get(self._key) is not None:
+            self._store.rows.delete(self._key)
+
+    @property
+    def is_counting(self) -> bool:
+        """Whether inserts would make up for recent deletions."""
+        return self._net > 0
+
+    @property
+    def is_guessing(self) -> bool:
+        """Whether only the share has stopped the deletions, and their transaction may yet bring the rows back."""
+        return not self._rows_are_records and not 0 < self.flow.explicit_deletes_max < self._deletions
+
+    def is_deletion(self, event: Event) -> bool:
+        if event.own or event.erase or self.flow.resource not in ("", event.resource):
+            return False
+        return event.deleted or (bool(self.flow.where) and event.type == "update" and self._withdraws(event))
+
+    def _is_insert(self, event: Event) -> bool:
+        """In a table without a key, a further copy of a row is an update of its record."""
+        return event.type == "insert" or (self.flow.is_keyless and not event.deleted)
+
+    def _withdraws(self, event: Event) -> bool:
+        """Whether a row leaves the flow's `where`, so that the targets would delete it."""
+        with suppress(Invalid):
+            if self.flow.deletes and not self._mapper.matches(event.data) and (key := self._mapper.key(event.data)):
+                work = Work(self._store)
+                link = work.link(work.record(self.flow.entity, key), self._link_prefix)
+                return bool(link.known.get(EXISTS)) and link.outside is None and self._columns <= event.data.keys()
+        return False
+
+    def weigh(self, events: list[Event]) -> str:
+        """Why the deletions among the events must not pass, or "".  Raises Unavailable."""
+        own = [event for event in events if self.flow.resource in ("", event.resource) and not event.own]
+        deletions, inserts = sum(map(self.is_deletion, own)), sum(map(self._is_insert, own))
+        now, net = self._store.clock.monotonic(), max(deletions - inserts, -max(self._net, 0))
+        while self._pages and self._pages[0].time < now - WINDOW_SECONDS:
+            old = self._pages.popleft()
+            self._deletions, self._net = self._deletions - old.deletions, self._net - old.net
+        reason = self._judge(deletions, net) if deletions else ""
+        if deletions or net:
+            self._pages.append(_Page(now, deletions, net, not reason))
+            self._deletions, self._net = self._deletions + deletions, self._net + net
+            self._net_ever += net
+        if deletions and self.flow.explicit_deletes_max:
+            self._remember(deletions)
+        return reason
+
+    def _remember(self, deletions: int) -> None:
+        """So that a restart or a failover does not let `explicit_deletes_max` further ones pass."""
+        second = math.ceil(self._store.clock.time())
+        counts = Counter(dict(self._store.rows.get(self._key, []))) + Counter({second: deletions})
+        self._store.rows.put(self._key, sorted(each for each in counts.items() if each[0] >= second - WINDOW_SECONDS))
+
+    def _judge(self, deletions: int, net: int) -> str:
+        flow, reported = self.flow, self._deletions + deletions
+        weighs_share = flow.explicit_deletes_share and self._net + net > BRAKE_ROWS_MIN
+        if not (weighs_share or 0 < flow.explicit_deletes_max < reported):
+            self._count = None
+            return ""
+        allowed = allowances.allowed(self._store, flow, self._fingerprint)
+        table_rows, lost = self._loss(net) if weighs_share and "event" not in allowed else (0, 0)
+        return judge(flow, Harm("event", table_rows, lost, reported=reported), allowed).reason
+
+    def _loss(self, net: int) -> tuple[int, int]:
+        """(the rows that the table had, how many fewer it has now)"""
+        count, seen, now = self._count, self._net_ever + net, self._store.clock.monotonic()
+        if count is None or now > count.time + WINDOW_SECONDS:
+            passed = sum(page.net for page in self._pages if page.has_passed)
+            table_rows = passed + self._known_rows()
+        else:
+            table_rows, further = count.table_rows, seen - count.net
+            limit = self.flow.explicit_deletes_share * table_rows
+            if count.lost > limit or (further < RECOUNT_SHARE * table_rows and count.lost + further <= limit):
+                return table_rows, count.lost
+            now = count.time
+        lost = self._net + net
+        if self._rows_are_records:
+            with suppress(NotImplementedError), closing(connect(self._config, self.flow.system, self._store)) as system:
+                lost = table_rows - system.count(self.flow, table_rows * self._partitions) // self._partitions
+        self._count = _Count(now, table_rows, lost, seen)
+        return table_rows, lost
+
+    def _known_rows(self) -> int:
+        """How many rows the hub's records stand for."""
+        entity = self.flow.entity
+        keys = (name.removeprefix(f"{entity}:") for name in self._store.bucket.keys(f"{entity}:"))
+        if not self.flow.is_keyless:
+            return sum(1 for _ in keys)
+        records = (record for some in chunks(keys) for record in load_published(self._store, entity, some))
+        return sum(copies if type(copies := each.values.get(COPIES)) is int else 1 for each in records)

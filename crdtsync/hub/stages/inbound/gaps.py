@@ -1,0 +1,182 @@
+"""Notes what a system's log has missed, and holds back a burst of deletions.  `verification/` acts on both."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Collection, Sequence
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event, Gap
+from crdtsync.hub.safety.gate.addresses import awaits_preview
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.stages.core.lock import FairLock
+from crdtsync.hub.stages.inbound.brakes import Brake
+from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.store.logs import heartbeats, verifications
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+FAILING_SECONDS_MAX = 60  # for which writes wait for a stream that fails, or after a gap for a verification that does
+
+
+class Gaps:
+    """Of the inbound flows of one system.  `verified` names those that can be verified."""
+
+    def __init__(
+        self, config: HubConfig, store: State, lock: FairLock, routes: Sequence[Route], verified: Collection[str]
+    ) -> None:
+        self._config, self._store, self._clock, self._lock, self.verified = config, store, store.clock, lock, verified
+        self._flows = [route.flow for route in routes]
+        self._brakes = [
+            Brake(config, store, route)
+            for route in routes
+            if (route.flow.explicit_deletes_max or route.flow.explicit_deletes_share) and route.flow.name in verified
+        ]
+        self._weighing = threading.Lock()  # not the pipeline's, since a brake may ask the system
+        # By name, the resources of the flows that are not read until `gate/preview.py` has accepted them.
+        self.unread = {flow.name: flow.resource for flow in self._flows if awaits_preview(self._store, flow)}
+        self._truncations: dict[str, str] = {}  # by resource, the transaction that has emptied it and may refill it
+        self._started = store.clock.time()
+        has_failed = routes and heartbeats.has_failed_holder(store, config.systems[routes[0].flow.system])
+        self.taken_over_at = self._started if has_failed else 0  # from a node that has failed
+        self._written = [route.flow for route in routes if route.two_way and route.exact and route.flow.backfill]
+        self._moved_at = 0.0
+        self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
+
+    def note(self, gap: Gap, *, is_backfilled: bool, read_until: float) -> None:
+        """Call it before the position after the gap is stored.
+
+        `is_backfilled`: the other flows are read again.  `read_until`: the time up to which the stream has come.
+        """
+        reason = self._config.redact(gap.reason)
+        if gap.kind == "restored" and read_until < self._moved_at:
+            gap = Gap(gap.reason, "lost", gap.resource)
+        for flow in self._flows_of(gap.resource):
+            if flow.name in self.verified:
+                log.warning("%s is verified at once. %s", flow.name, reason)
+                self._note_truncation(flow, gap)
+                at_takeover = self._is_at_takeover(flow, gap, read_until)
+                self._open(flow, gap.kind, reason, at_takeover=at_takeover, is_reload=gap.is_replaced)
+            elif not (is_backfilled or flow.dry_run):
+                flow_conflicts.open_about_gap(self._store, flow, reason)
+
+    def note_missing_position(self) -> None:
+        """Without a position no connector reports a gap, although a failed node may have read and written."""
+        for flow in self._written if self.taken_over_at else ():
+            if flow.name in self.verified:
+                self._open(flow, "lost", "A node has failed before its position was replicated.", at_takeover=True)
+
+    def note_move(self) -> None:
+        """The system has moved with all its changes.  Its stream finds another log there, but nothing was reverted."""
+        self._moved_at = self._clock.time()
+
+    def _note_truncation(self, flow: Flow, gap: Gap) -> None:
+        """A reload that is under way does not end with a later transaction."""
+        earlier = verifications.open_gap(self._store, flow.name)
+        if gap.kind == "emptied" and gap.transaction and not (earlier and earlier.is_reload):
+            self._truncations[gap.resource] = gap.transaction
+
+    def _note_refills(self, events: list[Event]) -> None:
+        """A table that is filled again in the transaction that has emptied it is complete at the commit."""
+        for resource, transaction in list(self._truncations.items()):
+            if transactions := {event.transaction for event in events if event.resource == resource}:
+                for flow in self._flows_of(resource) if transaction in transactions else ():
+                    verifications.note_refill(self._store, flow.name, transaction)
+                del self._truncations[resource]
+
+    def _is_at_takeover(self, flow: Flow, gap: Gap, read_until: float) -> bool:
+        """Whether the log is gone for a time in which another node may have run the system."""
+        if gap.resource or gap.kind not in ("lost", "failover") or read_until >= self._started:
+            return False
+        return bool(heartbeats.standbys(self._store, self._config.systems[flow.system]))
+
+    def holds_writes(self, route: Route) -> bool:
+        """Whether a flow has a gap in its log, which may hide edits, and a verification is about to look for them."""
+        gap = verifications.open_gap(self._store, route.flow.name)
+        if gap is None or gap.kinds == ["held"]:
+            return False
+        report = verifications.load_report(self._store, route.flow.name, route.fingerprint)
+        if report is None:
+            return True
+        if report.error and self._clock.time() > gap.since + FAILING_SECONDS_MAX:
+            return False
+        return report.question is None or report.question.gap != gap.id
+
+    def _flows_of(self, resource: str) -> list[Flow]:
+        return [flow for flow in self._flows if not resource or flow.resource in ("", resource)]
+
+    def _hold(self, resource: str, kind: verifications.GapKind, reason: str) -> None:
+        """No flow of the resource gets the events, so each has to find what they have changed."""
+        for flow in self._flows_of(resource):
+            if flow.name in self.verified:
+                self._open(flow, kind, reason)
+            elif flow.deletes and not flow.dry_run:
+                flow_conflicts.open_about_gap(self._store, flow, reason)
+
+    def _open(
+        self,
+        flow: Flow,
+        kind: verifications.GapKind,
+        reason: str,
+        *,
+        at_takeover: bool = False,
+        is_reload: bool = False,
+    ) -> None:
+        with self._lock:
+            self._watched[flow.resource] = self._clock.monotonic()
+            verifications.note_gap(self._store, flow.name, kind, reason, at_takeover=at_takeover, is_reload=is_reload)
+
+    def screen(self, events: list[Event]) -> list[Event]:
+        """The events without those that are held back.  Raises Unavailable."""
+        if self.unread:
+            events = self._without_unread(events)
+        if self._brakes:
+            events = self._without_bursts(events)
+        if self._watched:
+            with self._lock:
+                self._note_refills(events)
+                touched = {"", *(event.resource for event in events)}
+                self._watched |= dict.fromkeys(touched & self._watched.keys(), self._clock.monotonic())
+        return events
+
+    def _without_unread(self, events: list[Event]) -> list[Event]:
+        for name, resource in self.unread.items():
+            passing = [event for event in events if resource not in ("", event.resource)]
+            if len(passing) < len(events):
+                self._hold(resource, "lost", f"{name} was not read while it had a new `resource` or `key`.")
+            events = passing
+        return events
+
+    def start_reading(self, flow: Flow) -> None:
+        self.unread = {name: resource for name, resource in self.unread.items() if name != flow.name}
+
+    def _without_bursts(self, events: list[Event]) -> list[Event]:
+        with_deletions = {event.resource for event in events if event.deleted}
+        with self._weighing:
+            for brake in self._brakes:
+                flow = brake.flow
+                may_delete = flow.where or flow.resource in with_deletions or (with_deletions and not flow.resource)
+                if not (brake.is_counting or may_delete):
+                    continue
+                if reason := brake.weigh(events):
+                    self._hold(flow.resource, "lost" if brake.is_guessing else "held", reason)
+                    events = [event for event in events if not brake.is_deletion(event)]
+        return events
+
+    def quiet_for(self, flow: Flow) -> float:
+        """Seconds since the flow's resource last had an event or a gap, counted from the first call at the earliest."""
+        with self._lock:
+            return self._clock.monotonic() - self._watched.setdefault(flow.resource, self._clock.monotonic())
+
+    def stop_watching(self, flow: Flow) -> None:
+        with self._lock:
+            self._watched.pop(flow.resource, None)
+
+    def release_brake(self, flow: Flow) -> None:
+        """The deletions that it has held back have been decided."""
+        with self._weighing:
+            for brake in self._brakes:
+                if brake.flow.name == flow.name:
+                    brake.release()

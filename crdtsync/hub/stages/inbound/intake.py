@@ -1,0 +1,138 @@
+"""Runs a system's events through the stages: read, map, find edits, merge and commit."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Collection
+from contextlib import ExitStack
+from typing import Any
+
+from msgspec.structs import replace
+
+from crdtsync.hub.connector import Event
+from crdtsync.hub.stages.commit.batches import REFUSED
+from crdtsync.hub.stages.core.pages import EXTREME, Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.edits.slow_reads import SlowReads
+from crdtsync.hub.stages.edits.stage import find_edits, reader_for
+from crdtsync.hub.stages.inbound.arrivals import arrivals_of
+from crdtsync.hub.stages.inbound.express import Express, Taken
+from crdtsync.hub.stages.inbound.gaps import Gaps
+from crdtsync.hub.stages.inbound.own_effects import AddedNulls, MoveEffects
+from crdtsync.hub.stages.inbound.quarantine import Quarantine
+from crdtsync.hub.stages.inbound.reporting import Reporter, summarise
+from crdtsync.hub.stages.mapping.stage import FlowMapping, map_page
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.state import REREADS
+
+EVENTS_AT_ONCE = 1000  # under the pipeline's lock
+EXPRESS_EVENTS_AT_ONCE = 5000  # the same after a page that has taken the shortcut
+
+Rows = dict[str, Any]
+
+
+class Intake:
+    """The inbound side of one system.  Any thread may call."""
+
+    def __init__(self, pipeline: Pipeline, system: str, verified: Collection[str] = ()) -> None:
+        """`verified` names the flows that can be verified."""
+        self._pipeline, self._system = pipeline, system
+        config, store = pipeline.config, pipeline.state
+        self.routes = [pipeline.routes[flow.name] for flow in config.flows_of(system) if flow.inbound]
+        self.gaps, self.slow_reads = Gaps(config, store, pipeline.lock, self.routes, verified), SlowReads()
+        self.filling: set[str] = set()  # see `Origin.filling`
+        self.request_poll: Callable[[], None] = lambda: None  # called when a document has to be read again
+        self._readers = {route.flow.name: reader_for(config, route, pipeline.routes) for route in self.routes}
+        self._page_reader = config.extension.page_reader(config, self.routes, self._readers)
+        self._mappings = [
+            FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._page_reader.flows
+        ]
+        cipher = pipeline.cipher if config.has_personal_data(system) else None
+        self._quarantine = Quarantine(config, store, system, self.routes, cipher)
+        self._reporter = Reporter(config, store, pipeline.stats, system, cipher)
+        is_plain = self._reporter.logs_plainly and pipeline.spans is None
+        self._express = Express(self._mappings, self._readers) if is_plain else None
+        self._move_effects, self._added_nulls = (
+            MoveEffects(self.routes),
+            AddedNulls(config, self.routes, pipeline.routes),
+        )
+        self._is_quick: dict[str, bool] = {}  # by the kind of origin; see `is_quick`
+
+    def is_quick(self, kind: str) -> bool:
+        """Whether the last events of a kind of origin have mostly taken the shortcut, so that more fit into a step."""
+        return self._is_quick.get(kind, False)
+
+    def apply(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> int:
+        """Store the effects of the events, and with the last of them `rows`, such as a position.  It does not sync.
+
+        Returns how many of them needed the stages, which take many times as long as the shortcut.
+        """
+        if events and not origin.attempts:
+            self._quarantine.check_room()
+        usual = EXPRESS_EVENTS_AT_ONCE if self.is_quick(origin.kind) else EVENTS_AT_ONCE
+        size, staged = self._page_reader.page_size(events, usual), 0
+        for start in range(0, max(len(events), 1), size):
+            page = events[start : start + size]
+            last_rows = rows if start + size >= len(events) else None
+            try:
+                staged += self._apply_page(page, origin, last_rows)
+            except (*REFUSED, *EXTREME):
+                self._apply_one_by_one(page, origin)
+                self._apply_page([], origin, last_rows)
+                staged += len(page)
+        if events:
+            self._is_quick[origin.kind] = staged < len(events) / 10
+        return staged
+
+    def _apply_page(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> int:
+        pipeline = self._pipeline
+        mappings = [mapping for mapping in self._mappings if origin.flow in ("", mapping.flow.name)]
+        page_id = pipeline.clock.unique_id()[5:]
+        with pipeline.lock:  # for the event log too, so that an erasure cannot come before its entries
+            origin = replace(origin, filling=frozenset(self.filling), replaced=self.slow_reads.replaced())
+            with ExitStack() as spans, pipeline.work() as work:  # leaving the block merges and commits
+                has_moves = origin.kind == "stream" and self._move_effects.look_at(events)
+                express = None if has_moves else self._express
+                taken = express.take(work, events, origin, page_id) if express else Taken(range(len(events)))
+                rest = [events[number] for number in taken.left]
+                seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
+                arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.left)
+                if has_moves:
+                    self._move_effects.mark(arrivals)
+                tracing = None if origin.baseline else pipeline.spans  # its spans end once the page is stored
+                traced = spans.enter_context(tracing.page(self._system, arrivals)) if tracing else None
+                readings = map_page(arrivals, mappings)
+                self._added_nulls.leave_out(work, readings)
+                findings = self._page_reader.finish(work, arrivals, find_edits(readings, self._readers, work))
+                summaries = summarise(arrivals, findings)
+                self._quarantine.add(work, summaries)
+                has_rereads = any(key.startswith(REREADS) for key in work.late)
+                work.late |= rows or {}
+                if traced:
+                    traced.describe(summaries)
+            self._reporter.log(origin, taken, summaries)
+            self._erase_again(work)
+        if has_rereads:
+            self.request_poll()
+        self._reporter.measure(origin, taken, summaries, findings)
+        return len(rest)
+
+    def _erase_again(self, work: Work) -> None:
+        """A late event of an erased record has stored its large values before the merge dropped it."""
+        for record in (each for records in work.entities.values() for each in records.expanded.values()):
+            if record.merged.erased and work.state.rows.get(state.LARGE + record.entity):
+                queues.put(work.state, queues.MERGE, {"entity": "", "pieces": record.name})  # older hubs ignore it
+
+    def _apply_one_by_one(self, events: list[Event], origin: Origin) -> None:
+        """Find the events whose records the store refuses or that have extreme values, and quarantine those."""
+        for event in events:
+            try:
+                self._apply_page([event], origin)
+            except REFUSED as error:
+                refused = dataclasses.replace(event, error=f"The store refuses the record: {error.message}")
+                self._apply_page([refused], origin)
+            except EXTREME:
+                reason = "The event is nested too deeply, or has a number that is too large."
+                self._apply_page([dataclasses.replace(event, error=reason)], origin)

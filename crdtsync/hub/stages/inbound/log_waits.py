@@ -1,0 +1,30 @@
+"""Lets a task of one system wait until the logs of other databases have been read."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.signals import Progress
+from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
+
+
+class LogWait:
+    """For the logs of those `sources` that this node reads.  It gives up a minute after it has first had to wait."""
+
+    def __init__(self, pipeline: Pipeline, progress: Progress, sources: Iterable[Route]) -> None:
+        self._pipeline, self._progress, self._deadline = pipeline, progress, math.inf
+        self._flows = [each.flow for each in sources if each.exact and each.flow.inbound and not each.flow.dry_run]
+
+    def lasts(self, moment: float) -> bool:
+        """Whether one of the logs may still bring a change from before a time."""
+        pipeline = self._pipeline
+        here = (flow for flow in self._flows if flow.system in pipeline.layouts.standing.systems)
+        behind = (flow for flow in here if not self._progress.streams.has_reached(flow.system, moment))
+        if all(pipeline.state.is_paused(flow.name) for flow in behind):
+            return False
+        now = pipeline.clock.monotonic()
+        self._deadline = min(self._deadline, now + FAILING_SECONDS_MAX)
+        return now < self._deadline

@@ -1,0 +1,96 @@
+"""A partition's stream: the parcels that the main hub sends, in place of a connection to the system."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from crdtsync import errors
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.backfills import Backfills
+from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.inbound.streams import PageReader
+from crdtsync.hub.stages.partitions.exchange import Exchange
+from crdtsync.hub.stages.partitions.fetchers import is_shared, outlet_name
+from crdtsync.hub.stages.partitions.inlet import Inlet
+from crdtsync.hub.stages.partitions.parcels import Parcel
+from crdtsync.hub.store import state
+
+SILENCE_SECONDS = 2.0  # after which the main hub's stream is taken to be failing
+
+
+class ParcelReader(PageReader):
+    def __init__(
+        self, pipeline: Pipeline, system: str, intake: Intake, backfills: Backfills, exchange: Exchange
+    ) -> None:
+        super().__init__(pipeline, system, intake, backfills, {"stream"})
+        self._exchange, self._serial_key = exchange, state.DISPATCHED + system
+        self._reached_key = f"{self._serial_key}/reached"  # has the version of the last event that may be stored
+        self._flows = {route.flow.name for route in intake.routes}
+        self._serial = 0
+        self._position: object = None
+
+    def is_failing(self, stream: Worker) -> bool:
+        return self._pipeline.clock.time() > stream.succeeded_at + SILENCE_SECONDS
+
+    def stream(self, worker: Worker) -> Steps[None]:
+        """A failure is the main hub's to report and to back off from, so the inlet stays open.
+
+        It does in a pause too, for which the main hub first sends the rest of a source's transaction.
+        """
+        partition, session = self._pipeline.config.partition, ""
+        assert partition is not None
+        self._serial = self._store.rows.get(self._serial_key, 0)
+        inlet = Inlet(lambda: (self._serial, self._store.rows.get(self._reached_key)))
+        with self._fetching(partition, worker), self._exchange.serving(partition, self._system, inlet):
+            while not worker.stopping:
+                if (offer := inlet.take(WAKE)) is None:
+                    continue
+                try:
+                    if offer.session != session:
+                        self._position = self._begin("stream", worker)
+                        worker.disconnect()
+                    session = offer.session
+                    yield from self._take(offer.parcel, worker)
+                except errors.Closed:
+                    raise
+                except Exception as error:
+                    worker.disconnect()
+                    inlet.finish(worker.message_for(error))
+                else:
+                    inlet.finish()
+
+    @contextmanager
+    def _fetching(self, partition: int, worker: Worker) -> Iterator[None]:
+        """If the stream is shared, this process reads a share of it meanwhile."""
+        if not is_shared(self._pipeline.config, self._system):
+            yield
+            return
+        exchange, name = self._exchange, outlet_name(self._system)
+        with (
+            exchange.fetchers.using(worker, self._pipeline.cipher) as fetcher,
+            exchange.serving_outlet(partition, name, fetcher),
+        ):
+            yield
+
+    def _take(self, parcel: Parcel, worker: Worker) -> Steps[None]:
+        page = parcel.page
+        if page.events and self._transactions is not None:
+            self._store.rows.put(self._reached_key, page.events[-1].version)
+        self._position = self._apply("stream", dataclasses.replace(page, acknowledges=False), self._position)
+        if parcel.serial != self._serial:
+            self._store.rows.put(self._serial_key, parcel.serial)
+            self._serial = parcel.serial
+            self._unsynced.add("stream")
+        if page.acknowledges:
+            self._sync("stream")
+        if page.blocked is not None:
+            self._note_blocked(worker, {flow: why for flow, why in page.blocked.items() if flow in self._flows})
+        self._note_progress(worker, page, parcel.read_until)
+        worker.succeeded()
+        self.unstarted.clear()
+        if page.events:
+            yield from worker.yield_to_critical()

@@ -1,0 +1,107 @@
+"""Adapts a flow's links to fields that it reads in a new way, after a change of the hub file.
+
+Otherwise the next snapshot would differ from the last in such a field, and count as a fresh edit of it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from msgspec import Struct
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.schema.ids import new_references
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.mapping.fields import Fields
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.store.records.merged import Merged
+from crdtsync.hub.store.state import State
+
+SLICE = 250
+
+
+class FieldReading(Struct, array_like=True):
+    """How a flow reads one field."""
+
+    expression: str
+    type: str = ""
+    pii: bool = False
+
+
+def remap_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
+    """Yields between slices.  It can be repeated."""
+    rows, row_key, now = pipeline.state.rows, state.READINGS + state.digest(route.link_prefix), _readings(route.flow)
+    stored = rows.get(row_key)
+    before = now if stored is None else {name: FieldReading(*row) for name, row in stored.items()}
+    moved, retyped = set(), set()
+    for name in {*before, *now}:
+        old, new = before.get(name) or FieldReading(name), now.get(name) or FieldReading(name)
+        if old.expression != new.expression and name in now:
+            moved.add(name)
+        elif (old.type, old.pii) != (new.type, new.pii):
+            retyped.add(name)
+    untranslated = new_references.untranslated_fields(pipeline.state, route.flow)
+    for some in chunks(_keys(pipeline.state, route), SLICE) if moved or retyped or untranslated else ():
+        with pipeline.work() as work:
+            for record in work.records(route.flow.entity, some):
+                if (link := work.link(record, route.link_prefix)) != Link():
+                    _remap(link, record.key, route.mapper.fields, moved, retyped)
+                    _forget_copies(link, record.merged, route.flow.system, untranslated)
+                    record.dirty[route.link_prefix] = route.rules
+                    record.touch(None)
+        yield
+    rows.put(row_key, now)
+    if untranslated:
+        new_references.read_again(pipeline.state, route.flow)
+
+
+def _readings(flow: Flow) -> dict[str, FieldReading]:
+    mapped = {name: FieldReading(path) for name, path in flow.map.items()}
+    listed = {name: FieldReading(flow.map.get(name, name), spec.type, spec.pii) for name, spec in flow.fields.items()}
+    return mapped | listed
+
+
+def _keys(store: State, route: Route) -> Iterator[str]:
+    """Of all records that may have the flow's link: in their own row, or in one of the link's without a record."""
+    bucket, merged_prefix = store.bucket, state.merged_prefix(route.flow.entity)
+    yield from (key.removeprefix(merged_prefix) for key in bucket.keys(merged_prefix))
+    unmerged = (key.removeprefix(route.link_prefix) for key in bucket.keys(route.link_prefix))
+    yield from (key for key in unmerged if merged_prefix + key not in bucket)
+
+
+def _remap(link: Link, key: str, fields: Fields, moved: set[str], retyped: set[str]) -> None:
+    link.history = None  # it starts again from what is known
+    for name in (moved | retyped) & link.known.keys():
+        link.written.pop(name, None)
+        link.pending.pop(name, None)
+        try:
+            link.known[name] = _converted(fields, key, name, link.known[name])
+            if (edit := link.edits.get(name)) and not isinstance(edit.value, dict):
+                edit.value, edit.old = _converted(fields, key, name, edit.value), None
+        except (Invalid, ValueError):
+            del link.known[name]
+        if name in moved:
+            link.known.pop(name, None)
+
+
+def _forget_copies(link: Link, merged: Merged, system: str, names: set[str]) -> None:
+    """Where a value came from another system, what this one turns out to have is no edit, and is overwritten."""
+    for name in names:
+        if name not in merged.winners or merged.winners[name].system != system:
+            for by_field in (link.known, link.written, link.pending, link.edits):
+                by_field.pop(name, None)
+
+
+def _converted(fields: Fields, key: str, name: str, value: Any) -> Any:
+    if Reference.parse(value):
+        return fields.stored_form(key, name, value)
+    if name in fields.converters and not is_sealed(value):
+        value = fields.converters[name](value)
+    return fields.seal(key, {name: value})[name]

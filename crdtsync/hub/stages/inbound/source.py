@@ -1,0 +1,236 @@
+"""Reads one system: its stream, its polls, its inbox and its backfills, each as a task of its own."""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.backfills import Backfills
+from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
+from crdtsync.hub.stages.inbound.inbox import InboxReader
+from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.inbound.partitioned import ParcelReader
+from crdtsync.hub.stages.inbound.remapping import remap_links
+from crdtsync.hub.stages.inbound.streams import PageReader, Poller
+from crdtsync.hub.stages.partitions.collector import collected_pages
+from crdtsync.hub.stages.partitions.dispatcher import Dispatcher
+from crdtsync.hub.stages.partitions.divider import Divider
+from crdtsync.hub.stages.partitions.exchange import Exchange
+from crdtsync.hub.stages.partitions.fetchers import is_shared
+from crdtsync.hub.stages.partitions.layout import partitioned_readers
+from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.logs.runs import Runs
+
+PREPARE_LOOK = 0.005  # s
+
+
+class Source:
+    """The readers of one system.  Pausing any of its inbound flows pauses all, since they share their positions."""
+
+    def __init__(
+        self, pipeline: Pipeline, context: WorkerContext, system: str, exchange: Exchange | None = None
+    ) -> None:
+        """It needs the `exchange` if the file has partitions."""
+        with closing(new_connector(pipeline.config, system)) as connector:
+            methods = {method for method in ("stream", "poll", "scan") if connector.can(method)}
+            flows = [flow for flow in connector.flows if flow.verify and not (flow.movements or flow.dry_run)]
+            histories = {
+                name for name, route in pipeline.routes.items() if route.keeps_versions and route.is_comparable
+            }
+            flows = [flow for flow in flows if flow.deliver == "state" or flow.name in histories]
+            self.verified = {flow.name for flow in flows if connector.lists_records(flow)}
+            self.surveyed = (
+                self.verified - histories if connector.can("look_up") else set[str]()
+            )  # before their first write
+            self._lag = float(connector.lag())
+        self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
+        self.gaps, self.slow_reads = self._intake.gaps, self._intake.slow_reads
+        self._flows = [route.flow for route in self._intake.routes]
+        self._readers = {each.link_prefix: each for each in self._intake.routes if not each.flow.movements}
+        self._backfills = Backfills(pipeline.state, pipeline.lock, self._intake, can_scan="scan" in methods)
+        passed_on = partitioned_readers(pipeline.config, system)
+        self._pages = self._page_reader(system, methods - {"scan"}, exchange, passed_on)
+        self.restarts = self._pages.restarts
+        scheduled = [route for route in self._intake.routes if route.flow.schedule]
+        self.runs = {each.flow.name: Runs(pipeline.state, each.flow, "in", each.fingerprint) for each in scheduled}
+        self._poller = Poller(self._pages, pipeline.config.systems[system].poll_interval, list(self.runs.values()))
+        self._intake.request_poll = self._poller.request
+        inbox = InboxReader(pipeline.state, pipeline.cipher, self._intake, self._backfills, self._poller)
+        self._preparing, self._ready = threading.Lock(), False
+        self._clock, self._started = pipeline.clock, pipeline.clock.time()
+        jobs = {"stream": self._pages.stream, "poll": self._poller.run, "scan": self._backfill, "inbox": inbox.drain}
+        flows = [*self._flows, *passed_on]
+        self.workers = {
+            kind: Worker(context, f"{kind}/{system}", partial(self._when_ready, job), system, flows)
+            for kind, job in jobs.items()
+            if (flows if kind == "stream" else self._flows) and (kind in methods or kind == "inbox")
+        }
+        if "stream" not in self.workers:
+            context.progress.streams.advance(system, math.inf)
+
+    def _page_reader(
+        self, system: str, methods: set[str], exchange: Exchange | None, passed_on: list[Flow]
+    ) -> PageReader:
+        pipeline = self._pipeline
+        if exchange is not None and pipeline.config.partition is not None:
+            return ParcelReader(pipeline, system, self._intake, self._backfills, exchange)
+        dispatcher = collect = None
+        if exchange and passed_on:
+            divider = Divider(pipeline.config, system, pipeline.cipher)
+            dispatcher = Dispatcher(pipeline.state, divider, exchange, system, passed_on)
+            if is_shared(pipeline.config, system):
+                methods, collect = {"stream"}, partial(collected_pages, exchange, pipeline.cipher)
+        return PageReader(pipeline, system, self._intake, self._backfills, methods, dispatcher, collect)
+
+    # -- for deliveries
+
+    def has_baseline(self, flow: Flow) -> bool:
+        """Whether the hub has seen what the system had when the flow began."""
+        reader = self._reader_of(flow)
+        complete = self._backfills.is_complete(reader) and reader.flow.name not in self.gaps.unread
+        return self._ready and complete and "stream" not in self._pages.unstarted
+
+    def may_write(self, flow: Flow) -> bool:
+        """Whether a two-way flow may write now.  Ask before each batch.
+
+        A write can overwrite an edit that the hub has not read yet.  That is harmless as long as the log brings the
+        edit afterwards.  If the log has a gap, the row is the only trace of the edit, so verification comes first.
+        """
+        if not self.has_baseline(flow):
+            return False
+        reader = self._reader_of(flow)
+        if not self._can_find_missed_edits(reader):
+            return True
+        return not (self._may_have_unseen_gap(reader) or self.gaps.holds_writes(reader))
+
+    def require_no_unread_restart(self, flow: Flow) -> None:
+        """Call it for a two-way write once that has its connection, which may be newer than `may_write`'s answer.
+
+        Raises Unavailable, as a connection from before the restart would.
+        """
+        is_guarded = "stream" in self.workers and self._can_find_missed_edits(self._reader_of(flow))
+        if is_guarded and self.restarts.is_unread(self._pages.read_until):
+            raise Unavailable(f"{flow.system} has restarted or failed over. Writes go on once its log has been read.")
+
+    def _can_find_missed_edits(self, reader: Route) -> bool:
+        return reader.exact and reader.flow.name in self.verified
+
+    def _may_have_unseen_gap(self, reader: Route) -> bool:
+        """A write that was applied before a crash or a failure is repeated, although somebody may have edited it."""
+        stream = self.workers.get("stream")
+        if stream and self._pages.is_failing(stream) and self._clock.time() < stream.succeeded_at + FAILING_SECONDS_MAX:
+            return True
+        interrupted = self._pipeline.in_flight.unanswered_at(reader.link_prefix)
+        return self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted))
+
+    def is_poll_due(self) -> bool:
+        """Whether a scheduled poll is due or under way."""
+        return self._poller.is_run_due()
+
+    def take_fetched(self, flow: Flow, events: list[Event]) -> None:
+        for event in events:
+            event.current = True
+        self._intake.apply(
+            self.gaps.screen(events), Origin("poll", self._clock.time(), self._reader_of(flow).flow.name)
+        )
+
+    def orders_read_until(self, flow: Flow) -> float:
+        """The time before which every order that has changed one of the flow's levels has been read."""
+        until = self._poller.began_at if self.polls_orders(flow) else self._clock.time()
+        if "stream" in self.workers:
+            until = min(until, self._pages.read_until)
+        return until - self._lag
+
+    def read_orders_until(self, flow: Flow, moment: float) -> None:
+        """Ask for a poll if one would bring `orders_read_until` to this time.  Levels that wait share their polls."""
+        due = max(moment + self._lag, self._poller.began_at + self._lag / 10)
+        if self.polls_orders(flow) and self._clock.time() >= due:
+            self._poller.request()
+
+    def polls_orders(self, flow: Flow) -> bool:
+        return "poll" in self.workers and any(other.movements and other.entity == flow.entity for other in self._flows)
+
+    def _reader_of(self, flow: Flow) -> Route:
+        return self._readers[self._pipeline.routes[flow.name].link_prefix]
+
+    # -- for verification
+
+    def is_following(self, flow: Flow) -> bool:
+        """Whether the hub has read all of a flow's records, and now only follows their changes."""
+        if flow.name in self._backfills.blocked or self._backfills.is_running(self._reader_of(flow)):
+            return False
+        return self.has_baseline(flow) and not self._pages.unstarted
+
+    def has_read_until(self, moment: float) -> bool:
+        """Whether the stream, if there is one, has brought every change from before a time."""
+        return "stream" not in self.workers or self._pages.read_until >= moment
+
+    def poll(self, waiting: Worker, purpose: str = "The system cannot be polled") -> Steps[None]:
+        """Return after a complete poll that began after this call, if the system is polled."""
+        if "poll" in self.workers:
+            yield from self._poller.await_poll(self.workers["poll"], waiting, purpose)
+
+    def take_verified(self, flow: Flow, events: list[Event]) -> None:
+        """As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits.
+
+        After the hub's restore, a database's rows are edits from the time of its state; see `edits/echoes.py`.
+        """
+        gap = verifications.open_gap(self._pipeline.state, flow.name)
+        state_time = gap.state_time if gap and self._pipeline.routes[flow.name].exact else 0
+        for event in events:
+            event.resource, event.id = flow.resource or event.resource, ""
+            event.correlation = verifications.CORRELATION
+            if gap and event.deleted:
+                event.transaction = gap.transaction  # so that one undo takes all of a reload back
+            elif state_time:
+                event.time = state_time
+        self._intake.apply(events, Origin("scan", self._clock.time(), flow.name, baseline=not state_time))
+
+    # -- the jobs
+
+    def _when_ready(self, job: Callable[[Worker], Steps[None]], worker: Worker) -> Steps[None]:
+        """The first job that comes prepares for all."""
+        if self._ready:
+            yield from job(worker)
+        elif self._preparing.acquire(blocking=False):
+            try:
+                yield from self._prepare(worker)
+            finally:
+                self._preparing.release()
+        else:
+            yield PREPARE_LOOK
+
+    def _prepare(self, worker: Worker) -> Steps[None]:
+        if self._ready:
+            return
+        # Writes through the API come first: found beside an event, they would be dated now.
+        while self._pipeline.merging and worker.context.progress.unfollowed and not worker.stopping:
+            yield PREPARE_LOOK
+        for route in self._intake.routes:
+            for _ in () if route.flow.movements else remap_links(self._pipeline, route):
+                if worker.stopping:
+                    return
+            self._backfills.prepare(route)
+        self._ready = not worker.stopping
+
+    def _backfill(self, worker: Worker) -> Steps[None]:
+        """A backfill waits for the stream and the first poll, so that no change falls between them."""
+        waiting = bool(self._pages.unstarted)
+        with self.slow_reads.reading():
+            is_idle = waiting or not (yield from self._backfills.advance(worker, self.has_read_until))
+        if is_idle:
+            if self._backfills.blocked and worker.failures:  # the flow that failed now has a status of its own
+                worker.succeeded()
+            worker.disconnect()
+            yield WAKE / 4 if waiting else WAKE

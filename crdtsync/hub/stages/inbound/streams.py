@@ -1,0 +1,269 @@
+"""Follows a connector's stream and polls it.  A page is on disk, here and at a standby, before it is acknowledged."""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import nullcontext
+from typing import Any, Literal
+
+from crdtsync.hub.connector import Gap, Page, Unavailable
+from crdtsync.hub.kit.connector_faults import check_page
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
+from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.backfills import Backfills
+from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.inbound.rereads import read_again
+from crdtsync.hub.stages.inbound.restarts import Restarts
+from crdtsync.hub.stages.inbound.transactions import WholeTransactions
+from crdtsync.hub.stages.partitions.dispatcher import Dispatcher
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.runs import Runs
+from crdtsync.hub.store.logs.standbys import await_standby
+from crdtsync.hub.store.records.generated_keys import note_generated_keys
+
+log = logging.getLogger("crdtsync.hub")
+
+POLL_SPACING = 0.5  # s at least between polls on demand
+
+Method = Literal["stream", "poll"]
+
+
+class PageReader:
+    def __init__(
+        self,
+        pipeline: Pipeline,
+        system: str,
+        intake: Intake,
+        backfills: Backfills,
+        methods: set[str],
+        dispatcher: Dispatcher | None = None,
+        collect: Callable[[Any, Worker], Iterator[Page]] | None = None,
+    ) -> None:
+        """The `dispatcher` takes the events of partitioned entities out of the stream.
+
+        `collect` replaces the connector's stream if the processes of the partitions read the system.
+        """
+        self._pipeline, self._dispatcher, self._collect = pipeline, dispatcher, collect
+        self._transactions: WholeTransactions | None = None  # of a database's stream
+        self._store, self._system, self._intake, self._backfills = pipeline.state, system, intake, backfills
+        self.unstarted = set(methods)  # those that have not yielded a page yet
+        self._unsynced: set[Method] = set()  # those whose last page may not be on disk
+        self._is_unreplicated = False  # the stream has brought events since a standby last confirmed
+        self.read_until = 0.0  # every change that the system made before this time has come through the stream
+        self.restarts = Restarts(pipeline.clock)
+        self.reports_backlog = collect is not None  # so an empty page without one does not mean that it has caught up
+        # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
+        # the page is stored, since every attempt would take and return messages until the system drops them.
+        self._unstored: Page | None = None
+
+    def is_failing(self, stream: Worker) -> bool:
+        return stream.failures > 0
+
+    def stream(self, worker: Worker) -> Steps[None]:
+        try:
+            with self._dispatcher.attached(worker) if self._dispatcher else nullcontext(True) as is_ready:
+                if is_ready:
+                    yield from self.read("stream", worker)
+        finally:
+            worker.disconnect()
+        yield 0 if worker.paused else WAKE
+
+    def poll(self, worker: Worker) -> Steps[bool]:
+        with self._intake.slow_reads.reading():
+            return (yield from self.read("poll", worker))
+
+    def read(self, method: Method, worker: Worker) -> Steps[bool]:
+        """Apply the pages of a stream or a poll.  Returns whether they came to an end."""
+        keeps_pages = method == "stream" and worker.connector.counts_deliveries
+        if keeps_pages and self._unstored is not None:
+            self._apply(method, self._own_part(self._unstored, None, worker), None)
+            self._unstored = None
+        position = self._begin(method, worker)
+        pages = self._collect(position, worker) if self._collect else getattr(worker.connector, method)(position)
+        asked, restarts = self._pipeline.clock.time(), self.restarts.count
+        try:
+            for page in pages:
+                if worker.stopping:
+                    return False
+                check_page(page, method)
+                until = self._complete_until(page, asked)
+                try:
+                    own = self._own_part(page, until, worker) if method == "stream" else page
+                    position = self._apply(method, own, position)
+                except Exception:
+                    if keeps_pages:
+                        self._unstored = page
+                    raise
+                if method == "stream" and self._dispatcher is not None:
+                    self._dispatcher.own_part_stored()
+                if page.blocked is not None:
+                    self._note_blocked(worker, page.blocked)
+                if method == "stream":
+                    self._note_progress(worker, page, until)
+                    self.restarts.note_streamed(restarts)
+                # A poll without a new position starts again after a failure, and may fail at the same later page.
+                if method == "stream" or page.position is not None or not worker.failures:
+                    worker.succeeded()
+                self.unstarted.discard(method)
+                if method == "stream" and not self._pipeline.layouts.standing.alone:
+                    yield from self._await_standby(worker, page)
+                if worker.paused and not page.unfinished:
+                    return False
+                if page.events:
+                    yield from worker.yield_to_critical()
+                yield 0
+                asked = self._pipeline.clock.time()
+        finally:
+            if hasattr(pages, "close"):
+                pages.close()
+        if method == "poll":
+            read_again(self._store, self._pipeline.lock, self._intake, worker.connector)
+        worker.succeeded()
+        self.unstarted.discard(method)
+        return True
+
+    def _await_standby(self, worker: Worker, page: Page) -> Steps[None]:
+        """The connector acknowledges the page when it is asked for the next.  Partitions have no connection."""
+        config = self._pipeline.config
+        if page.events and config.partition is None and not worker.connector.marks_own_writes:
+            self._is_unreplicated = True
+        if self._is_unreplicated and page.acknowledges:
+            token = self._store.bucket.token()
+            yield from await_standby(self._store, config.systems[self._system], token, lambda: worker.stopping)
+            self._is_unreplicated = False
+
+    def _begin(self, method: Method, worker: Worker) -> Any:
+        """Call it before the first page of a connection.  Returns the stored position."""
+        if method == "stream" and worker.connector.can("transaction"):
+            lock, boundaries = self._pipeline.lock, self._pipeline.boundaries
+            self._transactions = WholeTransactions(lock, boundaries, self._system, self._intake)
+        ambiguous, routes = note_generated_keys(self._store, worker.connector), self._pipeline.routes.values()
+        moved = {route.flow.entity for route in routes if route.moves_rows and route.flow.system != self._system}
+        worker.details["warnings"] = [
+            f"{flow.name}: {flow.resource} has no unique index on the flow's key. If two rows share a key and one "
+            "changes it, the rows in other systems move with it. `crdtsync hub check` shows how to add the index."
+            for flow in ambiguous
+            if flow.entity in moved
+        ]
+        if (position := self._store.rows.get(self._position_key(method))) is None and method == "stream":
+            self._intake.gaps.note_missing_position()
+        return position
+
+    def _position_key(self, method: Method) -> str:
+        return f"{state.POSITIONS}{self._system}/{method}"
+
+    def _own_part(self, page: Page, read_until: float | None, worker: Worker) -> Page:
+        return page if self._dispatcher is None else self._dispatcher.dispatch(page, read_until, worker)
+
+    def _apply(self, method: Method, page: Page, position: Any) -> Any:
+        """Returns the stored position."""
+        if page.gaps or page.rescan:
+            self._note_gaps(page)
+        if page.events and (events := self._intake.gaps.screen(page.events)) is not page.events:
+            page = dataclasses.replace(page, events=events)
+        key, moved = self._position_key(method), page.position is not None and page.position != position
+        follows_failure = self.read_until < self._intake.gaps.taken_over_at
+        origin = Origin(method, self._pipeline.clock.time(), follows_failure=follows_failure)
+        rows = {key: page.position} if moved else None
+        if method == "stream" and self._transactions is not None:
+            self._transactions.apply(page, origin, rows)
+        elif page.events or moved:
+            self._intake.apply(page.events, origin, rows)
+        if page.events or moved:
+            self._unsynced.add(method)
+        if page.acknowledges:
+            self._sync(method)
+        return self._store.rows.get(key) if moved else position  # a copy, since the connector may reuse its own
+
+    def _sync(self, method: Method) -> None:
+        if method in self._unsynced:
+            self._store.node.sync()
+            self._unsynced.discard(method)
+
+    def _note_gaps(self, page: Page) -> None:
+        gaps = page.gaps or [Gap(f"{self._system} has lost changes.")]
+        for gap in gaps:
+            is_backfilled = page.rescan and self._backfills.can_scan
+            self._intake.gaps.note(gap, is_backfilled=is_backfilled, read_until=self.read_until)
+        for route in self._intake.routes if page.rescan else ():
+            flow = route.flow
+            is_affected = any(not gap.resource or flow.resource in ("", gap.resource) for gap in gaps)
+            if is_affected and not (page.gaps and flow.name in self._intake.gaps.verified):
+                log.warning("%s has lost changes, so it is backfilled again", flow.name)
+                self._backfills.restart(route)
+
+    def _note_blocked(self, worker: Worker, blocked: Mapping[str, str]) -> None:
+        reasons = {flow: self._pipeline.config.redact(reason)[:1000] for flow, reason in blocked.items()}
+        for flow, reason in reasons.items() - self._backfills.blocked.items():
+            log.warning("%s is not read: %s", flow, reason)
+        self._backfills.blocked = worker.details["blocked"] = reasons
+
+    def _complete_until(self, page: Page, asked: float) -> float | None:
+        """What `read_until` is once a page is stored.  It can have been made at any time since it was `asked` for."""
+        if (backlog := page.backlog) is None:
+            return None if page.events or self.reports_backlog else asked
+        if backlog.seconds is not None:
+            return asked - backlog.seconds
+        return None if backlog.size else asked
+
+    def _note_progress(self, worker: Worker, page: Page, read_until: float | None) -> None:
+        """Call it once a page of the stream is stored."""
+        if page.backlog is not None:
+            self.reports_backlog = True
+            worker.details["backlog"] = dataclasses.asdict(page.backlog)
+        self.read_until = max(self.read_until, read_until or 0)
+        worker.context.progress.streams.advance(self._system, self.read_until)
+
+
+class Poller:
+    """Polls at an interval or by a schedule, and on demand."""
+
+    def __init__(self, reader: PageReader, interval: float, runs: Sequence[Runs] = ()) -> None:
+        """`runs` are those of the flows, if they have a schedule.  That replaces the `interval`."""
+        self._reader, self._interval, self._runs = reader, math.inf if runs else interval, runs
+        self._wanted, self._finished = Signal(), Signal()
+        self._began = self._due = 0.0  # when the last complete poll began, and when the next is due
+        self.began_at = 0.0  # the first of those, in seconds since 1970
+        if runs and not self.is_run_due():  # the last run has left a position, so a backfill need not wait for one
+            self._due = math.inf
+            reader.unstarted.discard("poll")
+
+    def is_run_due(self) -> bool:
+        return any(each.is_due for each in self._runs)
+
+    def run(self, worker: Worker) -> Steps[None]:
+        now, is_wanted, is_run = worker.clock.monotonic(), self._wanted.is_set, self.is_run_due()
+        due = min(self._due, self._began + POLL_SPACING) if is_wanted else self._due
+        if now < due and not (is_run or worker.failures):
+            yield min(WAKE, due - now) if is_wanted else Wait(self._wanted, min(WAKE, due - now))
+            return
+        self._wanted.clear()
+        began_at, runs = worker.clock.time(), self._runs if is_run else ()
+        for each in runs:
+            each.attempt(worker.error)
+        if (yield from self._reader.poll(worker)):
+            for each in runs:
+                each.finish(each.attempted_at)
+            self.began_at = began_at
+            self._began, self._due = now, worker.clock.monotonic() + self._interval
+            finished, self._finished = self._finished, Signal()
+            finished.set()
+
+    def request(self) -> None:
+        """Have a poll begin soon."""
+        self._wanted.set()
+
+    def await_poll(self, polling: Worker, waiting: Worker, purpose: str) -> Steps[None]:
+        """Return after a complete poll that began after this call.  Raises Unavailable if polls fail or are paused."""
+        asked, failures, finished = waiting.clock.monotonic(), polling.failures, self._finished
+        self.request()
+        while self._began < asked and not waiting.stopping and not waiting.paused:
+            if polling.failures > failures or polling.state == "paused":
+                raise Unavailable(f"{purpose}: {polling.error or 'paused'}")
+            yield Wait(finished, WAKE)
+            finished = self._finished

@@ -1,0 +1,50 @@
+"""The edits that compete for a field."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
+from crdtsync.hub.store.links.edit import BLANK, COPIED, EXISTS, NEVER, Edit
+from crdtsync.hub.store.records.merged import Merged, Winner
+from crdtsync.hub.store.records.record import Record
+
+
+class Editor(NamedTuple):
+    """A link or the store, with its last edit of each field of one record."""
+
+    system: str
+    link: str
+    edits: dict[str, Edit]
+
+
+def _candidate(system: str, link: str, edit: Edit) -> Candidate:
+    return Candidate(system, link, edit.time, edit.value, edit.old, edit.after)
+
+
+def candidates_of(merged: Merged, editors: list[Editor], name: str) -> list[Candidate]:
+    """Oldest first.  Of equal times, an edit follows the value that it replaced; else the earlier editor comes last."""
+    found = [_candidate(system, link, edits[name]) for system, link, edits in reversed(editors) if name in edits]
+    if (decision := merged.decisions.get(name)) is not None:
+        found = [one for one in found if one.time > decision.replaced.get(one.link, NEVER)]
+        found.append(_candidate(decision.system, RESOLUTION, decision.edit))
+    if merged.deleted_at > NEVER and name != EXISTS:
+        found = [one for one in found if one.time > merged.deleted_at]
+    if len(found) > 1:
+        found = sorted([one for one in found if one.time != BLANK] or found[-1:], key=lambda one: one.time)
+    if len(found) > 1 and name != EXISTS and _has_replaced(found[-2], found[-1]):
+        found[-2:] = found[-1], found[-2]
+    return found
+
+
+def _has_replaced(edit: Candidate, other: Candidate) -> bool:
+    """Whether only their values show that `edit` came after `other`, as when a log has whole seconds."""
+    if edit.time != other.time or edit.time <= COPIED or other.link == RESOLUTION:
+        return False
+    return edit.old is not None and edit.old == other.value and other.old != edit.value
+
+
+def set_winner(record: Record, name: str, candidate: Candidate) -> None:
+    winner = Winner(RESOLUTION if candidate.link == RESOLUTION else candidate.system, candidate.time)
+    if record.merged.winners.get(name) != winner:
+        record.merged.winners[name], record.merged_changed = winner, True

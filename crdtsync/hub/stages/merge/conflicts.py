@@ -1,0 +1,122 @@
+"""The conflict log, and the queue of conflicts that wait for a person.
+
+A conflict is a dict: id, entity, key, field, kind, policy, sides, value, winner, time, correlation, priority, deadline,
+level, status, closed, by, reason.  Its kind is `concurrent` (the policy decided), `manual`, `review` (beyond
+`review_above`), `negative` (a ledger below `min`), `error` (the policy failed) or `creation` (see `creations.py`).
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from crdtsync.hub.spec import Field
+from crdtsync.hub.stages.merge.policies import Candidate
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import INITIAL
+from crdtsync.hub.store.logs.stats import Stats
+from crdtsync.hub.store.records.merged import ConflictMark
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.state import State
+
+
+def sides_of(candidates: list[Candidate]) -> list[dict[str, Any]]:
+    return [{"system": one.system, "value": one.value, "time": max(one.time, INITIAL)} for one in candidates]
+
+
+def _id(record: Record, name: str, candidates: list[Candidate]) -> str:
+    return state.digest(record.name, name, [(one.link, one.time) for one in candidates])[:12]
+
+
+class Conflicts:
+    """Writes conflicts into the record's unit of work, so that they are stored together with its merge."""
+
+    def __init__(self, store: State, stats: Stats) -> None:
+        self.store, self._rows, self._stats = store, store.rows, stats
+
+    def logged(self, record: Record, name: str, candidates: list[Candidate]) -> bool:
+        """Whether a policy has already decided between these very edits."""
+        return name in record.merged.conflicts and record.merged.conflicts[name].id == _id(record, name, candidates)
+
+    def log(self, record: Record, name: str, field: Field, candidates: list[Candidate], winner: Candidate) -> None:
+        """Log a conflict that the policy has decided, once."""
+        if not self.logged(record, name, candidates):
+            id = _id(record, name, candidates)
+            row = self._new(record, name, field, id, "concurrent", candidates)
+            row |= {"value": winner.value, "winner": winner.system, "status": "merged", "closed": row["time"]}
+            record.rows[state.CLOSED_CONFLICTS + id] = row
+            record.merged.conflicts[name], record.merged_changed = ConflictMark(id, ""), True
+
+    def open(
+        self, record: Record, name: str, field: Field, kind: str, candidates: list[Candidate], reason: str = ""
+    ) -> None:
+        """Put a conflict in the queue, or bring the field's open conflict up to date."""
+        row, sides = self._open_row(record, name), sides_of(candidates)
+        since = record.merged.conflicts[name].since if row else candidates[-2:][0].time
+        if row is None:
+            id = state.digest(self.store.clock.unique_id())[:12]
+            row = self._new(record, name, field, id, kind, candidates)
+            row |= {"value": record.merged.values.get(name), "deadline": row["time"] + field.deadline}
+        elif (row["sides"], row["kind"]) == (sides, kind):
+            return
+        record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {"sides": sides, "kind": kind, "reason": reason}
+        record.merged.conflicts[name], record.merged_changed = ConflictMark(row["id"], kind, since), True
+
+    def add(self, record: Record, name: str, row: dict[str, Any], since: float) -> None:
+        """Put a conflict in the queue whose row was made elsewhere."""
+        self._stats.conflict(record.entity, row["kind"])
+        record.rows[state.OPEN_CONFLICTS + row["id"]] = row
+        record.merged.conflicts[name], record.merged_changed = ConflictMark(row["id"], row["kind"], since), True
+
+    def adopt(self, record: Record, name: str, mark: ConflictMark) -> None:
+        """Take over a conflict that another node has opened for the record, or nothing would ever close it."""
+        own, key = record.merged.conflicts.get(name), state.OPEN_CONFLICTS + mark.id
+        if not mark.kind or (own and own.id == mark.id) or key in record.rows or self._rows.get(key) is None:
+            return
+        is_needless = self._open_row(record, name) is not None or not record.merged.exists
+        record.merged.conflicts[name] = mark
+        if is_needless:
+            self.close(record, name, "lapsed", None, reason="Another node has merged the record since.")
+            record.merged.conflicts[name] = own or mark
+
+    def close(self, record: Record, name: str, status: str, value: Any, *, by: str = "", reason: str = "") -> None:
+        """Move the field's open conflict, if any, to the log.  `status` is `resolved` or `lapsed`."""
+        if row := self._open_row(record, name):
+            outcome = {"status": status, "value": value, "closed": self.store.clock.time(), "by": by, "reason": reason}
+            record.rows[state.OPEN_CONFLICTS + row["id"]] = None
+            record.rows[state.CLOSED_CONFLICTS + row["id"]] = row | outcome
+        if record.merged.open_conflict(name):
+            record.merged.conflicts[name].kind, record.merged_changed = "", True
+
+    def refuse(self, record: Record, name: str, reason: str) -> None:
+        """Leave the field's conflict open, and say why."""
+        if row := self._open_row(record, name):
+            record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {"reason": reason}
+            record.touch(())
+
+    def open_policy(self, record: Record, name: str) -> str:
+        """The field's policy when its open conflict began, or "" if it has none."""
+        row = self._open_row(record, name)
+        return str(row["policy"]) if row else ""
+
+    def negative_level(self, record: Record, name: str) -> int | None:
+        """The level of a ledger that is below its `min`, as of its last merge."""
+        row = self._open_row(record, name)
+        return row["sides"][0]["value"] if row and row["kind"] == "negative" else None
+
+    def _open_row(self, record: Record, name: str) -> dict[str, Any] | None:
+        if not record.merged.open_conflict(name):
+            return None
+        key = state.OPEN_CONFLICTS + record.merged.conflicts[name].id
+        row: dict[str, Any] | None = record.rows.get(key) or self._rows.get(key)
+        return row
+
+    def _new(
+        self, record: Record, name: str, field: Field, id: str, kind: str, candidates: list[Candidate]
+    ) -> dict[str, Any]:
+        self._stats.conflict(record.entity, kind)
+        return {
+            "id": id, "entity": record.entity, "key": record.key, "field": name, "kind": kind, "policy": field.merge,
+            "sides": sides_of(candidates), "value": None, "winner": "", "time": self.store.clock.time(),
+            "correlation": record.cause.correlation, "priority": field.priority, "deadline": None, "level": 0,
+            "status": "open", "closed": None, "by": "", "reason": "",
+        }  # fmt: skip

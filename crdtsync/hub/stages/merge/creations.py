@@ -1,0 +1,233 @@
+"""Two databases have each given a generated key to a new row, before either had the other's.
+
+If the rows differ, that is a conflict of the kind `creation` about the whole record.  The record keeps the values that
+it has, and no database is updated.  The conflict ends when a person chooses a row, when the rows become equal, or when
+one of them is deleted or gets another key.  Such a deletion is not passed on, since it is not about the other row.
+
+A row that the hub has inserted is a copy, even if only its echo says so, as after a restore of the hub or a failover.
+Rows that a backfill has found in both databases are one record, unless they differ and the entity has `ask_above`.
+Other sources, such as a payment's webhook, use a key to name a record that exists, so their rows only edit it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import combinations
+from typing import Any, NamedTuple
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.units import Seconds
+from crdtsync.hub.schema.ids.keys import as_id
+from crdtsync.hub.spec import Field
+from crdtsync.hub.stages.mapping.sameness import same
+from crdtsync.hub.stages.merge.conflicts import Conflicts
+from crdtsync.hub.stages.merge.policies import Candidate
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import COPIED, EXISTS, INITIAL, NEVER, Edit, fields_of
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.pii import masked
+from crdtsync.hub.store.records.generated_keys import has_generated_key
+from crdtsync.hub.store.records.merged import WHOLE_RECORD, ConflictMark
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
+
+KIND = "creation"
+URGENT = Field(merge="manual", deadline=Seconds(0))  # it is overdue at once, since rows that refer to it are in doubt
+SHOWN_MAX = 500  # characters of a row
+REASON = (
+    "Two databases have generated this key for different rows. To keep both, give one of them another id, or insert it "
+    'again and delete the old one. Choosing a side overwrites the other row. ids = "local" prevents such conflicts.'
+)
+REASON_AT_START = (
+    "Two databases had different rows under this key before the hub started. If it is one row that was edited, choose "
+    "the side that is right. To keep both, give one of them another id, and check the rows that refer to it."
+)
+
+
+class Creator(NamedTuple):
+    """A system that has created or deleted the record by itself."""
+
+    route: Route
+    link: Link
+    edit: Edit
+
+    @property
+    def name(self) -> str:
+        return self.route.flow.link
+
+
+class Creations:
+    """Of one entity."""
+
+    def __init__(self, routes: Sequence[Route], conflicts: Conflicts) -> None:
+        """`routes` are those that read its records."""
+        self._routes, self._conflicts = routes, conflicts
+        # With local ids, the rows under one of the hub's keys are always one record.
+        shared = [route for route in routes if route.mapper.fields.entity.ids != "local"]
+        self._ask_above = next((route.mapper.fields.entity.ask_above for route in shared), None)
+        self._matter = len(shared) > 1 and any(route.two_way for route in shared)
+
+    def review(self, work: Work, record: Record, *, has_remote_edits: bool) -> dict[str, Any] | None:
+        """Open, update or close the conflict.  Returns the values that the record must get in spite of its edits."""
+        is_open = bool(record.merged.open_conflict(WHOLE_RECORD))
+        is_news = has_remote_edits or record.inserted or record.edited is None or EXISTS in record.edited
+        if not (is_open or (self._matter and is_news)):
+            return None
+        creators = self._creators(work, record)
+        if len(creators) < 2 and not is_open:
+            return None
+        rows = [each for each in creators if self._has_its_own_row(record, each)]
+        if len(rows) > 1:
+            if is_open and not _differ(rows):
+                self._conflicts.close(record, WHOLE_RECORD, "lapsed", None, reason="The rows have become equal.")
+                return _values(rows[0])
+            if is_open or self._collide(work, record, rows):
+                self._open(record, rows)
+            return None
+        if is_open:
+            self._conflicts.close(record, WHOLE_RECORD, "lapsed", None, reason="One of the rows has gone.")
+        if rows and (is_open or self._was_deleted_unseen(work, record, rows[0], creators)):
+            return _values(rows[0])
+        return None
+
+    def first(self, work: Work, record: Record) -> str:
+        """The link whose row is the older."""
+        return next(each.name for each in self._creators(work, record) if self._has_its_own_row(record, each))
+
+    def chosen(self, work: Work, record: Record, value: Any) -> dict[str, Any] | None:
+        """The values of the row that a side of the conflict shows.  None if there is no such side."""
+        rows = (each for each in self._creators(work, record) if self._has_its_own_row(record, each))
+        return next((_values(each) for each in rows if str(value).startswith(_heading(each))), None)
+
+    def _creators(self, work: Work, record: Record) -> list[Creator]:
+        """The earliest first."""
+        routes = (route for route in self._routes if _may_choose_keys(work, route))
+        links = [(route, work.link(record, route.link_prefix)) for route in routes]
+        found = [Creator(route, link, link.edits[EXISTS]) for route, link in links if EXISTS in link.edits]
+        return sorted(found, key=lambda each: each.edit.time)
+
+    def _has_its_own_row(self, record: Record, creator: Creator) -> bool:
+        if not (creator.edit.value and creator.link.known.get(EXISTS)) or creator.edit.time == COPIED:
+            return False
+        is_open = bool(record.merged.open_conflict(WHOLE_RECORD))
+        if is_open and not _has_received(creator, creator.edit.time):
+            return True
+        return creator.edit.time > record.merged.deleted_at or creator.name in record.inserted
+
+    def _collide(self, work: Work, record: Record, rows: list[Creator]) -> bool:
+        earlier, later = rows[0], rows[-1]
+        mark = record.merged.conflicts.get(WHOLE_RECORD)
+        if mark is not None and mark.since is not None and later.edit.time <= mark.since:
+            return False
+        if self._differed_at_start(record, rows):
+            return True
+        if not any(each.route.two_way for each in rows) or not _has_new_row(work, record, rows):
+            return False
+        if not any(has_generated_key(work.state, each.route.flow) for each in rows):
+            return False
+        if sum(not _is_supplement(each, rows) for each in rows) < 2:
+            return False
+        if not record.inserted and (_has_received(later, earlier.edit.time) or _has_received(earlier, later.edit.time)):
+            return False
+        if _differ(rows):
+            return True
+        record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", later.edit.time)  # so that it is not asked again
+        record.merged_changed = True
+        return False
+
+    def _differed_at_start(self, record: Record, rows: list[Creator]) -> bool:
+        """Whether two-way tables had different rows before the hub, of which nobody has been told."""
+        limit, id = self._ask_above, as_id(record.key)
+        if limit is None or (limit and id is not None and id <= limit):
+            return False
+        for one, other in combinations([each for each in rows if each.route.two_way], 2):
+            ours, theirs = _values(one), _values(other)
+            names = ours.keys() & theirs.keys()
+            differing = [name for name in names if not same(ours[name], theirs[name])]
+            if any(_is_as_found(one, name) and _is_as_found(other, name) for name in differing):
+                return True
+            # An update can bring a row before the backfill does, but changes few of its fields.
+            is_met_now = EXISTS in (record.edited or ()) and not (one.link.written or other.link.written)
+            if is_met_now and len(differing) > max(1, len(names) / 2):
+                return True
+        return False
+
+    def _was_deleted_unseen(self, work: Work, record: Record, row: Creator, creators: list[Creator]) -> bool:
+        """Whether the last deletion is that of another row, which had the key at the same time."""
+        deleters = [each for each in creators if not each.edit.value and each.edit.time >= row.edit.time]
+        if any(each.edit.after == COPIED for each in deleters):
+            return False
+        if row.name in record.inserted:
+            is_unseen = bool(deleters) or record.merged.deleted_at >= row.edit.time
+        else:
+            is_unseen = bool(deleters) and all(
+                each.name in record.inserted and not _has_received(each, row.edit.time) for each in deleters
+            )
+        return is_unseen and row.route.two_way and has_generated_key(work.state, row.route.flow)
+
+    def _open(self, record: Record, rows: list[Creator]) -> None:
+        systems = [each.route.flow.system for each in rows]
+        sides = []
+        for system, each in zip(systems, rows, strict=True):
+            name = system if systems.count(system) == 1 else each.name
+            sides.append(Candidate(name, each.name, each.edit.time, _shown(each), None, NEVER))
+        are_old = all(each.edit.time <= INITIAL for each in rows)
+        self._conflicts.open(record, WHOLE_RECORD, URGENT, KIND, sides, REASON_AT_START if are_old else REASON)
+        record.merged.conflicts[WHOLE_RECORD].since = rows[-1].edit.time
+
+
+def _may_choose_keys(work: Work, route: Route) -> bool:
+    """Whether a system generates keys, or is a database that also gets the new rows of the others."""
+    return has_generated_key(work.state, route.flow) or (route.two_way and route.exact and route.flow.creates)
+
+
+def _has_new_row(work: Work, record: Record, rows: list[Creator]) -> bool:
+    """Whether one of the rows was inserted while the hub followed all of their tables.
+
+    An update can show an old row first, and a database that joins later can have a copy of any earlier row.
+    """
+    if any(each.name in record.inserted for each in rows):
+        return True
+    backfills = {each.name: work.state.rows.get(state.BACKFILLS + each.route.flow.name, {}) for each in rows}
+    joined = max((backfills[each.name].get("started", 0) for each in rows if each.edit.time <= INITIAL), default=0)
+    for each in rows:
+        finished = backfills[each.name].get("finished")
+        if each.route.flow.backfill and finished is not None and each.edit.time > max(finished, joined):
+            return True
+    return False
+
+
+def _is_as_found(creator: Creator, name: str) -> bool:
+    """Whether a field still has the value that a backfill has found."""
+    edit = creator.link.edits.get(name)
+    is_old = edit is not None and max(edit.time, creator.edit.time) <= INITIAL
+    return is_old and name not in creator.link.written
+
+
+def _is_supplement(creator: Creator, rows: list[Creator]) -> bool:
+    """Whether a table that is only read has just some of the fields.  In SQLite, any integer key looks generated."""
+    return not creator.route.two_way and any(_values(creator).keys() < _values(each).keys() for each in rows)
+
+
+def _has_received(creator: Creator, time: float) -> bool:
+    """Whether the system has got a value from the hub that is as recent as an edit."""
+    return any(written.seen >= time for written in creator.link.written.values())
+
+
+def _values(creator: Creator) -> dict[str, Any]:
+    ledgers = creator.route.mapper.fields.ledgers
+    return {name: value for name, value in fields_of(creator.link.known).items() if name not in ledgers}
+
+
+def _differ(rows: list[Creator]) -> bool:
+    pairs = combinations(map(_values, rows), 2)
+    return not all(same(one[name], other[name]) for one, other in pairs for name in one.keys() & other.keys())
+
+
+def _heading(creator: Creator) -> str:
+    return f"The row in {creator.name}: "
+
+
+def _shown(creator: Creator) -> str:
+    values = ", ".join(f"{name} = {value}" for name, value in masked(_values(creator)).items())
+    return _heading(creator) + values[:SHOWN_MAX]

@@ -1,0 +1,51 @@
+"""Conflicts of the kind `unexplained`: a system's stock level differs from the ledger's, and no order explains it.
+
+The node that runs the system opens one, and carries out the decision.  The node that merges closes it.  A difference
+that the flow corrects or books by itself is logged as such a conflict too, which is closed from the start.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from crdtsync.hub.spec import STORE, Field
+from crdtsync.hub.store import state
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
+
+KIND = "unexplained"
+Row = dict[str, Any]
+
+
+def new_row(
+    record: Record, system: str, name: str, field: Field, ours: int, theirs: int, cause: str, id: str = ""
+) -> Row:
+    """An open conflict, by default with a random id.  Its first side is the system's, and its second the hub's."""
+    id, now = (id or state.digest(record.clock.unique_id()))[:12], record.clock.time()
+    sides = [(system, theirs), (STORE if system == "hub" else "hub", ours)]
+    return {
+        "id": id, "entity": record.entity, "key": record.key, "field": name, "kind": KIND, "policy": "ledger",
+        "sides": [{"system": system, "value": value, "time": now} for system, value in sides], "value": ours,
+        "winner": "", "time": now, "correlation": f"conflict-{id}", "priority": field.priority,
+        "deadline": now + field.deadline, "level": 0, "status": "open", "closed": None, "by": "", "reason": "",
+        "cause": cause,
+    }  # fmt: skip
+
+
+def decided(row: Row, *, by_system: bool) -> Row:
+    """The conflict as the flow's `unexplained` has decided it."""
+    side = row["sides"][0 if by_system else 1]
+    outcome = {"status": "merged", "winner": side["system"], "value": side["value"], "reason": row["cause"]}
+    return row | outcome | {"closed": row["time"], "deadline": None}
+
+
+def resolve(work: Work, row: Row, value: Any, by: str, reason: str) -> None:
+    """`value` is that of one side, or the level that the system is to have."""
+    if type(value) is not int:
+        refusal = f"The resolution by {by} was refused: a level needs a whole number."
+        work.late[state.OPEN_CONFLICTS + row["id"]] = row | {"reason": refusal}
+        return
+    winner = next((side["system"] for side in row["sides"] if side["value"] == value), "")
+    outcome = {"status": "resolved", "value": value, "winner": winner, "by": by, "reason": reason}
+    work.late[state.CLOSED_CONFLICTS + row["id"]] = row | outcome | {"closed": work.clock.time()}
+    work.late[state.OPEN_CONFLICTS + row["id"]] = None

@@ -1,0 +1,356 @@
+"""Computes an expanded record from the edits of all systems."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any, NamedTuple
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.spec import POLICIES, STORE
+from crdtsync.hub.stages.mapping.fields import Fields
+from crdtsync.hub.stages.mapping.validation import threshold
+from crdtsync.hub.stages.mapping.values import plain
+from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
+from crdtsync.hub.stages.merge.conflicts import Conflicts
+from crdtsync.hub.stages.merge.creations import Creations
+from crdtsync.hub.stages.merge.ledgers import Ledgers, LevelChange
+from crdtsync.hub.stages.merge.moved_rows import MovedRows
+from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain, replaces_rivals_null
+from crdtsync.hub.stages.merge.publishing import Earlier, publish, withdrawal
+from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, restore_map
+from crdtsync.hub.stages.merge.totals import Total
+from crdtsync.hub.stages.merge.undated import UNDATED, UndatedEdits
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, next_edit
+from crdtsync.hub.store.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.state import LinkInfo
+
+log = logging.getLogger("crdtsync.hub")
+
+
+class _MergedLink(NamedTuple):
+    prefix: str
+    system: str
+    name: str
+    dropped: set[str]  # the fields whose edits no longer count
+
+
+class Merger:
+    """Merges the records of one entity."""
+
+    def __init__(self, fields: Fields, routes: list[Route], links: dict[str, LinkInfo], conflicts: Conflicts) -> None:
+        """`routes` are those that read the entity's records, the one with the preferred initial values first.
+
+        `links` are, by prefix, all whose edits are merged, including those of flows that were removed.
+        """
+        specs = fields.entity.fields
+        self.fields, self._routes, self.conflicts = fields, routes, conflicts
+        self._filters = [route for route in routes if route.flow.where or route.flow.transform]
+        self._policies = Policies(specs)
+        self._service_edits = ServiceEdits(fields, self._policies)
+        self._ledgers = Ledgers(fields, routes, conflicts)
+        self._totals = [Total(name, parts, self._ledgers) for name, parts in fields.totals.items()]
+        self._single_ledgers = fields.stored_ledgers.difference(*fields.totals.values())
+        self.moved_rows = MovedRows(fields, self._single_ledgers)
+        self._creations, self._undated = Creations(routes, conflicts), UndatedEdits(routes, conflicts)
+        self._limits = {
+            name: threshold(spec.review_above) for name, spec in specs.items() if spec.review_above is not None
+        }
+        self._computed = {name for name, spec in specs.items() if not is_plain(spec)}
+        # An edit of a field that its flow no longer reads stays, or the field would go back to an older value.  But
+        # where it could win against every later edit, it has to go.
+        lasting = {name for name, spec in specs.items() if spec.merge not in ("lww", "manual", *ACCUMULATING)}
+        self._links = [
+            _MergedLink(route.link_prefix, route.flow.system, route.flow.link, lasting - _read_fields(route, lasting))
+            for route in routes
+        ]
+        removed = [prefix for prefix in links if all(prefix != route.link_prefix for route in routes)]
+        self._links += [_MergedLink(prefix, links[prefix].system, links[prefix].name, lasting) for prefix in removed]
+
+    def merge(self, work: Work, record: Record) -> None:
+        """Bring the record's merged state up to date, and set what its map has to get."""
+        merged, records = record.merged, work.entity(record.entity)
+        if is_parking_key(record.key) or (record.cause.movements and self._merge_movements(work, record)):
+            return
+        stored = records.map_of(record.key) | record.unwritten
+        if merged.erased:
+            record.delete = bool(stored)
+            return
+        if self.fields.entity.sql:
+            restore_map(record, stored)
+            return
+        before, existed, winners = dict(merged.values), merged.exists, merged.winners
+        levels: list[LevelChange] = []
+        editors = self._editors(work, record)
+        if self._service_edits.predates_deletion(record, stored):
+            log.warning("%s was deleted after a write through the API, so the hub takes that write back", record.name)
+        elif stored != before:
+            stored = comparable(stored, before)
+            self._service_edits.note(record, editors, stored)
+        survivor = self._creations.review(work, record, has_remote_edits=self._note_remote_edits(record))
+        if survivor is not None:
+            self._keep_row(work, record, survivor, 0)
+        if merged.open_conflict(WHOLE_RECORD):
+            self._hold(work, record, editors)
+        else:
+            self._merge_edits(record, editors)
+        if merged.exists:
+            levels = self._ledgers.merge(work, record, self._single_ledgers, editors, stored)
+            for total in self._totals:
+                levels += total.merge(work, record, editors, stored)
+            record.updates |= self._map_updates(record, stored)
+        else:
+            record.delete = existed or not stored.keys() <= self.fields.ledgers
+            for name in stored.keys() & self.fields.ledgers if merged.moved else ():
+                self._ledgers.forward(work, record, name)
+                record.delete = True
+        has_turned = self._merge_withdrawal(record)
+        if merged.mirrored and record.dirty.keys() >= record.links.keys():  # its link is stored in full now
+            merged.mirrored, record.merged_changed = None, True
+        if merged.values != before or merged.exists != existed or levels or has_turned:
+            earlier = Earlier(before, () if merged.exists else self._overwritable(record, winners))
+            for change in publish(record, earlier if existed else None, levels):
+                change.was_withdrawn = merged.withdrawn != has_turned
+                records.changes.append(change)
+        if existed and not merged.exists and records.layout.format >= 2:
+            merged.former = Former(merged.version, sorted({*before, *merged.dropped_fields} - self.fields.ledgers))
+        elif merged.former and not merged.dropped_fields:
+            merged.former = None
+        if has_turned and merged.exists:
+            records.changes.append(withdrawal(record))
+
+    def _merge_movements(self, work: Work, record: Record) -> bool:
+        """Merge a record that has only got movements, without its map and links.  Returns whether that was enough.
+
+        What a service or another node has edited meanwhile is merged when its follower finds it.
+        """
+        merged, cause = record.merged, record.cause
+        if record.edited != set() or record.dirty or record.first_counts or cause.counts or cause.resolved:
+            return False
+        if not merged.version:  # its first merge will find them
+            return True
+        if not merged.exists or any(mark.kind not in ("", "negative") for mark in merged.conflicts.values()):
+            return False
+        if not all(total.is_open(record) for total in self._totals):
+            return False
+        before = dict(merged.values)
+        if (levels := self._ledgers.merge_movements(work, record)) is None:
+            return False
+        for total in self._totals:
+            total.follow_movements(record, levels)
+        record.has_only_moved = True
+        if levels:
+            changes = publish(record, Earlier(before, ()), levels)
+            for change in changes if merged.withdrawn else ():
+                change.was_withdrawn = True
+            work.entity(record.entity).changes += changes
+        return True
+
+    def _merge_edits(self, record: Record, editors: list[Editor]) -> None:
+        existed = record.merged.exists
+        if record.edited is None or EXISTS in record.edited:
+            self._merge_existence(record, editors)
+        if record.merged.exists:
+            self._merge_fields(record, editors, record.edited if existed else None)
+
+    def _hold(self, work: Work, record: Record, editors: list[Editor]) -> None:
+        """While two rows claim a record, it stays as it is.  A new one starts from the older row."""
+        if not record.merged.exists:
+            first = self._creations.first(work, record)
+            self._merge_edits(record, [editor for editor in editors if editor.link == first])
+
+    def _keep_row(self, work: Work, record: Record, values: dict[str, Any], at: float) -> None:
+        """Make the record one system's row, in place of all edits so far."""
+        at = self.overrule(work, record, EXISTS, True, at)
+        for name, value in values.items():
+            self.overrule(work, record, name, value, at)
+        record.touch(None)
+
+    def _merge_withdrawal(self, record: Record) -> bool:
+        """A row that has left its flow's filter withdraws the record, unless another still matches a `where`.
+
+        Returns whether that has changed.
+        """
+        links = [(route.flow, record.links[route.link_prefix]) for route in self._filters]
+        has_left = any(flow.deletes and link.outside is not None for flow, link in links)
+        matches = any(flow.where and link.outside is None and link.known.get(EXISTS) for flow, link in links)
+        was_withdrawn = record.merged.withdrawn
+        record.merged.withdrawn = record.merged.exists and has_left and not matches
+        return record.merged.withdrawn != was_withdrawn
+
+    def _overwritable(self, record: Record, winners: dict[str, Winner]) -> set[str]:
+        """The fields in which an edit by the system of the record's last event would simply have won."""
+        policies = {name: self._policies.field(name).merge for name in winners}
+        own = {name for name, winner in winners.items() if winner.system == record.cause.system}
+        return {name for name, policy in policies.items() if policy == "lww" or (policy == "rank" and name in own)}
+
+    def _editors(self, work: Work, record: Record) -> list[Editor]:
+        editors = []
+        for link in self._links:
+            edits = work.link(record, link.prefix).edits
+            if link.dropped:
+                edits = {name: edit for name, edit in edits.items() if name not in link.dropped}
+            editors.append(Editor(link.system, link.name, edits))
+        return [*editors, Editor(STORE, STORE, record.merged.store_edits)]
+
+    def _note_remote_edits(self, record: Record) -> bool:
+        """Have all fields merged if another node has marked a link as edited.  Returns whether one has."""
+        found = False
+        for route in self._routes:
+            link, inputs = record.links[route.link_prefix], record.merged.inputs
+            if link.unmerged and link.unmerged != inputs.get(route.flow.link):
+                inputs[route.flow.link], record.merged_changed, record.edited = link.unmerged, True, None
+                record.cause.traces = [*link.traces, *record.cause.traces]
+                found = True
+        return found
+
+    def _merge_existence(self, record: Record, editors: list[Editor]) -> None:
+        merged, candidates = record.merged, candidates_of(record.merged, editors, EXISTS)
+        if not candidates:
+            return
+        last = candidates[-1]
+        if last.value:
+            if last.time <= merged.deleted_at:
+                return
+            merged.exists, merged.moved = True, None
+        elif merged.exists or last.time > merged.deleted_at:
+            self._delete(record, last.time)
+        set_winner(record, EXISTS, last)
+
+    def _delete(self, record: Record, deleted_at: float) -> None:
+        merged = record.merged
+        for name in list(merged.conflicts):
+            self.conflicts.close(record, name, "lapsed", None, reason="The record was deleted.")
+        merged.exists, merged.deleted_at = False, deleted_at
+        merged.values, merged.winners, merged.conflicts, merged.decisions = {}, {}, {}, {}
+        for name in merged.store_edits.keys() - {EXISTS}:
+            del merged.store_edits[name]
+
+    def _merge_fields(self, record: Record, editors: list[Editor], names: set[str] | None) -> None:
+        """Merge these fields, or all."""
+        merged, active = record.merged, [editor for editor in editors if editor.edits]
+        if names is None:
+            names = {name for editor in active for name in editor.edits} | merged.decisions.keys()
+        undisputed = len(active) == 1 and merged.deleted_at == NEVER and not (merged.conflicts or merged.decisions)
+        for name in names - {EXISTS} - self.fields.ledgers:
+            if undisputed and name in active[0].edits and name not in self._computed:
+                self._take_only_edit(record, name, active[0].system, active[0].edits[name])
+            elif (candidates := candidates_of(merged, editors, name)) and (
+                winner := self._decide(record, name, candidates)
+            ):
+                if merged.values.get(name, UNKNOWN) != winner.value:
+                    merged.values[name] = winner.value
+                set_winner(record, name, winner)
+
+    def _take_only_edit(self, record: Record, name: str, system: str, edit: Edit) -> None:
+        merged, winner = record.merged, Winner(system, edit.time)
+        record.merged_changed |= merged.winners.get(name) != winner
+        merged.values[name], merged.winners[name] = edit.value, winner
+
+    def _decide(self, record: Record, name: str, candidates: list[Candidate]) -> Candidate | None:
+        """The winner, or None if the field has to wait for a person."""
+        spec, conflicts = self._policies.field(name), self.conflicts
+        try:
+            winner = self._policies.choose(name, candidates)
+            if spec.merge not in POLICIES:  # the user's function
+                winner = winner._replace(value=self.fields.converters[name](plain(winner.value)))
+        except Exception as error:
+            conflicts.open(record, name, spec, "error", candidates, f"The policy failed: {error!r:.300}")
+            return None
+        contested = len(candidates) > 1 and spec.merge not in ACCUMULATING and disagree(candidates, winner)
+        is_in_doubt = contested and not replaces_rivals_null(candidates)
+        is_manual = spec.merge == "manual" or self._undated.applies(record, name, spec, candidates, is_in_doubt)
+        if is_manual and self._waits_for_a_choice(record, name, candidates, winner, contested):
+            return None
+        if self._waits_for_a_review(record, name, winner):
+            return None
+        if record.merged.open_conflict(name):
+            conflicts.close(record, name, "lapsed", winner.value, reason="A later edit settled it.")
+        elif contested and candidates[-1].link != RESOLUTION and spec.merge != "manual":
+            conflicts.log(record, name, spec, candidates, winner)
+        return winner
+
+    def _waits_for_a_choice(
+        self, record: Record, name: str, candidates: list[Candidate], winner: Candidate, contested: bool
+    ) -> bool:
+        """Open a conflict between concurrent edits, or keep it open while they differ."""
+        merged, spec = record.merged, self._policies.field(name)
+        if merged.open_conflict(name) == "manual":
+            since = merged.conflicts[name].since
+            contested = any(one.value != winner.value for one in candidates if since is None or one.time >= since)
+        if not contested or self.conflicts.logged(record, name, candidates):  # as under an earlier policy
+            return False
+        if name not in merged.values:  # both arrived at once: publish the earlier meanwhile
+            merged.values[name] = candidates[-2].value
+            set_winner(record, name, candidates[-2])
+        self.conflicts.open(record, name, spec, "manual", candidates, "" if spec.merge == "manual" else UNDATED)
+        return True
+
+    def _waits_for_a_review(self, record: Record, name: str, winner: Candidate) -> bool:
+        """Open a conflict about a change beyond `review_above`."""
+        present, beyond = record.merged.values.get(name), self._limits.get(name)
+        if beyond is None or winner.time <= INITIAL or name in record.cause.resolved:
+            return False
+        if not beyond(present, winner.value):
+            return False
+        published = Candidate("hub", "", record.merged.time_of(name), present, None, NEVER)
+        self.conflicts.open(record, name, self._policies.field(name), "review", [published, winner])
+        return True
+
+    def _map_updates(self, record: Record, stored: dict[str, Any]) -> dict[str, Any]:
+        """The merged values that the map lacks.  A field that a service has removed counts as null."""
+        present = dict.fromkeys(record.merged.store_edits) | stored
+        return {
+            name: value
+            for name, value in record.merged.values.items()
+            if name not in self.fields.stored_ledgers and present.get(name, UNKNOWN) != value
+        }
+
+    def resolve(self, work: Work, record: Record, name: str, value: Any, by: str, reason: str) -> None:
+        """Decide a conflict with a person's value, which is typed and sealed already.  Merge the record afterwards."""
+        if name != WHOLE_RECORD:
+            record.cause.time = self.overrule(work, record, name, value, work.clock.time())
+        elif (values := self._creations.chosen(work, record, value)) is not None:
+            record.cause.time = work.clock.time()
+            self._keep_row(work, record, values, record.cause.time)
+        else:
+            self.conflicts.refuse(record, name, f"The resolution by {by} was refused: choose one of the sides.")
+            return
+        record.cause.system = RESOLUTION
+        self.conflicts.close(record, name, "resolved", value, by=by, reason=reason)
+
+    def overrule(
+        self, work: Work, record: Record, name: str, value: Any, at: float, *, is_dated: bool = False
+    ) -> float:
+        """Give a field, or EXISTS, a person's value in place of all edits so far, whatever its policy.
+
+        The decision is dated `at`, or just after the edits that it replaces.  Returns that time.
+        `is_dated`: it is about that moment, so it replaces no later edit.
+        """
+        merged, spec = record.merged, self._policies.field(name)
+        editors = self._editors(work, record)
+        candidates = [one for one in candidates_of(merged, editors, name) if one.time <= at or not is_dated]
+        at = max([at, merged.deleted_at + TICK, *(one.time + TICK for one in candidates)])
+        if spec.merge == "ledger":
+            self._ledgers.count(work, record, name, value, at)
+        elif spec.merge in ACCUMULATING:
+            proposed = self._policies.choose(name, candidates).value if candidates else None
+            merged.store_edits[name] = next_edit(spec.merge, merged.store_edits.get(name), proposed, value, at, at)
+        else:
+            # After a deletion no edit counts any more, so the value gets the rank of the systems that had the record.
+            systems = {one.system for one in candidates} or {editor.system for editor in editors if editor.edits}
+            rank = next((system for system in spec.order if system in systems), RESOLUTION)
+            replaced = {editor.link: editor.edits[name].time for editor in editors if name in editor.edits}
+            merged.decisions[name] = Decision(Edit(at, value, None, at), rank, replaced)
+        record.merged_changed = True
+        record.cause.resolved.append(name)
+        record.touch([name])
+        return at
+
+
+def _read_fields(route: Route, names: set[str]) -> set[str]:
+    """Those of the fields that a flow reads."""
+    flow = route.flow
+    mapped = names if not flow.map or flow.transform else names & flow.map.keys()
+    return mapped - set(flow.write_only)

@@ -1,0 +1,202 @@
+"""Moves a record to another key, with its links, conflicts, map and ledgers.
+
+A record whose key is taken before it has got its new one is *parked* under a key of the hub's own.  It has the version
+0 there, so nothing delivers it, and it is not merged until it moves on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.stages.core.pages import Arrival
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs import dead_letters
+from crdtsync.hub.store.logs.change_log import Change, ChangeKind
+from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.store.records.departures import Departure, note_departure
+from crdtsync.hub.store.records.merged import PARKING, Merged, Moved, Winner, is_parking_key, next_version
+from crdtsync.hub.store.records.places import Places, may_have_row
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
+
+T = TypeVar("T", Link, Merged)
+
+MOVEMENTS_MAX = 4000  # of a ledger that moves.  Older ones are folded first, so that it fits into one batch
+NO_RULES = Rules({}, history=False)  # for the link of a flow that was removed
+NO_LINK = Link()
+
+
+class Renamer:
+    """Carries out the renames of one system's flow.  Use it in an atomic unit of work that merges nothing."""
+
+    def __init__(self, source: Route, routes: Sequence[Route]) -> None:
+        """`routes` are those of its entity."""
+        self._source, self._entity, self._fields = source, source.flow.entity, source.mapper.fields
+        own = [route for route in routes if not route.flow.movements]
+        self._outbound = [route for route in own if route.flow.outbound]
+        self._one_way = [route for route in self._outbound if route.moves_rows and not route.two_way]
+        self._linked = {route.link_prefix: route for route in own if route.flow.inbound}
+        self._linked |= {route.link_prefix: route for route in self._outbound if route.two_way}
+
+    def move(self, work: Work, record: Record, key: str, arrival: Arrival) -> None:
+        """No record that exists may have the key."""
+        target = work.record(self._entity, key)
+        for route in self._one_way:
+            self._make_room(work, route, target, may_have_row(work, route, target))
+            Places(work, route).follow(record.key, key)
+        for prefix in work.entity(self._entity).layout.links:
+            self._move_link(work, prefix, record, target, arrival)
+        record.inherited, target.inherited = {}, {}
+        record.is_renamed = target.is_renamed = True
+        self._move_merged(work, record, target, arrival)
+        self._move_map(work, record, target)
+        self._move_queued(work, record.key, target)
+        if is_parking_key(record.key):
+            self._remove(work, record)
+
+    def discard(self, work: Work, parked: Record) -> None:
+        """The system has deleted the row of a parked record."""
+        for route in (*self._one_way, *self._linked.values()):
+            if Places(work, route).get(parked.key).location:
+                self._make_room(work, route, parked, has_row=True)
+        for mark in parked.merged.conflicts.values():
+            parked.rows[state.OPEN_CONFLICTS + mark.id] = None
+        self._remove(work, parked)
+
+    def _remove(self, work: Work, parked: Record) -> None:
+        records = work.entity(self._entity)
+        parked.dirty, parked.merged_changed, parked.to_merge, parked.delete = {}, False, False, True
+        parked.rows |= {prefix + parked.key: None for prefix in (records.prefix, *records.layout.links)}
+
+    # -- the systems
+
+    def _make_room(self, work: Work, route: Route, deleted: Record, has_row: bool) -> bool:
+        """Returns whether the row of the deleted record that had the key is to be removed."""
+        places = Places(work, route)
+        if has_row and route.moves_rows and route.flow.deletes:
+            places.doom(deleted.key)
+            return True
+        if places.get(deleted.key).location:
+            places.release(deleted.key)
+        return False
+
+    def _move_link(self, work: Work, prefix: str, record: Record, target: Record, arrival: Arrival) -> None:
+        route = self._linked.get(prefix)
+        link, other = self._resealed(work.link(record, prefix), target.key), work.link(target, prefix)
+        if link == NO_LINK and other == NO_LINK:
+            return
+        if route is not None and self._make_room(work, route, target, other.may_exist):
+            other = Link()
+            work.moved_links.append((prefix, target.key, PARKING))  # no record takes the result of a write to it
+        is_source = prefix == self._source.link_prefix
+        if route is None or is_source or (link.may_exist and (route.moves_rows or not route.two_way)):
+            moved = link
+            left = self._vacated(link, arrival) if is_source else self._left_behind(work, route, record.key, link)
+            work.moved_links.append((prefix, record.key, target.key))
+            if route is not None:
+                route.extension.follow_rename(work, route, record, target)
+                Places(work, route).follow(record.key, target.key)
+        else:  # the rows stay under their keys and get their new records' values, so only the edits move
+            moved = _with_edits(other if other.may_exist else Link(other.version), link.edits)
+            left = _with_edits(record.links[prefix], {})
+        moved.unmerged = left.unmerged = ""
+        record.links[prefix], target.links[prefix] = left, moved
+        record.dirty[prefix] = target.dirty[prefix] = NO_RULES if route is None else route.rules
+
+    def _vacated(self, link: Link, arrival: Arrival) -> Link:
+        """As after a deletion, so that neither a late event nor the echo of a write brings the old key back."""
+        left = Link(known={EXISTS: False}, edits={EXISTS: Edit(arrival.time, False, True, NEVER)})
+        left.written = {name: replace(written, value=None, stored=None) for name, written in link.written.items()}
+        if not (self._source.rules.history and arrival.event.aliases):  # whose late events follow the record
+            left.version = arrival.version
+        return left
+
+    def _left_behind(self, work: Work, route: Route | None, key: str, link: Link) -> Link:
+        """Of another system.  If the record's row has never come to the key, its version says nothing of the key.
+
+        An earlier row may have left the key since, whose events must not create a record when they are read again.
+        """
+        if route is None or not (places := Places(work, route)).get(key).location or places.last_change is None:
+            return Link(link.version)
+        return Link(max(link.version, places.last_change))
+
+    # -- the record
+
+    def _move_merged(self, work: Work, record: Record, target: Record, arrival: Arrival) -> None:
+        merged, system = self._resealed(record.merged, target.key), self._source.flow.system
+        former = merged.moved or Moved(record.key, merged.version, self._source.link_prefix)
+        version = next_version(max(former.version, target.merged.version), work.clock.time())
+        merged = replace(merged, time=arrival.time, correlation=arrival.correlation, inputs={}, traces=[])
+        merged.mirrored = merged.last_settled = None
+        if is_parking_key(target.key):
+            merged.version, merged.exists, merged.moved = 0, False, former
+        else:
+            merged.version, merged.exists, merged.moved = version, True, None
+            self._log(work, target.key, merged, "rename", arrival, former)
+        if not (is_parking_key(record.key) or is_parking_key(target.key)):
+            self._log(work, record.key, merged, "vacate", arrival, Moved(target.key, version))
+        record.merged = Merged(version, arrival.time, arrival.correlation, deleted_at=arrival.time)
+        record.merged.winners, record.merged.moved = {EXISTS: Winner(system, arrival.time)}, Moved(target.key, version)
+        target.merged, record.merged_changed, target.merged_changed = merged, True, True
+        if self._fields.ledgers:
+            note_departure(work, self._entity, record.key, Departure(version, arrival.time, target.key))
+
+    def _log(self, work: Work, key: str, moved: Merged, kind: ChangeKind, arrival: Arrival, other: Moved) -> None:
+        system, transaction = self._source.flow.system, arrival.event.transaction
+        change = Change(key, moved.version, kind, arrival.time, system, transaction, arrival.correlation, {}, {})
+        change.values, change.was_withdrawn = dict(moved.values) if kind == "rename" else None, moved.withdrawn
+        work.entity(self._entity).changes.append(replace(change, other_key=other.key, other_version=other.version))
+
+    def _move_map(self, work: Work, record: Record, target: Record) -> None:
+        """Movements that were posted to the new key before the record came stay there."""
+        stored, fields = work.state.bucket.map(record.name), self._fields
+        names = fields.stored_ledgers | {name for name in fields.totals if stored.ledger(name).exists}  # not moved yet
+        record.delete = True
+        if target.merged.exists:
+            target.updates = {name: value for name, value in target.merged.values.items() if name not in names}
+        for name in names:
+            times = sorted(entry["at"] for entry in stored.ledger(name).entries)
+            if len(times) > MOVEMENTS_MAX:
+                stored.ledger(name).fold(times[-MOVEMENTS_MAX])
+            target.ledgers[name] = stored.ledger(name).entries
+
+    def _move_queued(self, work: Work, key: str, target: Record) -> None:
+        """The record's open conflicts, and the dead letters of its deliveries."""
+        for mark in target.merged.conflicts.values():
+            if mark.kind and (row := work.get(state.OPEN_CONFLICTS + mark.id)):
+                target.rows[state.OPEN_CONFLICTS + mark.id] = row | {"key": target.key}
+        for route in self._outbound:
+            if letter := work.get(self._letter_key(route, key)):
+                id = dead_letters.delivery_id(route.flow, target.key)
+                work.late[self._letter_key(route, key)] = None
+                work.late[state.DEAD_LETTERS + id] = letter | {"id": id, "key": target.key}
+
+    def _letter_key(self, route: Route, key: str) -> str:
+        return state.DEAD_LETTERS + dead_letters.delivery_id(route.flow, key)
+
+    def _resealed(self, struct: T, key: str) -> T:
+        """Personal data is sealed for its record's key, and has to stay equal to what the next event brings."""
+        if not self._fields.personal:
+            return struct
+        resealed = self._reseal(codec.unpack(codec.pack(struct)), key, "")
+        return codec.decoder(type(struct))(codec.pack(resealed))
+
+    def _reseal(self, item: Any, key: str, field: str) -> Any:
+        if isinstance(item, dict):
+            personal = self._fields.personal
+            return {name: self._reseal(each, key, name if name in personal else field) for name, each in item.items()}
+        if isinstance(item, list):
+            return [self._reseal(each, key, field) for each in item]
+        is_bound = field and (is_sealed(item) or self._fields.is_placeholder_with_key(field, item))
+        return self._fields.resealed(key, field, item) if is_bound else item
+
+
+def _with_edits(link: Link, edits: dict[str, Edit]) -> Link:
+    """A history would compute the old edits again, so it is started again."""
+    return replace(link, edits=edits, history=None) if edits or link.edits else replace(link)

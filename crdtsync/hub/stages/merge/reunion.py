@@ -1,0 +1,194 @@
+"""Makes one record of the rows that nodes have written for it concurrently, as around a failover.
+
+- The merged state is that with the latest version, with the services' edits, the decisions and the open
+  conflicts of all sides.
+- Each link is that which has read furthest in its system, and knows the writes of all sides.  What it has taken
+  for a trigger's edit is none if another side has written that field.
+- The map has, field by field, the last write of any side.  What a hub has written there is no service's edit.
+
+The record is then merged as usual.  A row that is not concurrent with the others, but older, changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from crdtsync.hub.kit.json_null import as_none
+from crdtsync.hub.stages.merge.merger import Merger
+from crdtsync.hub.stages.merge.publishing import Earlier, publish
+from crdtsync.hub.stages.merge.service_edits import comparable
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import UNKNOWN, Rules, time_of
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.records import stored
+from crdtsync.hub.store.records.merged import Merged
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.rivals import Rival
+from crdtsync.hub.store.records.work import EntityWork, Work
+
+AS_IT_IS = Rules({}, history=False)  # for storing a link that some side has stored before, so that it fits its row
+NO_LINK = Link()
+
+
+class _Side(NamedTuple):
+    """The record as one node, or the store, has it."""
+
+    row: bytes | None
+    merged: Merged
+    links: dict[str, Link]  # by prefix
+    rival: Rival  # empty for the store
+
+    @property
+    def rank(self) -> tuple[bool, int, bool]:
+        """Some changes give no new version, such as a conflict that opens.  They all expand the record."""
+        return self.merged.erased, self.merged.version, self.row is not None and not stored.is_settled(self.row)
+
+
+def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival]) -> None:
+    """Join and merge a record that the unit of work has just loaded."""
+    records = work.entity(record.entity)
+    stored_links = {prefix: work.link(record, prefix) for prefix in records.layout.links}
+    shown = _Side(records.row(record.key), record.merged, stored_links, Rival())
+    copied = [_side_of(records, rival) for rival in rivals]
+    sides = _of_one_record(shown, copied)
+    latest = max(sides, key=lambda side: side.rank)
+    record.merged, record.merged_changed = stored.read_merged(records.with_shared_links(latest.row)), True
+    _choose_links(records, record, sides, latest)
+    present = records.map_of(record.key)
+    stale = _written_by_hubs(comparable(present, record.merged.values), shown, copied, latest.merged)
+    stale -= merger.fields.ledgers  # the store has joined their movements
+    for side in () if record.merged.erased else sides:
+        _add_edits(record.merged, side.merged)
+        for name, mark in side.merged.conflicts.items():
+            merger.conflicts.adopt(record, name, mark)
+    values = as_none(record.merged.values)
+    cleaned = {name: value for name, value in present.items() if name not in stale}
+    records.assumed_maps[record.key] = cleaned | {name: values[name] for name in stale & values.keys()}
+    record.touch(None)
+    merger.merge(work, record)
+    record.to_merge = False
+    _restore_map(record, present, stale, has_ledgers=bool(merger.fields.ledgers))
+    if record.merged.version == latest.merged.version:
+        _publish_again(records, record, shown.merged)
+
+
+def _side_of(records: EntityWork, rival: Rival) -> _Side:
+    row = rival.rows.get(records.prefix)
+    merged, links = stored.read_merged(row), _links_in(records, row)
+    for prefix in records.layout.links:
+        if (link_row := rival.rows.get(prefix)) is not None:
+            links[prefix] = stored.read_link(link_row, merged)
+    return _Side(row, merged, links, rival)
+
+
+def _links_in(records: EntityWork, row: bytes | None) -> dict[str, Link]:
+    _, links = stored.read_record(records.with_shared_links(row))
+    return {state.link_prefix(records.entity, name): link for name, link in links.items()}
+
+
+def _of_one_record(shown: _Side, copied: list[_Side]) -> list[_Side]:
+    """After a rename, the other sides have another record under the key.  A rename writes all links."""
+    renaming = [side for side in copied if side.rival.has_renamed]
+    if not renaming:
+        return [shown, *copied]
+    if _has_no_copy(shown, copied):
+        return [shown]
+    return [max(renaming, key=lambda side: side.rank)]
+
+
+def _has_no_copy(shown: _Side, copied: Sequence[_Side]) -> bool:
+    """The row is from before the fork, or from so long after it that its copy has expired."""
+    return all(side.row != shown.row for side in copied)
+
+
+def _choose_links(records: EntityWork, record: Record, sides: Sequence[_Side], latest: _Side) -> None:
+    """A link that is stored as it is stays untouched, since another node may run its system."""
+    record.inherited = _links_in(records, latest.row)
+    for prefix, present in list(record.links.items()):
+        link = _joined([side.links.get(prefix, NO_LINK) for side in sides])
+        _undo_echoed_edits(link, prefix, sides)
+        if record.merged.erased and link != NO_LINK:
+            link = link.erased()
+        if prefix in records.link_rows(record.key):
+            is_stored = link == present and prefix not in record.outdated
+        else:
+            is_stored = link == record.inherited.get(prefix, NO_LINK)
+        record.links[prefix] = link
+        if not is_stored or (records.layout.settles and link != NO_LINK):
+            record.dirty[prefix] = AS_IT_IS
+
+
+def _joined(links: Sequence[Link]) -> Link:
+    """The echo of another side's write may still come, and must not pass for an edit."""
+    furthest = max(links, key=lambda link: (link.version, link.synced))
+    written = dict(furthest.written)
+    for link in links:
+        for name, write in link.written.items():
+            if name not in written or write.time > written[name].time:
+                written[name] = write
+    return Link.unpack(replace(furthest, written=written).pack({}))  # a copy that shares nothing
+
+
+def _undo_echoed_edits(link: Link, prefix: str, sides: Sequence[_Side]) -> None:
+    """The echo of another side's write may also have come already, to a side that did not know of the write."""
+    echoed = {(one.field, one.time): one for side in sides for one in side.rival.echoed if one.link == prefix}
+    links = [side.links.get(prefix, NO_LINK) for side in sides]
+    for name in {name for name, _ in echoed} & link.edits.keys():
+        last = link.edits[name]
+        writers = [other for other in links if name in other.written and other.edits.get(name) != last]
+        while writers and (found := echoed.pop((name, time_of(link.edits.get(name))), None)):
+            if any(time_of(writer.edits.get(name)) == found.time for writer in writers):
+                break  # the writer has read it as an edit too, before its write
+            if found.replaced is None:
+                del link.edits[name]
+            else:
+                link.edits[name] = found.replaced
+            if name in link.known and name not in link.pending:
+                link.take_echo(name, link.known[name])
+
+
+def _add_edits(merged: Merged, other: Merged) -> None:
+    """Those of services and of people, which no link has."""
+    for name, edit in other.store_edits.items():
+        if edit.time > max(time_of(merged.store_edits.get(name)), merged.deleted_at):
+            merged.store_edits[name] = edit
+    for name, decision in other.decisions.items():
+        known = merged.decisions.get(name)
+        if decision.edit.time > max(time_of(known.edit if known else None), merged.deleted_at):
+            merged.decisions[name] = decision
+
+
+def _written_by_hubs(present: dict[str, Any], shown: _Side, copied: Sequence[_Side], latest: Merged) -> set[str]:
+    """The fields in which the map differs from the latest side's, because it is as another side has left it."""
+
+    def has_same(merged: Merged, name: str) -> bool:
+        return bool(merged.values.get(name, UNKNOWN) == present.get(name, UNKNOWN))
+
+    def is_left_by(side: _Side, name: str) -> bool:
+        if name not in present and side.rival.has_deleted_map:
+            return True
+        return (name in side.rival.fields or name in side.merged.store_edits) and has_same(side.merged, name)
+
+    differing = {name for name in present.keys() | latest.values.keys() if not has_same(latest, name)}
+    stale = {name for name in differing if any(is_left_by(side, name) for side in copied)}
+    return stale | {name for name in differing if _has_no_copy(shown, copied) and has_same(shown.merged, name)}
+
+
+def _restore_map(record: Record, present: dict[str, Any], stale: set[str], *, has_ledgers: bool) -> None:
+    """The merge has taken the stale fields for current."""
+    values = record.merged.values
+    surplus = stale & present.keys() - values.keys()
+    if surplus and not (has_ledgers and record.merged.exists):
+        record.delete, record.updates = True, dict(values)
+    else:  # a new map would lack the movements, so a surplus field becomes null
+        record.updates |= {name: values.get(name) for name in surplus | (stale & values.keys())}
+
+
+def _publish_again(records: EntityWork, record: Record, shown: Merged) -> None:
+    """The store has shown an older side's row for a while, and one-way flows may have delivered that."""
+    merged = record.merged
+    if (merged.exists, merged.values) != (shown.exists, shown.values):
+        records.changes += publish(record, Earlier(shown.values, ()) if shown.exists else None)

@@ -1,0 +1,100 @@
+"""Finds the edits that services have made through the store's API.
+
+The merged state has a copy of the values that the hub wrote to the record's map.  Any difference is such an edit.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Any
+
+from crdtsync.hub.kit.json_null import EXACT_FORMS, parsed
+from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.stages.mapping.fields import Fields
+from crdtsync.hub.stages.mapping.values import plain
+from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
+from crdtsync.hub.stages.merge.policies import Policies
+from crdtsync.hub.store.links.edit import EXISTS, next_edit
+from crdtsync.hub.store.records.merged import Merged
+from crdtsync.hub.store.records.record import Record
+
+log = logging.getLogger("crdtsync.hub")
+CLOCK_TOLERANCE = 1.0  # seconds by which a write must precede a deletion to count as the earlier of the two
+
+
+def comparable(stored: dict[str, Any], merged: dict[str, Any]) -> dict[str, Any]:
+    """A map's values in the form that the hub's own rows have, in which sets and tuples are lists."""
+    values = {}
+    for name, value in stored.items():
+        try:
+            is_exact = type(merged.get(name)) in EXACT_FORMS and parsed(merged[name]) == value
+            values[name] = merged[name] if is_exact else plain(value)
+        except (TypeError, ValueError):
+            values[name] = value
+    return values
+
+
+def restore_map(record: Record, stored: dict[str, Any]) -> None:
+    """Take back what a service has written to the map of a derived record."""
+    values = record.merged.values
+    present = comparable(stored, values)
+    if any(present.get(name) != values.get(name) for name in present.keys() | values.keys()):
+        log.warning("%s is derived, so the hub takes back a write through the API", record.name)
+        record.delete, record.updates = True, dict(values)
+
+
+class ServiceEdits:
+    """Of one entity."""
+
+    def __init__(self, fields: Fields, policies: Policies) -> None:
+        self._fields, self._policies = fields, policies
+
+    def note(self, record: Record, editors: list[Editor], stored: dict[str, Any]) -> None:
+        """Turn the differences between a record and its `stored` map into edits of the store."""
+        merged, when = record.merged, record.cause.stored_at or record.clock.time()
+        for name, value in self._differences(record, stored).items():
+            old = merged.values.get(name)
+            if name != EXISTS and value is not None and self._is_merge_result(merged, editors, name, value):
+                record.touch([name])
+            elif name == EXISTS or value != old:
+                policy, seen = self._policies.field(name).merge, max(merged.time_of(name), merged.deleted_at)
+                merged.store_edits[name] = next_edit(policy, merged.store_edits.get(name), old, value, when, seen)
+                record.touch([name])
+                record.merged_changed, record.cause.time = True, max(record.cause.time, when)
+
+    def predates_deletion(self, record: Record, stored: dict[str, Any]) -> bool:
+        """Whether the map of a deleted record was written before the deletion, as by a device that was offline."""
+        merged, when = record.merged, record.cause.stored_at
+        if merged.exists or not when or stored.keys() <= self._fields.ledgers:
+            return False
+        return when + CLOCK_TOLERANCE < min(merged.deleted_at, record.clock.time())
+
+    def _differences(self, record: Record, stored: dict[str, Any]) -> dict[str, Any]:
+        merged, ledgers = record.merged, self._fields.ledgers
+        values = {name: value for name, value in stored.items() if name != EXISTS and name not in ledgers}
+        if not values:
+            kept = ledgers if stored else ()  # a movement may have followed the deletion
+            had_values = any(value is not None and name not in kept for name, value in merged.values.items())
+            return {EXISTS: False} if merged.exists and had_values else {}
+        values |= {name: None for name in merged.values if name not in stored and name not in ledgers}
+        changed = self._accepted(record, {name: new for name, new in values.items() if merged.values.get(name) != new})
+        return changed if merged.exists else changed | {EXISTS: True}
+
+    def _accepted(self, record: Record, values: dict[str, Any]) -> dict[str, Any]:
+        """A service's values in the fields' types.  One that does not fit is logged and overwritten."""
+        accepted = {}
+        for name, value in values.items():
+            try:
+                accepted[name] = self._fields.stored_form(record.key, name, value, record.merged.values)
+            except (Invalid, ValueError) as error:
+                log.warning("%s: the hub ignores a write through the API: %s", record.name, error)
+                if name in self._fields.personal:
+                    record.updates[name] = None  # it must not stay in clear text
+        return accepted
+
+    def _is_merge_result(self, merged: Merged, editors: list[Editor], name: str, value: Any) -> bool:
+        """Whether a value is the merge of the systems' edits: then another hub wrote it, during a partition."""
+        try:
+            return bool(self._policies.choose(name, candidates_of(merged, editors, name)).value == value)
+        except Exception:
+            return False

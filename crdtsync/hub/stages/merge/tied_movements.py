@@ -1,0 +1,66 @@
+"""Asks a person about movements from the very second of a count, where one of the two is dated in whole seconds.
+
+A shop dates a sale at the start of its second, and MariaDB dates a count that is read late at the end of its second.
+Either way the count supersedes the sale, although it may have come first.  It is resolved like a doubted count.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from crdtsync.hub.spec import Field
+from crdtsync.hub.stages.merge import level_conflicts
+from crdtsync.hub.stages.merge.conflicts import Conflicts
+from crdtsync.hub.stages.merge.policies import RESOLUTION
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import TICK
+from crdtsync.hub.store.records.ledger_reads import LONG_AGO
+from crdtsync.hub.store.records.merged import doubt_name
+from crdtsync.hub.store.records.record import Record
+
+if TYPE_CHECKING:
+    from crdtsync import Ledger
+
+END_OF_SECOND = 0.999
+TOLERANCE = 0.00001  # s
+
+
+def review(conflicts: Conflicts, record: Record, name: str, field: Field, ledger: Ledger, *, is_counted: bool) -> None:
+    """Call it once the level is published.  `is_counted`: this merge has found a new count."""
+    slot, counter = doubt_name(name, ""), record.merged.winners[name]
+    dated = [one.at for one in record.cause.movements if one.at % 1 == 0 and one.source.system != counter.system]
+    if not (is_counted or dated or _is_coarse(counter.time)) or (found := ledger.counted_at) is None:
+        return
+    at, mark = found.timestamp(), record.merged.conflicts.get(slot)
+    if mark is not None and mark.since != at:
+        conflicts.close(record, slot, "lapsed", record.merged.values[name], reason="The stock was counted since.")
+    # A movement that the hub had before the time of the count is part of it.
+    may_be_later = math.floor(at) in dated or _is_coarse(at) or (is_counted and record.merged.version / 1e6 > at)
+    is_answer = counter.system == RESOLUTION and mark is not None and 0 < at - (mark.since or 0) < 2 * TOLERANCE
+    if not may_be_later or at <= LONG_AGO or is_answer:
+        return
+    count, *movements = ledger.entries
+    times = ((each["at"].timestamp(), each["amount"]) for each in movements)
+    amount = sum(part for time, part in times if at // 1 <= time <= at and (time % 1 == 0 or _is_coarse(at)))
+    id = state.digest(record.name, name, at, amount)[:12]
+    if mark is not None and mark.id == id:
+        return
+    conflicts.close(record, slot, "lapsed", record.merged.values[name], reason="The movements have changed.")
+    if amount:
+        cause = (
+            f"The count of {count['level']:,} and movements of {amount:+,} are from one second, so the hub cannot tell "
+            "whether they came later (side later), or whether the count includes them (side hub)."
+        )
+        row = level_conflicts.new_row(record, "later", name, field, count["level"], count["level"] + amount, cause, id)
+        row["sides"][0]["time"], row["link"] = at + TICK, ""  # any later, and it would supersede more movements
+        conflicts.add(record, slot, row, at)
+
+
+def may_be_tied(at: float, counted_at: float) -> bool:
+    """Whether a movement in the second of a count needs a `review`."""
+    return at % 1 == 0 or _is_coarse(counted_at)
+
+
+def _is_coarse(counted_at: float) -> bool:
+    return abs(counted_at % 1 - END_OF_SECOND) < TOLERANCE

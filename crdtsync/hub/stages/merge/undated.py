@@ -1,0 +1,75 @@
+"""Edits whose order the hub cannot tell.  A person chooses between them, as under the policy `manual`.
+
+A log shows a whole row, and not which columns were set.  A restored hub has forgotten the values that it wrote after
+the copy was made.  It would take one for a part of the row's next update, and let it win against newer edits.
+
+An edit that verification finds in a database has no time.  It may be from any moment since the pass before.
+Neither has one that the log shows between a gap and that pass; see `edits/missed_edits.py`.
+"""
+
+from __future__ import annotations
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.spec import Field
+from crdtsync.hub.stages.merge.conflicts import Conflicts
+from crdtsync.hub.stages.merge.policies import Candidate
+from crdtsync.hub.store.links.edit import COPIED
+from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.records.record import Record
+
+UNDATED = "The hub has missed an edit or was restored, and cannot tell which of these values is the later one."
+
+
+class UndatedEdits:
+    """Of one entity."""
+
+    def __init__(self, routes: list[Route], conflicts: Conflicts) -> None:
+        self._flows, self._conflicts = [route.flow.name for route in routes], conflicts
+        self._databases = {route.flow.link: route for route in routes if route.exact}
+
+    def applies(self, record: Record, name: str, field: Field, candidates: list[Candidate], contested: bool) -> bool:
+        """Whether the order of a field's last two edits is unknown, or a conflict about that is still open."""
+        if field.merge != "lww":
+            return False
+        if record.merged.open_conflict(name) == "manual":
+            return self._conflicts.open_policy(record, name) == field.merge
+        if not contested:
+            return False
+        earlier, later = candidates[-2:]
+        if not (state_time := self._state_time()):
+            return self._may_be_older(record, name, later, earlier)
+        # What the hub finds only in a row has the time of its state, and rightly loses to a later edit from a log.
+        if later.time > state_time:
+            return bool(earlier.time > state_time)
+        if earlier.time == later.time == state_time:
+            return True
+        return later.link in self._databases and self._was_read_since(record, name, earlier, state_time)
+
+    def _was_read_since(self, record: Record, name: str, edit: Candidate, state_time: float) -> bool:
+        """Whether a log may have brought an edit only after the restore.  The hub's last heartbeat is no bound for it.
+
+        The edit may have been unread then, or the restored hub may have run once without noticing its restore.
+        """
+        if (route := self._databases.get(edit.link)) is None or edit.time <= COPIED:
+            return False
+        link = record.links[route.link_prefix]
+        return link.synced > state_time and not link.is_forgotten_write(name)
+
+    def _may_be_older(self, record: Record, name: str, found: Candidate, rival: Candidate) -> bool:
+        """Whether the hub has missed an edit, which may then have been made before its rival."""
+        route = self._databases.get(found.link)
+        if route is None:
+            return False
+        if (link := record.links[route.link_prefix]).doubted.get(name) == found.time:
+            return True
+        if link.correlation != verifications.CORRELATION:
+            return False
+        if name in link.written and link.written[name].time >= rival.time:  # it has replaced the rival's value
+            return False
+        report = verifications.load_report(self._conflicts.store, route.flow.name, route.fingerprint)
+        return report is not None and bool(rival.time > (report.finished or report.since))
+
+    def _state_time(self) -> float:
+        """When the hub's restored state was last current.  It is 0 once the hub has read its sources again."""
+        gaps = (verifications.open_gap(self._conflicts.store, flow) for flow in self._flows)
+        return max((gap.state_time for gap in gaps if gap), default=0)

@@ -1,0 +1,153 @@
+"""The strategy for what is written together, in its plain form: one flow, and one call of the connector at a time.
+
+`ordered/grouping.py` extends it for a database.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from dataclasses import dataclass, field
+
+from crdtsync.hub.connector import Connector, Result
+from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.dues import Due
+from crdtsync.hub.stages.outbound.one_way import RowSource
+
+Dues = dict[Delivery, Due]
+Attempts = Mapping[str, Counter[str]]  # by flow and key
+
+
+@dataclass
+class Piece:
+    """The keys that are written together, by flow."""
+
+    keys: dict[str, list[str]] = field(default_factory=dict)
+    forced: dict[str, list[str]] = field(default_factory=dict)
+    repeats: dict[str, list[str]] = field(default_factory=dict)  # not forced, but they stand for no new change
+    batch: Batch | None = None  # if some of its records are planned already
+
+
+@dataclass
+class Part:
+    """One flow's part of a batch."""
+
+    delivery: Delivery
+    due: Due
+    attempts: Counter[str]
+    keys: set[str] = field(default_factory=set)  # that were planned, with or without an item
+    repeated: set[str] = field(default_factory=set)  # of those, the ones that stand for no new change
+    items: list[Item] = field(default_factory=list)
+    results: dict[str, Result] = field(default_factory=dict)
+
+    def add(self, keys: Sequence[str], *, force: bool = False, is_repeat: bool = False) -> None:
+        """Raises Postponed, and can be called again then."""
+        self.plan(keys, self.due.rewinder.rows if self.due.rewinder else None, force=force)
+        if force or is_repeat:
+            self.repeated.update(keys)
+
+    def plan(self, keys: Sequence[str], rows: RowSource | None, *, force: bool) -> list[Item]:
+        """Returns the new items."""
+        if self.keys:
+            keys = [key for key in keys if key not in self.keys]
+        items = self.delivery.plan(keys, rows, self.items, force=force) if keys else []
+        if created := self.due.created:
+            for item in items:
+                item.write.only_new = item.write.is_new = item.write.key in created
+        elif not (force or self.delivery.route.two_way or self.delivery.first_copy.has_ever_ended):
+            for item in items:
+                item.write.is_new = not item.write.deleted
+        self.keys.update(keys)
+        self.items += items
+        return items
+
+
+class Batch:
+    """One attempt to write a piece."""
+
+    def __init__(self, dues: Dues, attempts: Attempts) -> None:
+        self.parts = {each.flow.name: Part(each, due, attempts[each.flow.name]) for each, due in dues.items()}
+
+    def write(self, connector: Callable[[], Connector]) -> None:
+        """Give each item its result.  Raises Unavailable."""
+        try:
+            self._complete()
+            with ExitStack() as spans:
+                for part in self.parts.values():
+                    if part.keys:
+                        is_repeat = len(part.repeated) == len(part.keys)
+                        traced = part.delivery.traced(list(part.keys), part.items, part.attempts, force=is_repeat)
+                        spans.enter_context(traced)
+                if any(part.items for part in self.parts.values()):
+                    self._send_all(connector)
+        except Exception:
+            for part in self.parts.values():
+                if part.items:
+                    part.delivery.unanswered(part.items)
+            raise
+
+    def _complete(self) -> None:
+        """Add the records that these cannot do without."""
+
+    def _send_all(self, connector: Callable[[], Connector]) -> None:
+        for part in self.parts.values():
+            keys = [item.write.key for item in part.items]
+            part.results = dict(zip(keys, part.delivery.send(part.items), strict=True))
+
+
+class Batches:
+    def __init__(self) -> None:
+        self.lock: AbstractContextManager[None] = nullcontext()  # under which the loop finds what is due
+
+    def waiting(self, flows: Sequence[Delivery], held: Set[Delivery], paused: Set[Delivery]) -> set[Delivery]:
+        """Those of the `held` flows that still have to wait, and the flows that have to wait with them."""
+        return set(held)
+
+    def taking_part(self, active: Sequence[Delivery], with_news: Sequence[Delivery]) -> Sequence[Delivery]:
+        """The flows of a turn, in the order in which they are written."""
+        return with_news
+
+    def find(self, dues: Dues, *, takes_changes: bool) -> tuple[list[Delivery], list[Piece] | None]:
+        """Fill in the changes that are due.
+
+        Returns the flows that have to move rows first, and the pieces if it has formed them already under the lock.
+        """
+        for delivery, due in dues.items() if takes_changes else ():
+            delivery.dues.take_changes(due, 0)
+        return [delivery for delivery, due in dues.items() if delivery.notice_renames(due)], None
+
+    def before_moves(self, dues: Dues, renaming: Sequence[Delivery]) -> Iterator[Piece]:
+        """Take out of `dues` what has to be written before these flows move their rows."""
+        return iter(())
+
+    def pieces(self, dues: Dues) -> Iterator[Piece]:
+        for delivery, due in dues.items():
+            for keys, is_forced in batches_of(delivery, due, probes=True):
+                by_flow = {delivery.flow.name: keys}
+                yield Piece(forced=by_flow) if is_forced else Piece(by_flow)
+
+    def batch(self, dues: Dues, attempts: Attempts) -> Batch:
+        return Batch(dues, attempts)
+
+    def note_written(self, batch: Batch) -> None:
+        """Its results are confirmed."""
+
+    def advance(self, dues: Dues) -> None:
+        """Store the positions that have to move together."""
+
+    def cures(self, dues: Dues) -> Iterator[Piece]:
+        """Dead letters to try once more.  Each piece is written before the next is asked for."""
+        return iter(())
+
+
+def batches_of(delivery: Delivery, due: Due, *, probes: bool = False) -> Iterator[tuple[list[str], bool]]:
+    """(keys, whether they are forced).  With `probes`, a circuit breaker that is half open gets a single record."""
+    for keys, is_forced in (due.forced, True), (due.keys, False):
+        start = 0
+        while start < len(keys):
+            most = 1 if probes and delivery.worker.state == "open" else delivery.size
+            size = delivery.fitting(keys[start : start + most])
+            yield keys[start : start + size], is_forced
+            start += size

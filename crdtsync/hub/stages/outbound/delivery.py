@@ -1,0 +1,381 @@
+"""One flow's stages: plan, write and confirm.  The loop in `loop.py` decides when they run."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Protocol
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Result, Unavailable
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps
+from crdtsync.hub.runtime.tasks.worker import Worker, backoff
+from crdtsync.hub.safety.gate.gate import WITHHELD, Gate
+from crdtsync.hub.safety.gate.survey import Surveyor
+from crdtsync.hub.stages.core.pages import Item, Plan
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.rereads import fetch
+from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, Positions
+from crdtsync.hub.stages.outbound.dues import Due, DueSource
+from crdtsync.hub.stages.outbound.failures import Failures
+from crdtsync.hub.stages.outbound.first_copy import FirstCopy
+from crdtsync.hub.stages.outbound.moves import Mover
+from crdtsync.hub.stages.outbound.old_files import OldFiles
+from crdtsync.hub.stages.outbound.one_way import OneWay, RowSource
+from crdtsync.hub.stages.outbound.two_way import TwoWay
+from crdtsync.hub.stages.outbound.weights import fitting, fitting_one_call
+from crdtsync.hub.stages.outbound.writer import Writer
+from crdtsync.hub.store.logs.runs import Runs
+from crdtsync.hub.store.pii import masked
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.work import Work
+
+if TYPE_CHECKING:
+    from crdtsync.hub.runtime.tracing.outbound import DeliverySpans
+
+log = logging.getLogger("crdtsync.hub")
+
+MOVING_SECONDS = 0.5  # of renames between two batches of other records
+STALE_ROUNDS = 3  # then a record that keeps changing in the system waits for the next batch
+OUTCOMES = {"ok": "delivered", "retry": "retried", "stale": "retried", "rejected": "dead"}  # by a result's status
+
+
+class Interrupted(Exception):
+    """The worker was stopped or paused in the middle of a batch."""
+
+
+class Postponed(Unavailable):
+    """A plan needs something that has yet to come.  The loop plans again after `wait`, or else after a moment."""
+
+    def __init__(self, message: str, wait: Steps[None] | None = None) -> None:
+        super().__init__(message)
+        self.wait = wait
+
+
+class FlowUnavailable(Unavailable):
+    """A call for one flow has failed.  Its table may be at fault, or the whole system."""
+
+    def __init__(self, flow: str, error: Unavailable) -> None:
+        super().__init__(str(error), retry_after=error.retry_after)
+        self.flow = flow
+
+
+class Planner(Protocol):
+    """Turns keys into items, and stores what became of those.  `OneWay` has the rules of the methods."""
+
+    failures: Failures
+
+    def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan: ...
+
+    def sending(self, items: list[Item]) -> None: ...
+
+    def unanswered(self, items: list[Item]) -> None: ...
+
+    def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None: ...
+
+
+@dataclass
+class FlowParts:
+    """What a `Delivery` is built from.  A feature can replace a part, or add to the lists."""
+
+    pipeline: Pipeline
+    route: Route
+    source: Source  # of its system
+    worker: Worker  # which has its connector and its status
+    first_copy: FirstCopy
+    planner: Planner
+    dues: DueSource
+    is_ordered: bool  # it is written in transactions
+    holds: list[Callable[[], object]]  # it writes nothing while one of these returns a true value
+    chores: list[Callable[[], Steps[bool]]]  # they run before each of its turns, and return whether they have more
+
+
+class Delivery:
+    """Only one loop at a time uses it."""
+
+    def __init__(self, parts: FlowParts) -> None:
+        pipeline, route, flow = parts.pipeline, parts.route, parts.route.flow
+        self.route, self.flow, self.worker, self.first_copy = route, flow, parts.worker, parts.first_copy
+        self.dues, self.failures = parts.dues, parts.planner.failures
+        self.size, self.is_ordered = flow.records_at_once, parts.is_ordered
+        self.news = Signal()
+        self.is_new = True  # it has not had a turn since it was opened
+        self.is_unfinished = False  # it needs another turn even without news
+        self.was_left_out = False  # since it has last delivered all that was due: it was paused, or set apart
+        self.runs = Runs(pipeline.state, flow, "out", route.fingerprint) if flow.schedule else None
+        # Every change that was stored before this time is delivered or a dead letter.
+        self.delivered_until = self.runs.last.covered if self.runs else 0.0
+        # Its plans read only the store, so that they can be made under the pipeline's lock.
+        self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
+        self._parts, self._pipeline, self._planner = parts, pipeline, parts.planner
+        gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
+        self.writer = Writer(route, gate, self.failures, self.worker, parts.source)
+        self._mover: Mover | None = None
+        if route.moves_rows and isinstance(parts.planner, OneWay | TwoWay):
+            self._mover = Mover(pipeline, route, parts.planner, parts.worker, parts.source)
+        self._surveyor = Surveyor(pipeline.state, route, can_list=flow.name in parts.source.surveyed)
+        self._old_files = OldFiles(flow, self.worker, self.failures) if route.purges else None
+        self._spans = _spans_of(pipeline, route)
+        self._has_noted_first_copy = self._is_moving = self._has_places = self._has_chores = False
+        self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys
+
+    # -- before and after a turn
+
+    def survey(self) -> bool:
+        """Go on noting the rows that the target has, if it is new to the hub.  Returns whether that is done."""
+        with self._blamed():
+            self._surveyor.advance(lambda: self.worker.connector)
+        return self._surveyor.is_done
+
+    def may_write(self) -> bool:
+        return self._surveyor.is_done and not any(holds() for holds in self._parts.holds)
+
+    def open(self, on_news: Signal) -> None:
+        self.news, self.is_new = Signal(on_news), True
+        self.dues.open(self.news)
+
+    def close(self) -> None:
+        self._postponed = None
+        self.worker.context.backpressure.note_idle([self.flow.name])
+        self.dues.close()
+
+    def do_chores(self) -> Steps[None]:
+        self._has_chores = False
+        for chore in self._parts.chores:
+            with self._blamed():
+                self._has_chores |= yield from chore()
+
+    def begin_turn(self) -> Due:
+        self.news.clear()
+        if self._old_files is not None:
+            self._old_files.begin_turn()
+        self.dues.take_requests(due := Due(self._pipeline.clock.time()))
+        return due
+
+    def end_turn(self, due: Due, asked: float) -> None:
+        """All of `due`, which was taken after the time `asked`, is delivered."""
+        self.dues.commit()
+        self.is_new = False
+        if self._mover is not None and self._mover.freed:
+            self._mover.delivered()
+        if self._mover is not None and due.is_all:
+            self._mover.release_deletions(due.carried)
+        if self._old_files is not None and due.is_all:
+            with self._blamed():
+                self._old_files.purge_if_due()
+        if due.is_all and not self._is_moving:
+            self.delivered_until, self.was_left_out = asked, False
+        elif due.share is not None and due.share.pages and not self._is_moving:
+            self.delivered_until = max(self.delivered_until, min(due.share.pages[-1].committed, asked))
+        self.first_copy.note(self.delivered_until)
+        if self.first_copy.is_done and not self._has_noted_first_copy:
+            self._surveyor.note_delivered()
+            self._has_noted_first_copy = True
+        due.has_more |= self._is_moving or self._has_chores
+        is_done = due.is_all and not (due.has_more or due.may_have_more)
+        self.is_unfinished = not is_done or self._has_places or self.failures.may_be_cured
+
+    # -- renames
+
+    def notice_renames(self, due: Due) -> bool:
+        """Whether any of the flow's rows may have to change its key."""
+        if self._mover is None:
+            return False
+        places = Places(Work(self._pipeline.state), self.route)
+        self._has_places = places.any or self._is_moving
+        if self._has_places:
+            self._mover.notice(places.among(due.keys))
+            self._mover.notice(places.among(due.forced), force=True)
+        return self._has_places
+
+    def carried_rows(self, references: Sequence[Positions]) -> CarriedRows | None:
+        """For a parent's flow, whose key this one's holds at these positions."""
+        if self._mover is None or self.flow.is_keyless:
+            return None
+        return CarriedRows(self._pipeline, self.route, references, self._mover)
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether a deleted row that its parent has carried along is in the way of a record."""
+        return self._mover is not None and self._mover.is_blocked
+
+    def move_rows(self, due: Due, *, clears: bool = False) -> Steps[None]:
+        """Carry out renames for a while.  The records that have waited for them become due.
+
+        With `clears`, the deleted rows that parents have carried along do not wait for the end of the turn.
+        """
+        assert self._mover is not None
+        self._has_places = True
+        if clears:
+            self._mover.release_deletions()
+        clock = self._pipeline.clock
+        deadline = clock.monotonic() + MOVING_SECONDS
+        with self._blamed():
+            self._is_moving = yield from self._mover.advance(due.carried)
+            while self._is_moving and clock.monotonic() < deadline and self.may_write() and not self.worker.stopping:
+                self._is_moving = yield from self._mover.advance(due.carried)
+        due.created = due.created - self._mover.inherited
+        if self._mover.freed:
+            due.keys = list(dict.fromkeys([*due.keys, *self._mover.freed]))
+
+    # -- plan
+
+    def plan(self, keys: Sequence[str], rows: RowSource | None, planned: list[Item], *, force: bool) -> list[Item]:
+        """`rows` reads the records of a one-way flow.  `planned` are items still under way.  Raises Postponed."""
+        if not (planned and self.route.two_way):
+            return self._plan(keys, rows, force)
+        with self._pipeline.lock if self.plans_at_once else nullcontext():
+            items = self._plan(keys, rows, force)
+            self._pipeline.in_flight.items[self.route.link_prefix] = [*planned, *items]
+        return items
+
+    def _plan(self, keys: Sequence[str], rows: RowSource | None, force: bool) -> list[Item]:
+        postponed, self._postponed = self._postponed, None
+        if postponed is not None and postponed[0] == list(keys):
+            plan = self._planner.plan(keys, force=force, earlier=postponed[1])
+        elif rows is not None and isinstance(self._planner, OneWay):
+            plan = self._planner.plan(keys, force=force, read=rows)
+        else:
+            plan = self._planner.plan(keys, force=force)
+        if self._mover is not None and plan.placed:
+            self._mover.notice(plan.placed, force=force)
+            self._has_places = True
+            self.news.set()
+        if plan.refs or plan.catch_up:
+            self._read_first(keys, plan)
+            plan = self._planner.plan(keys, force=force, earlier=plan)
+        if self.flow.dry_run:
+            self._log_dry_run(plan.items)
+            return []
+        if plan.items:
+            self._planner.sending([item for item in plan.items if not item.error])
+        return plan.items
+
+    def _read_first(self, keys: Sequence[str], plan: Plan) -> None:
+        """Make the reads that a plan asks for.  Raises Postponed for those that another task makes."""
+        source = self._parts.source
+        with self._blamed():
+            if plan.refs and self.worker.connector.can("fetch"):
+                source.take_fetched(self.flow, fetch(self.worker.connector, self.flow, plan.refs))
+        if plan.catch_up and source.polls_orders(self.flow):
+            self._postponed = list(keys), plan
+            poll = source.poll(self.worker, "Stock is corrected only after reading the orders")
+            raise Postponed("The system has to be polled first.", poll)
+
+    def _log_dry_run(self, items: list[Item]) -> None:
+        flow = self.flow
+        for item in items:
+            what = "delete" if item.write.deleted else f"write {masked(item.values)!r:.2000} to"
+            log.info("%s (dry run) would %s %s:%s", flow.name, what, flow.entity, item.write.key)
+        self._pipeline.stats.count(flow.name, "out", "dry_run", len(items))
+
+    # -- write
+
+    def fitting(self, keys: Sequence[str]) -> int:
+        """How many of the first records go into one call of the connector; at least one."""
+        is_cache = connector_class(self._pipeline.config.systems[self.flow.system].type).keeps_only_copies
+        fits = fitting_one_call if self.is_ordered or is_cache else fitting
+        return fits(self._pipeline.state.rows, self.flow.entity, keys[: self.size])
+
+    def calls(self, items: list[Item]) -> Iterator[list[Item]]:
+        """The items of each call of the connector."""
+        keys, start = [item.write.key for item in items], 0
+        while start < len(items):
+            end = start + self.fitting(keys[start : start + self.size])
+            yield items[start:end]
+            start = end
+
+    def traced(
+        self, keys: list[str], items: list[Item], attempts: Counter[str], *, force: bool
+    ) -> AbstractContextManager[None]:
+        """Around all calls of `send` that take effect together."""
+        if self._spans is None:
+            return nullcontext()
+        self._spans.start(keys, [item.write for item in items], attempts, force)
+        return self._spans.sending(len(items)) if items else nullcontext()
+
+    def send(self, items: list[Item]) -> list[Result]:
+        """Raises FlowUnavailable and TransactionRefused."""
+        with self._blamed():
+            return self.writer.send(items)
+
+    def unanswered(self, items: list[Item]) -> None:
+        self._planner.unanswered([item for item in items if not item.error])
+
+    @contextmanager
+    def _blamed(self) -> Iterator[None]:
+        try:
+            yield
+        except Unavailable as error:
+            raise FlowUnavailable(self.flow.name, error) from error.__cause__ or error
+
+    # -- confirm
+
+    def confirm(
+        self, items: list[Item], results: list[Result], attempts: Counter[str], repeated: set[str]
+    ) -> tuple[list[str], float]:
+        """(the keys to try again, seconds to wait before).  The `repeated` keys stand for no new change."""
+        outcome = self._count_attempts(items, results, attempts)
+        self._planner.confirm(items, results, attempts)
+        if self._spans:
+            self._spans.end([item.write for item in items], results)
+        self._measure(items, results, repeated)
+        self.worker.succeeded()
+        return outcome
+
+    def _count_attempts(
+        self, items: list[Item], results: list[Result], attempts: Counter[str]
+    ) -> tuple[list[str], float]:
+        """A result that has no attempt left becomes `rejected`."""
+        again, delay, flow = [], 0.0, self.flow
+        for index, result in enumerate(results):
+            if result.status == "ok":
+                continue
+            key = items[index].write.key
+            attempts[key] += 1
+            # No later batch makes up for a single change.
+            is_retry = result.status == "retry" or (result.status == "stale" and flow.deliver == "changes")
+            if is_retry and attempts[key] >= flow.attempts:
+                results[index] = Result("rejected", f"Gave up after {attempts[key]} attempts: {result.reason}")
+            elif is_retry:
+                again.append(key)
+                delay = max(delay, result.retry_after, backoff(flow, attempts[key], self._pipeline.clock.random))
+            elif result.status == "stale" and attempts[key] < STALE_ROUNDS:
+                again.append(key)
+                delay = max(delay, result.retry_after)
+        return again, delay
+
+    def _measure(self, items: list[Item], results: list[Result], repeated: set[str]) -> None:
+        """A dead letter that is refused again does not count again."""
+        stats, name, now = self._pipeline.stats, self.flow.name, self._pipeline.clock.time()
+        counted = results
+        if repeated and self.is_ordered:
+            counted = [
+                result
+                for item, result in zip(items, results, strict=True)
+                if not (result.curable and item.write.key in repeated)
+            ]
+        for status, number in Counter([result.status for result in counted if result is not WITHHELD]).items():
+            stats.count(name, "out", OUTCOMES[status], number)
+        if self.first_copy.is_copying:  # its rows are no changes, and the changes among them wait behind it
+            return
+        if self.runs is not None:  # a change is not late for having waited for its run
+            return
+        pairs: Iterable[tuple[Item, Result]] = zip(items, results, strict=True)
+        if repeated:
+            pairs = [(item, result) for item, result in pairs if item.write.key not in repeated]
+        times, first = [item.write.time for item, result in pairs if result.status == "ok"], self.dues.measures_from
+        stats.latency(name, "total", [now - changed_at for changed_at in times if changed_at >= first])
+
+
+def _spans_of(pipeline: Pipeline, route: Route) -> DeliverySpans | None:
+    if pipeline.spans is None or route.flow.dry_run:
+        return None
+    from crdtsync.hub.runtime.tracing.outbound import DeliverySpans
+
+    return DeliverySpans(pipeline.spans.tracer, pipeline.state, route.flow)

@@ -1,0 +1,106 @@
+"""The dead letters of one flow's writes.  A record has at most one, which its next successful delivery removes."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Result
+from crdtsync.hub.safety.gate.gate import WITHHELD
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.stages.mapping.fields import Fields
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import Snapshot
+from crdtsync.hub.store.logs import dead_letters
+from crdtsync.hub.store.records.stored import load_published
+from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+
+class Failures:
+    def __init__(self, config: HubConfig, store: State, route: Route) -> None:
+        self._config, self._store, self._flow, self._fields = config, store, route.flow, route.mapper.fields
+        self._prefix = state.DEAD_LETTERS + dead_letters.delivery_id(route.flow, "")[:5]
+        self.any = self.has_letters()  # it may have dead letters
+        self.may_be_cured = False  # some of them may be `curable`
+        self._keeps_trying = False
+        self._additions = 0  # of curable letters, since `curable` last began
+
+    def has_letters(self) -> bool:
+        return next(iter(self._store.bucket.keys(self._prefix)), None) is not None
+
+    def keep_trying(self) -> None:
+        """From now on, mark the letters that a write of another record can cure.  The caller tries those again."""
+        self._keeps_trying, self.may_be_cured = True, self.any
+
+    def curable(self) -> Iterator[str]:
+        """The keys of the records with such a letter."""
+        found, self._additions = False, 0
+        for _, letter in self._store.rows.items(self._prefix):
+            if letter.get("curable") and letter["flow"] == self._flow.name:
+                found = True
+                yield letter["key"]
+        self.may_be_cured = found or self._additions > 0
+
+    def lettered(self) -> list[str]:
+        """The keys of the records with a letter of any kind."""
+        letters = self._store.rows.items(self._prefix) if self.any else ()
+        return [letter["key"] for _, letter in letters if letter["flow"] == self._flow.name]
+
+    def note(self, work: Work, item: Item, result: Result, attempts: int) -> None:
+        """Keep a record's dead letter in step with its last result."""
+        if result is WITHHELD:
+            self.remove(work, item.write.key)
+        elif result.status == "rejected":
+            self._add(work, item, result, attempts)
+        elif result.status == "ok" and self.any:
+            self.remove(work, item.write.key)
+
+    def remove(self, work: Work, key: str) -> None:
+        work.late[state.DEAD_LETTERS + dead_letters.delivery_id(self._flow, key)] = None
+
+    def _add(self, work: Work, item: Item, result: Result, attempts: int) -> None:
+        flow, write, reason = self._flow, item.write, self.scrub(result.reason, item)
+        letter = dead_letters.delivery(work.clock.time(), flow, write.key, key=write.key, correlation=write.correlation)
+        id, payload = letter["id"], None if write.deleted else item.values
+        curable = result.curable and self._keeps_trying
+        if curable:
+            reason += " The hub keeps trying, since a write of another record can cure that."
+            self.may_be_cured, self._additions = True, self._additions + 1
+            known = work.get(state.DEAD_LETTERS + id)
+            if known is not None and (known["reason"], known["payload"]) == (reason, payload):
+                return
+        log.warning("%s: %s:%s is dead letter %s: %s", flow.name, flow.entity, write.key, id, reason)
+        self.any = True
+        letter |= {"reason": reason, "attempts": attempts or 1, "payload": payload, "curable": curable}
+        work.early[state.DEAD_LETTERS + id] = letter
+
+    def scrub(self, message: str, *items: Item) -> str:
+        """A system's message without secrets, and without the personal data of the items, which it may quote."""
+        if self._flow.pii and self._fields.personal:
+            records = load_published(self._store, self._flow.entity, [item.write.key for item in items])
+            for item, record in zip(items, records, strict=True):
+                for values in (item.values, record.values):
+                    for text in _personal_texts(self._fields, values):
+                        message = message.replace(text, "***")
+        return self._config.redact(message)[:2000]
+
+
+def _personal_texts(fields: Fields, values: Snapshot) -> list[str]:
+    """The texts within the personal fields, longest first."""
+    try:
+        pending = list(fields.unseal({name: values[name] for name in fields.personal & values.keys()}).values())
+    except ValueError:
+        return []
+    found = []
+    while pending:
+        value = pending.pop()
+        if isinstance(value, dict | list):
+            pending += value.values() if isinstance(value, dict) else value
+        elif value is not None and len(str(value)) > 1:
+            found.append(str(value))
+    return sorted(found, key=len, reverse=True)

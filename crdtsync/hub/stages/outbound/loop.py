@@ -1,0 +1,236 @@
+"""The delivery loop.  Every outbound flow is run by it, alone or together with the other flows of its database.
+
+Each *turn* finds what is due, and then plans, writes and confirms that piece by piece, until each record is delivered
+or a dead letter.  Only then do the flows' positions advance, so a target that is down loses nothing.
+
+Two strategies vary.  A flow's `DueSource` says what is due, and the loop's `Batches` what is written together.  A turn
+takes only the flows that have *news*, a change or a request, so its cost does not grow with the number of tables.  Now
+and then a *review* looks at all of them.
+
+A turn is divided into *pieces* of keys.  Each attempt to write a piece is a *batch*, which has a *part* for each flow.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing, suppress
+
+from crdtsync.hub.runtime.tasks.feeds import Changes, refresh_seconds
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
+from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.stages.outbound.batches import Batch, Batches, Dues, Piece
+from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted, Postponed
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.boundaries import OPEN
+
+LINGER = 0.02  # s for which the normal tier lets changes gather
+WAITING_REVIEWS = 10  # times as many while a flow waits, or makes its first copy
+
+
+class DeliveryLoop:
+    def __init__(self, worker: Worker, flows: Sequence[Delivery], batches: Batches) -> None:
+        """The `flows` have the same pace.  `worker` runs the loop, and has its connector."""
+        self._context, self._clock, self._worker, self._batches = worker.context, worker.clock, worker, batches
+        self._tiers, self._every = {each.flow.tier for each in flows}, flows[0].flow.every
+        self._review_seconds = refresh_seconds(worker.context.config)
+        self._news = Signal()
+        self._next_review = self._next_batch = 0.0
+        self.active: list[Delivery] = []  # the flows that may write, as of the last review.  They are open
+        self._candidates: Sequence[Delivery] = ()
+        self.turn_began = 0.0
+
+    def run(self, candidates: Callable[[], Sequence[Delivery]]) -> Steps[None]:
+        """Take turns until there are no `candidates`, or one is interrupted.  What is not committed is forgotten."""
+        store, self._next_review, self._next_batch, self.active = self._context.store, 0, 0, []
+        try:
+            with (
+                suppress(Interrupted),
+                closing(Changes(store, state.PAUSED, self._news)) as pauses,
+                closing(Changes(store, OPEN, self._news)) as spans,
+            ):
+                while not self._worker.stopping and (flows := candidates()):
+                    yield from self._give_way()
+                    self._news.clear()
+                    spans.take()
+                    if pauses.take() or flows != self._candidates:
+                        self._candidates, self._next_review = flows, 0
+                    self.turn_began = self._clock.monotonic()
+                    is_busy = yield from self.turn(flows)
+                    if self._worker.state == "paused":
+                        return
+                    yield from [0] if is_busy else self._rest()
+        finally:
+            for delivery in self.active:
+                delivery.close()
+
+    def _give_way(self) -> Steps[None]:
+        if "critical" not in self._tiers:
+            yield from self._worker.yield_to_critical()
+
+    def _rest(self) -> Steps[None]:
+        seconds, next_batch = self._next_review - self._clock.monotonic(), self._next_batch - self._clock.monotonic()
+        if next_batch > 0:  # only an operator's request would make a difference
+            yield min(WAKE / 2, next_batch)
+            seconds = min(seconds, next_batch) - WAKE / 2
+        elif any(each.is_unfinished for each in self.active):
+            seconds = min(seconds, WAKE)
+        yield Wait(self._news, seconds)
+
+    def turn(self, candidates: Sequence[Delivery]) -> Steps[bool]:
+        """Deliver what is due in those of the flows that may write.  Returns whether to go on at once."""
+        if self._clock.monotonic() < self._next_review:
+            return (yield from self._deliver_due(self._with_news))
+        self._review(candidates)
+        return (yield from self._deliver_due(lambda: self._batches.taking_part(self.active, self.active)))
+
+    def _with_news(self) -> Sequence[Delivery]:
+        """The flows of a turn between two reviews.  None, if one of them has to wait now: that calls for a review."""
+        with_news = [each for each in self.active if each.news.is_set or each.is_unfinished]
+        flows = self._batches.taking_part(self.active, with_news)
+        if all(each.may_write() for each in flows):
+            return flows
+        self._next_review = 0
+        return []
+
+    def _review(self, candidates: Sequence[Delivery]) -> None:
+        """Decide which flows may write."""
+        # One read, so that flows which are paused together do not part.
+        pauses = self._context.store.rows.packed(state.PAUSED, [each.flow.name for each in candidates])
+        paused = {each for each, pause in zip(candidates, pauses, strict=True) if pause is not None}
+        surveys = [each.survey() for each in candidates if each not in paused]
+        held = self._batches.waiting(candidates, {each for each in candidates if not each.may_write()}, paused)
+        opened, active = set(self.active), [each for each in candidates if each not in held and each not in paused]
+        for each in opened.difference(active):
+            each.close()
+        self.active = active
+        for each in candidates:
+            each.was_left_out |= each in paused
+            each.worker.show("paused" if each in paused else "waiting" if each in held else "")
+        for each in active:
+            if each not in opened:
+                each.open(self._news)
+        is_waiting = bool(held - paused) or not all(each.first_copy.is_done for each in active)
+        rest = max(self._review_seconds / WAITING_REVIEWS, WAKE / 4) if is_waiting else self._review_seconds
+        self._next_review = self._clock.monotonic() + (rest if all(surveys) else 0)
+
+    def _deliver_due(self, choose: Callable[[], Sequence[Delivery]]) -> Steps[bool]:
+        if not (flows := choose()):
+            return False
+        for delivery in flows:
+            yield from delivery.do_chores()
+        asked, takes_changes = self._clock.time(), self._takes_changes()
+        with self._batches.lock:
+            # Again, since a transaction that was committed meanwhile may concern further flows.
+            if not (flows := flows if len(flows) == len(self.active) else choose()):
+                return False
+            dues = {each: each.begin_turn() for each in flows}
+            renaming, pieces = self._batches.find(dues, takes_changes=takes_changes)
+        self._note_found(dues)
+        for piece in self._batches.before_moves(dues, renaming) if renaming else ():
+            yield from self._deliver(dues, piece)
+        for delivery in renaming:
+            yield from delivery.move_rows(dues[delivery])
+        for delivery in reversed(renaming) if any(each.is_blocked for each in renaming) else ():
+            yield from delivery.move_rows(dues[delivery], clears=True)
+        for piece in self._batches.pieces(dues) if pieces is None else pieces:
+            yield from self._deliver(dues, piece)
+        self._commit(dues, asked)
+        for piece in self._batches.cures(dues):
+            yield from self._attempt(dues, piece, defaultdict(Counter))
+        if takes_changes and "batch" in self._tiers and all(due.is_all for due in dues.values()):
+            self._next_batch = self._clock.monotonic() + self._every
+        if any(due.has_more for due in dues.values()):
+            return True
+        if any(due.keys for due in dues.values()):
+            yield self._linger()
+        return False
+
+    def _takes_changes(self) -> bool:
+        """Otherwise a turn only answers requests."""
+        return self._clock.monotonic() >= self._next_batch
+
+    def _linger(self) -> float:
+        return LINGER if self._tiers == {"normal"} else 0
+
+    def _note_found(self, dues: Dues) -> None:
+        """Other work stands back for the critical flows that have a backlog."""
+        if "critical" in self._tiers and not self._worker.failures and _has_backlog(dues):
+            critical = (each.flow for each in dues if each.flow.tier == "critical")
+            self._context.backpressure.note_behind(flow.name for flow in critical if not flow.rate)
+
+    def _commit(self, dues: Dues, asked: float) -> None:
+        self._batches.advance(dues)
+        for delivery, due in dues.items():
+            delivery.end_turn(due, asked)
+            if delivery.worker.failures:
+                delivery.worker.succeeded()
+        if "critical" in self._tiers and not _has_backlog(dues):
+            self._context.backpressure.note_idle(each.flow.name for each in self.active)
+
+    def _deliver(self, dues: Dues, piece: Piece) -> Steps[None]:
+        """Return once each record is delivered or a dead letter.  Every attempt sends the record as it is then."""
+        attempts: dict[str, Counter[str]] = defaultdict(Counter)
+        while True:
+            piece, delay = yield from self._attempt(dues, piece, attempts)
+            if not piece.keys:
+                return
+            self._stand_by(dues)
+            yield delay
+
+    def _attempt(self, dues: Dues, piece: Piece, attempts: dict[str, Counter[str]]) -> Steps[tuple[Piece, float]]:
+        """Plan, write and confirm.  Returns what to try again, and the seconds to wait before."""
+        if piece.batch is None:
+            yield 0
+            self._go_on(dues)
+            piece.batch = self._batches.batch(dues, attempts)
+        batch = piece.batch
+        yield from self._plan(dues, piece, batch)
+        for part in batch.parts.values():
+            yield from part.delivery.writer.keep_rate(len(part.items))
+        self._write(batch)
+        again, delay = Piece(), 0.0
+        for flow, part in batch.parts.items():
+            if part.items:
+                results = [part.results[item.write.key] for item in part.items]
+                keys, wait = part.delivery.confirm(part.items, results, attempts[flow], part.repeated)
+                if keys:
+                    again.keys[flow], again.forced[flow] = keys, [key for key in keys if key in part.repeated]
+                delay = max(delay, wait)
+        self._batches.note_written(batch)
+        return again, delay
+
+    def _plan(self, dues: Dues, piece: Piece, batch: Batch) -> Steps[None]:
+        while True:
+            try:
+                for flow, keys in piece.forced.items():
+                    batch.parts[flow].add(keys, force=True)
+                for flow, keys in piece.repeats.items():
+                    batch.parts[flow].add(keys, is_repeat=True)
+                for flow, keys in piece.keys.items():
+                    batch.parts[flow].add(keys)
+                return
+            except Postponed as postponed:
+                wait = postponed.wait
+            self._stand_by(dues)
+            yield from wait or [LINGER]
+            self._go_on(dues)
+
+    def _write(self, batch: Batch) -> None:
+        resources = [part.delivery.flow.resource for part in batch.parts.values() if part.items]
+        if resources and self._worker.stand_in is None:  # which leaves it to the joint writer
+            self._worker.before_write(self._worker.connector, resources)
+        batch.write(lambda: self._worker.connector)
+
+    def _stand_by(self, dues: Dues) -> None:
+        """Other work need not stand back while these flows wait."""
+        self._context.backpressure.note_idle(each.flow.name for each in dues)
+
+    def _go_on(self, flows: Iterable[Delivery]) -> None:
+        if self._worker.stopping or any(each.worker.paused or not each.may_write() for each in flows):
+            raise Interrupted
+
+
+def _has_backlog(dues: Dues) -> bool:
+    """Of changes.  Requests do not count."""
+    return any(due.has_more and not due.is_all for due in dues.values())

@@ -1,0 +1,343 @@
+"""Moves a system's rows to the new keys of their records; see `records/places.py`.
+
+A row moves only to a key that is free, and no key takes part twice in one batch.  Each move is stored before it is sent
+and confirmed before either key is used again.  A repeat therefore finds the old key empty, and changes nothing.
+Shifted keys move one after another, and one row of a cycle waits under a spare key.
+
+In a system that the hub reads, a move lasts until the system's events show it, since earlier ones have the old key.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.safety.gate.gate import Gate
+from crdtsync.hub.stages.core.pages import Invalid, Item
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.stages.outbound import spare_keys
+from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, hand_over
+from crdtsync.hub.stages.outbound.one_way import OneWay
+from crdtsync.hub.stages.outbound.two_way import TwoWay
+from crdtsync.hub.stages.outbound.writer import Writer
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.logs import dead_letters
+from crdtsync.hub.store.logs.standbys import await_standby
+from crdtsync.hub.store.records.merged import is_parking_key
+from crdtsync.hub.store.records.places import Move, Places, Refusal
+from crdtsync.hub.store.records.spellings import Spellings
+from crdtsync.hub.store.records.work import Work
+
+KEYS_AT_ONCE = 200  # whose places fit into one batch of the store
+REVIEW_SECONDS = 5.0  # between looks at all places, which also repeat the moves that were refused
+REST_MAX = 300.0
+ECHO_SECONDS = 0.25  # for which a move's echo is awaited before other records are delivered
+ECHO_POLL = 0.002
+SILENCE_SECONDS = 30.0  # then a shop's move needs no webhook any more, and a parked record is a dead letter
+
+
+class Mover:
+    """Of one flow.  Only the flow's loop uses it."""
+
+    def __init__(
+        self, pipeline: Pipeline, route: Route, planner: OneWay | TwoWay, worker: Worker, source: Source
+    ) -> None:
+        self._pipeline, self._route, self._flow, self._planner = pipeline, route, route.flow, planner
+        self.failures, self._worker, self._source, self._clock = planner.failures, worker, source, worker.clock
+        self._writer = Writer(route, Gate(pipeline, worker.context.witnesses, route), planner.failures, worker, source)
+        self._size = min(KEYS_AT_ONCE, route.flow.batch_size)
+        self._agenda: dict[str, None] = {}  # the keys whose places to look at
+        self._review: Iterator[str] | None = None
+        self._next_review = 0.0
+        self._unechoed: set[str] = set()  # the old keys of the moves that were answered
+        self._attempts = Counter[str]()  # by old key
+        self._parked_since: dict[str, float] = {}
+        self._released: set[str] = set()  # the keys of carried rows whose deletion has waited long enough
+        self._postponed: set[str] = set()  # of those whose deletion still waits
+        self.is_blocked = False  # a record needs the key of one of these
+        self.inherited: set[str] = set()  # the keys of new records that have got a carried row
+        self.freed: dict[str, str] = {}  # the keys to deliver, each with its `Place.change`
+
+    def notice(self, keys: list[str], *, force: bool = False) -> None:
+        """Keys that were due while they had a place.  `force` repeats refused moves at once."""
+        if force and keys:
+            self._attempts.clear()
+        self._agenda |= dict.fromkeys(keys)
+
+    def note_carried(self, work: Work, key: str, to: str) -> None:
+        """The database has moved a row along with its parent."""
+        self.notice([key, to])
+        self._released.discard(to)
+        if isinstance(self._planner, OneWay):
+            self._planner.moved(work, key, to)
+
+    def release_deletions(self, below: Sequence[CarriedRows] = ()) -> None:
+        """Let the carried rows of deleted records go, unless some `below` have to go first.
+
+        They wait until all that was due is delivered, since other rows may refer to them until then.
+        """
+        if any(rows.mover._postponed for rows in below):
+            return
+        self.notice(list(self._postponed))
+        self._released |= self._postponed
+        self._postponed, self.is_blocked = set(), False
+
+    def advance(self, below: Sequence[CarriedRows] = ()) -> Steps[bool]:
+        """Make one batch of moves, which carry the rows `below`.  Returns whether there was anything to look at."""
+        places = Places(Work(self._pipeline.state), self._route)
+        if not places.any:
+            self._agenda, self._review, self._unechoed, self._parked_since = {}, None, set(), {}
+            self._released, self._postponed, self.inherited = set(), set(), set()
+            return False
+        if not (keys := self._next_keys(places)):
+            return False
+        with self._pipeline.work() as work:
+            work.atomic, walked = True, set[str]()
+            items = {key: item for key in keys if (item := self._look_at(work, key, walked))}
+        for deleted in (True, False):
+            if batch := {key: item for key, item in items.items() if item.write.deleted == deleted}:
+                yield from self._send(batch, below)
+        return True
+
+    def delivered(self) -> None:
+        """The keys in `freed` are delivered."""
+        while self.freed:
+            with self._pipeline.work() as work:
+                work.atomic = True
+                for _ in range(min(len(self.freed), KEYS_AT_ONCE)):
+                    Places(work, self._route).delivered(*self.freed.popitem())
+
+    def _next_keys(self, places: Places) -> list[str]:
+        echoed = [key for key in self._unechoed if places.get(key).move is None]
+        self._unechoed.difference_update(echoed)
+        self.notice(echoed)
+        if not self._agenda and self._review is None and self._clock.monotonic() > self._next_review:
+            self._review = places.all_keys()
+        if not self._agenda and self._review is not None:
+            self.notice(list(itertools.islice(self._review, self._size)))
+            if not self._agenda:
+                self._review, self._next_review = None, self._clock.monotonic() + REVIEW_SECONDS
+        keys = list(itertools.islice(self._agenda, self._size))
+        for key in keys:
+            del self._agenda[key]
+        return keys
+
+    # -- plan
+
+    def _look_at(self, work: Work, key: str, walked: set[str]) -> Item | None:
+        """The write for the system's row under a key, if that can move now."""
+        places = Places(work, self._route)
+        place = places.get(key)
+        if place.location and not place.is_taken:
+            self.notice([place.location])
+        if not place.is_moving and place.change:
+            self.freed[key] = place.change
+        if place.move is not None:
+            return self._repeat(work, key, place.move)
+        if hand_over(work, self._route, key):
+            self.notice([key, *place.records])
+            self.inherited.add(key)
+            return None
+        if place.refusal is not None and self._clock.time() < place.refusal.time + self._rest(key):
+            return None
+        if not place.doomed and len(place.records) != 1:
+            return None
+        record_key = "" if place.doomed else place.records[0]
+        if is_parking_key(record_key):
+            self._wait_for_parked(work, key, record_key)
+            return None
+        to = "" if place.doomed or self._is_deleted(work, record_key) else record_key
+        if not to and place.carried and key not in self._released:
+            self._postponed.add(key)
+            self.is_blocked |= work.record(self._flow.entity, key).merged.exists
+            return None
+        if to and places.get(to).is_taken and not (to := self._way_round(work, key, walked)):
+            return None
+        if isinstance(self._planner, OneWay) and not self._planner.may_have(key):
+            self._finish(work, key, to)
+            return None
+        places.start_move(key, to)
+        return self._item(work, key, to)
+
+    def _rest(self, key: str) -> float:
+        """Seconds after a refusal until the next attempt."""
+        return min(REVIEW_SECONDS * self._attempts[key], REST_MAX)
+
+    def _repeat(self, work: Work, key: str, move: Move) -> Item | None:
+        if not move.answered:
+            return self._item(work, key, move.to)
+        patience = SILENCE_SECONDS if self._route.rules.history else ECHO_SECONDS
+        if self._clock.time() > move.answered + patience and self._source.has_read_until(move.answered):
+            self._finish(work, key, move.to)  # there was no row, or the event was lost
+        else:
+            self._unechoed.add(key)
+        return None
+
+    def _is_deleted(self, work: Work, key: str) -> bool:
+        merged = work.record(self._flow.entity, key).merged
+        is_gone = not merged.exists or (merged.withdrawn and not self._route.two_way)
+        return merged.erased or (is_gone and self._flow.deletes)
+
+    def _way_round(self, work: Work, start: str, walked: set[str]) -> str:
+        """Follow the rows that are in each other's way.  Returns a spare key if they form a cycle."""
+        places, key = Places(work, self._route), start
+        if start in walked:
+            return ""
+        while key not in walked:
+            walked.add(key)
+            place = places.get(key)
+            if place.move or len(place.records) != 1 or (key != start and place.refusal):
+                return ""
+            if not places.get(place.records[0]).is_taken or self._is_deleted(work, place.records[0]):
+                walked.discard(key)
+                self.notice([key])
+                return ""
+            key = place.records[0]
+        if key != start:
+            return ""
+        wanted, composite = places.get(start).records[0], len(self._flow.key_paths) > 1
+        spare = spare_keys.spare_key(start, wanted, self._attempts[start], self._clock.random, composite=composite)
+        is_free = work.entity(self._flow.entity).row(spare) is None and not places.is_moving(spare)
+        if is_free and len(spare.encode()) <= state.KEY_BYTES_MAX:
+            return spare
+        self._attempts[start] += 1  # all keys of this kind may be taken
+        return ""
+
+    def _wait_for_parked(self, work: Work, key: str, record_key: str) -> None:
+        moved = work.record(self._flow.entity, record_key).merged.moved
+        since = self._parked_since.setdefault(record_key, self._clock.monotonic())
+        if moved is not None and self._clock.monotonic() > since + SILENCE_SECONDS:
+            self._attempts[key] = 1
+            reason = (
+                f"A system has given the key {moved.key!r} to a second row, and the first has no new key yet. "
+                "Give one of the two rows another key there, or delete it."
+            )
+            self._refuse(work, key, Item(Write(moved.key, {}, {}, {}), {}), reason)
+
+    def _item(self, work: Work, key: str, to: str) -> Item:
+        """The `Write.key` of a move is that of the row's record, which is not `to` on the way to a spare key."""
+        mapper, records = self._route.mapper, Places(work, self._route).records_at(key)
+        record = work.record(self._flow.entity, records[0] if records else key)
+        merged, id = record.merged, state.digest(self._flow.name, key, to, record.merged.version)
+        write = Write(record.key if to else key, {}, {}, {}, not to, bool(records) and merged.erased and not to, id=id)
+        write.version, write.time, write.correlation = merged.version, merged.time, merged.correlation
+        if records and self._route.two_way:
+            write.ref = work.link(record, self._route.link_prefix).ref
+        try:
+            present = mapper.key_data(Spellings(work, self._route).of(key))
+            write.key_data, write.previous = (mapper.key_data(to), present) if to else (present, None)
+        except Invalid as error:
+            return Item(write, {}, error=str(error))
+        return Item(write, {})
+
+    # -- write
+
+    def _send(self, batch: dict[str, Item], below: Sequence[CarriedRows]) -> Steps[None]:
+        """`batch` is by the rows' present keys."""
+        self.notice(list(batch))  # to repeat them if the write fails, and to go on from the keys that it frees
+        yield from self._writer.keep_rate(len(batch))
+        places = Places(Work(self._pipeline.state), self._route)
+        new_keys = {key: move.to for key in batch if (move := places.get(key).move) and move.to} if below else {}
+        carried = [(rows, rows.expect(self._flow.entity, new_keys)) for rows in below]
+        self._pipeline.state.node.sync()  # the moves, and the end of those that have freed their keys
+        if not self._pipeline.layouts.standing.alone and self._pipeline.config.partition is None:
+            # A successor that knew nothing of these moves would take the rows for those of other records.
+            store, system = self._pipeline.state, self._pipeline.config.systems[self._flow.system]
+            yield from await_standby(store, system, store.bucket.token(), lambda: self._worker.stopping)
+        results = self._writer.send(list(batch.values()))  # if it fails, the moves stay stored and are repeated
+        self._worker.succeeded()
+        with self._pipeline.work() as work:
+            work.atomic = True
+            for (key, item), result in zip(batch.items(), results, strict=True):
+                self._confirm(work, key, item, result)
+        done = {key: result for key, result in zip(batch, results, strict=True) if result.status == "ok"}
+        for rows, expected in carried:
+            rows.confirm(expected, {key: to for key, to in new_keys.items() if key in done})
+        if self._route.two_way and self._route.rules.history:  # such a system may never report the hub's own write
+            moved = [result.event for key, result in done.items() if batch[key].write.previous and result.event]
+            self._source.take_fetched(self._flow, moved)
+        elif self._route.two_way:
+            yield from self._await_echoes(list(done))
+        if delay := max(result.retry_after or self._flow.backoff * (result.status == "retry") for result in results):
+            yield delay
+
+    def _await_echoes(self, keys: list[str]) -> Steps[None]:
+        deadline = self._clock.monotonic() + ECHO_SECONDS
+        while keys and self._clock.monotonic() < deadline and not self._worker.stopping:
+            if Places(Work(self._pipeline.state), self._route).get(keys[-1]).move is None:
+                keys.pop()
+            else:
+                yield ECHO_POLL
+
+    # -- confirm
+
+    def _confirm(self, work: Work, key: str, item: Item, result: Result) -> None:
+        places = Places(work, self._route)
+        move = places.get(key).move
+        if move is None:  # its echo has come already, or the system has changed the row itself
+            self.notice([item.write.key])
+        elif result.status != "ok":
+            self._failed(work, key, item, move, result)
+        elif self._will_be_reported(work, key, move, result):
+            event = result.event if move.to else None
+            version = None if event is None else event.time if event.version is None else event.version
+            places.put(key, replace(places.without_refusal(key), move=Move(move.to, self._clock.time(), version)))
+            if event is not None:
+                Spellings(work, self._route).learn_from(move.to, event)
+            self.notice([move.to] if move.to else [])
+        else:
+            self._finish(work, key, move.to)
+
+    def _will_be_reported(self, work: Work, key: str, move: Move, result: Result) -> bool:
+        """Whether the system's events will show the move, or why there was no row to move."""
+        if not self._route.two_way or (not move.to and self._route.rules.history):
+            return False
+        records = [work.record(self._flow.entity, each) for each in Places(work, self._route).records_at(key)]
+        was_seen = any(work.link(record, self._route.link_prefix).known.get(EXISTS) for record in records)
+        return not move.to or result.event is not None or was_seen
+
+    def _finish(self, work: Work, key: str, to: str) -> None:
+        places = Places(work, self._route)
+        self.notice([key, *places.records_at(key)])
+        places.finish_move(key, to)
+        self._attempts.pop(key, None)
+        if isinstance(self._planner, OneWay):
+            self._planner.moved(work, key, to)
+
+    def _failed(self, work: Work, key: str, item: Item, move: Move, result: Result) -> None:
+        self._attempts[key] += 1
+        if result.status != "rejected" and self._attempts[key] < self._flow.attempts:
+            return
+        Places(work, self._route).abandon_move(key)
+        self.notice([move.to] if move.to else [])
+        is_spare = move.to not in ("", item.write.key)
+        if is_spare and self._attempts[key] < spare_keys.ATTEMPTS:
+            return
+        if not move.to:
+            failure = f"The row {key!r} of a deleted record cannot be removed"
+        elif is_spare:
+            failure = f"The row {key!r} changes keys with others, and cannot wait under a spare key"
+        else:
+            failure = f"The row {key!r} cannot get its new key {move.to!r}"
+        advice = "It is tried again, and until then the record is not updated there."
+        self._refuse(work, key, item, f"{failure}: {result.reason} {advice}")
+
+    def _refuse(self, work: Work, key: str, item: Item, reason: str) -> None:
+        places, letter = Places(work, self._route), dead_letters.delivery_id(self._flow, item.write.key)
+        place = places.get(key)
+        is_known = place.refusal is not None and (place.refusal.letter, place.refusal.reason) == (letter, reason)
+        if not is_known or work.get(state.DEAD_LETTERS + letter) is None:
+            if place.refusal is not None and place.refusal.letter != letter:
+                places.without_refusal(key)
+            self.failures.note(work, item, Result("rejected", reason), self._attempts[key])
+            self._pipeline.stats.count(self._flow.name, "out", "dead")
+        places.put(key, replace(place, refusal=Refusal(letter, reason, self._clock.time())))

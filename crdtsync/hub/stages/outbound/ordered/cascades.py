@@ -1,0 +1,155 @@
+"""Holds back the deletions whose cascade would reach rows that are to stay.
+
+A source has moved a row to another parent, and has deleted the old one.  Until the target has that move, its
+`ON DELETE CASCADE` would take the row and all below it, and a two-way flow would carry the loss back to the source.
+
+The move may be unwritten, because its flow is behind or the target has refused it.  Or a gap or a restore hides it
+from the hub until the child's table has been verified.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property
+
+from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.whole_rows import WholeRow
+from crdtsync.hub.stages.core.pages import Invalid, Item
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.outbound.batches import Part
+from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.ordered.tables import Reference, Tables, texts_of
+from crdtsync.hub.store.links.edit import fields_of
+from crdtsync.hub.store.logs import verifications
+
+Parts = Mapping[str, Part]  # of a transaction so far, by flow
+
+
+class Cascades:
+    def __init__(self, pipeline: Pipeline, tables: Tables, deliveries: Sequence[Delivery]) -> None:
+        """`deliveries` are all flows into the database."""
+        self._pipeline, self._tables, self._system = pipeline, tables, deliveries
+
+    @cached_property
+    def _deliveries(self) -> dict[str, Delivery]:
+        return {each.flow.name: each for each in self._system}
+
+    def held(self, flow: str, items: Sequence[Item], parts: Parts) -> dict[str, Result]:
+        """By key, the refusals of those deletions among the items that have to wait.  An erasure never waits."""
+        children = self._tables[flow].cascades
+        deletions = [item.write for item in items if item.write.deleted and not item.write.erase] if children else []
+        held: dict[str, Result] = {}
+        for name, reference in children if deletions else ():
+            child = self._deliveries[name]
+            if _is_behind(child, self._deliveries[flow], takes_part=name in parts):
+                refusal = _refusal(f"rows of {name}, which is paused or failing. Resume or repair that flow")
+                return {write.key: refusal for write in deletions}
+            going = {write.key for write in deletions} if name == flow else set()
+            results = parts[name].results if name in parts else {}
+            if unwritten := [key for key in _unwritten(child, results) if key not in going]:
+                held |= self._referred_to(flow, deletions, child, reference, unwritten)
+        if deletions:
+            held |= self._in_doubt(flow, deletions, parts)
+        newly_held = list(held)
+        while newly_held:  # in a table that refers to itself, they keep their own parents
+            deletions, found = [write for write in deletions if write.key not in held], dict[str, Result]()
+            for reference in (reference for name, reference in children if name == flow):
+                found |= self._referred_to(flow, deletions, self._deliveries[flow], reference, newly_held)
+            held, newly_held = held | found, list(found)
+        return held
+
+    def _in_doubt(self, flow: str, deletions: list[Write], parts: Parts) -> dict[str, Result]:
+        """The deletions that would still reach rows, although the target may lack moves of those."""
+        parent = self._deliveries[flow]
+        if unverified := next(filter(None, (self._unverified(each, parts) for each in self._reached(flow))), ""):
+            reached = f"rows that wait for the verification of {unverified}"
+        elif uncopied := [each for each in self._reached(flow) if each.route.two_way and not each.first_copy.is_done]:
+            reached = f"rows that wait for the first copy of {uncopied[0].flow.name}"
+        else:  # a write that is repeated sends the record as it is now, without the other changes since the turn began
+            reached = "rows whose changes have yet to be written"
+            deletions = [
+                each for each in deletions if parent.route.two_way and each.version / 1e6 > parts[flow].due.began
+            ]
+        rows = zip(deletions, _look_up(parent, deletions), strict=False)
+        return {write.key: _refusal(reached) for write, row in rows if row is not None and any(row.cascade.values())}
+
+    def _reached(self, flow: str) -> list[Delivery]:
+        """By the cascades of its deletions, at any depth."""
+        names = [flow]
+        for name in names:  # which grows
+            names += dict.fromkeys(child for child, _ in self._tables[name].cascades if child not in names)
+        is_own_child = any(child == flow for name in names for child, _ in self._tables[name].cascades)
+        return [self._deliveries[name] for name in names[0 if is_own_child else 1 :]]
+
+    def _unverified(self, child: Delivery, parts: Parts) -> str:
+        """A flow whose gap may hide changes of the child's rows, or has hidden some that are not written yet."""
+        pipeline, part = self._pipeline, parts.get(child.flow.name)
+        written_until = part.due.began if part is not None and part.due.is_all else child.delivered_until
+        for flow in pipeline.config.flows_about(child.flow.entity):
+            if (flow.inbound and not flow.dry_run) or flow.name == child.flow.name:
+                gap = verifications.open_gap(pipeline.state, flow.name)
+                report = verifications.load_report(pipeline.state, flow.name, pipeline.routes[flow.name].fingerprint)
+                if (gap is not None and gap.hides_edits) or (report is not None and report.recovered > written_until):
+                    return flow.name
+        return ""
+
+    def _referred_to(
+        self, flow: str, deletions: list[Write], child: Delivery, reference: Reference, keys: list[str]
+    ) -> Iterator[tuple[str, Result]]:
+        """The deletions of the rows to which these of the child still refer in the target."""
+        referrers = {texts_of(row, reference.columns): row.key for row in _known_rows(self._pipeline, child, keys)}
+        referrers.pop(None, None)
+        if not referrers:
+            return
+        is_by_key = all(name in write.key_data for write in deletions[:1] for name in reference.referenced)
+        parent, deleted = self._deliveries[flow], [write.key for write in deletions]
+        for row in deletions if is_by_key else _known_rows(self._pipeline, parent, deleted):
+            if (key := referrers.get(texts_of(row, reference.referenced))) is not None:
+                yield row.key, _refusal(f"{child.flow.entity}:{key}, which has a dead letter. Correct that first")
+
+
+def _is_behind(child: Delivery, parent: Delivery, *, takes_part: bool) -> bool:
+    """Whether the child's table may lack earlier changes.  Flows that catch up together keep their order."""
+    if not child.first_copy.is_done:
+        return False
+    if takes_part:
+        return child.was_left_out and not parent.was_left_out
+    return child.was_left_out or child.worker.paused
+
+
+def _unwritten(child: Delivery, results: Mapping[str, Result]) -> list[str]:
+    """The records whose last write has failed."""
+    failed = [key for key, result in results.items() if result.status != "ok"]
+    return failed + [key for key in child.failures.lettered() if key not in results]
+
+
+def _refusal(reached: str) -> Result:
+    return Result("rejected", f"Through a foreign key, the deletion would change {reached}.", curable=True)
+
+
+def _look_up(delivery: Delivery, writes: list[Write]) -> list[WholeRow | None]:
+    """Empty if the connector cannot tell."""
+    with suppress(NotImplementedError):
+        return [row for some in chunks(writes) for row in delivery.worker.connector.look_up(delivery.flow, some)]
+    return []
+
+
+def _known_rows(pipeline: Pipeline, delivery: Delivery, keys: Sequence[str]) -> list[Write]:
+    """Those of the records that a flow's table has, as it has them.  Only a two-way flow remembers that."""
+    mapper, rows = delivery.route.mapper, []
+    if not delivery.route.two_way:
+        for key in keys:
+            with suppress(Invalid):
+                rows.append(Write(key, mapper.key_data(key), {}, {}))
+        found = zip(rows, _look_up(delivery, rows), strict=False)
+        return [Write(write.key, write.key_data, row.data, {}) for write, row in found if row is not None]
+    with pipeline.work() as work:
+        records = work.records(delivery.flow.entity, list(keys))
+        links = {record.key: work.link(record, delivery.route.link_prefix) for record in records}
+        known = {key: fields_of(link.known | link.pending) for key, link in links.items() if link.exists}
+    for key, values in known.items():
+        with suppress(Invalid):
+            rows.append(Write(key, mapper.key_data(key), mapper.shape(mapper.select(values)), {}))
+    return rows

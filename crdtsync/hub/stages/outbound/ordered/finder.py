@@ -1,0 +1,132 @@
+"""Finds the changes that a group's flows deliver in a turn.
+
+One-way flows take a window of the change log.  Two-way flows write differences from the present, so they take all that
+is due at a moment at which no source is inside a transaction.
+
+A flow that has been left out, or makes its first copy, can be far behind the others.  In one window with them, its old
+changes would hold up their new ones.  So such flows have a window of their own until they have caught up.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import defaultdict
+from collections.abc import Mapping
+
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.outbound.batches import Dues, Piece, batches_of
+from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.dues import Due, DueRecords
+from crdtsync.hub.stages.outbound.ordered.rewinding import Creations, Rewinder
+from crdtsync.hub.stages.outbound.ordered.window import CHANGES_MIN, RECORDS_MAX, Window
+from crdtsync.hub.stages.outbound.weights import weight
+from crdtsync.hub.store.logs.cursors import Ends
+from crdtsync.hub.store.state import Rows
+
+OPEN_SECONDS = 30.0  # for which the rest of a source's transaction is awaited
+BYTES_MAX = 64 << 20  # of the records in one transaction
+
+
+class Finder:
+    """Use it under the pipeline's lock."""
+
+    def __init__(self, pipeline: Pipeline) -> None:
+        self._pipeline = pipeline
+        self.takes_all = False  # of a backlog, as far as one transaction can
+        self._ends: dict[str, Ends] = {}  # of the change log, by entity
+        self._open_spans: dict[str, float] = {}  # that are still awaited, by entity
+        self._open_since: dict[float, float] = {}  # by when a span began, since when it is known to be open
+        self._was_whole_at = pipeline.clock.monotonic()  # when no span was open
+        self._behind: set[Delivery] = set()
+        self._creations: dict[Delivery, Creations] = defaultdict(set)  # while it has a backlog
+
+    @property
+    def needs_all(self) -> bool:
+        """Whether the next turn has to have all flows, to tell which of them are behind the others."""
+        return bool(self._behind)
+
+    def find(self, dues: Dues) -> None:
+        """Fill in the changes that are due."""
+        self._look(dues)
+        logged = {each: due for each, due in dues.items() if each.dues.cursor is not None}
+        self._behind |= {each for each in logged if each.is_new or not each.first_copy.is_done}
+        if self._behind >= logged.keys():
+            self._behind.clear()
+        self._take_window({each: due for each, due in logged.items() if each not in self._behind})
+        if not self._take_window({each: due for each, due in logged.items() if each in self._behind}):
+            self._behind.clear()
+        room = RECORDS_MAX
+        for each, due in dues.items():
+            if each not in logged and not self._awaits_span(each):
+                each.dues.take_changes(due, room if each.first_copy.is_done else min(room, CHANGES_MIN))
+                room -= len(due.keys)
+
+    def stay(self, dues: Dues) -> None:
+        """Take no changes, so that requests get the state that the flows have delivered last."""
+        self._look(dues)
+        self._share_out({delivery: due for delivery, due in dues.items() if delivery.dues.cursor is not None}, 0)
+
+    def _look(self, dues: Dues) -> None:
+        """Read the ends of the log and the open spans, as of one moment."""
+        log, entities = self._pipeline.change_log, {delivery.flow.entity for delivery in dues}
+        logged = {delivery.flow.entity for delivery in dues if delivery.dues.cursor is not None}
+        while True:  # the lock does not hold back what other nodes write
+            self._ends = {entity: log.ends(entity) for entity in logged}
+            spans = self._pipeline.boundaries.open_spans(entities)
+            if self._pipeline.layouts.standing.alone or all(log.ends(each) == self._ends[each] for each in logged):
+                break
+        now = self._pipeline.clock.monotonic()
+        since = self._open_since = {began: self._open_since.get(began, now) for began in spans.values()}
+        self._open_spans = {entity: began for entity, began in spans.items() if now < since[began] + OPEN_SECONDS}
+        if not self._open_spans:
+            self._was_whole_at = now
+
+    def _take_window(self, dues: Dues) -> bool:
+        """Returns whether more changes are waiting."""
+        if not dues:
+            return False
+        window = self._share_out(dues, sys.maxsize if self.takes_all else None)
+        while window.spans > 1 and len(pieces_of(self._pipeline.state.rows, dues)) > 1:
+            window = self._share_out(dues, max(window.changes // 4, 1))
+        for each, due in dues.items():
+            due.has_more |= window.is_full
+            if window.has_lost_its_place(each.flow.name) and isinstance(each.dues, DueRecords):
+                each.dues.leave_windows()
+                due.keys, due.share, due.rewinder, due.created, due.has_more = [], None, None, frozenset(), True
+        return window.is_full
+
+    def _share_out(self, dues: Mapping[Delivery, Due], changes_max: int | None) -> Window:
+        cursors = {delivery.flow.name: delivery.dues.cursor for delivery in dues if delivery.dues.cursor is not None}
+        window = Window(self._pipeline.change_log, cursors, self._ends, self._open_spans, changes_max)
+        for delivery, due in dues.items():
+            share = due.share = window.shares[delivery.flow.name]
+            due.keys, due.is_all = list(share.versions), not share.unread
+            if not share.unread:
+                self._creations.pop(delivery, None)
+            pipeline, creations = self._pipeline, self._creations[delivery]
+            due.rewinder = Rewinder(pipeline.state, pipeline.change_log, share, creations, is_local=pipeline.merging)
+            if delivery.flow.creates and delivery.flow.deletes:  # a flow that deletes nothing leaves old rows
+                due.created = share.created
+        return window
+
+    def _awaits_span(self, delivery: Delivery) -> bool:
+        """A two-way flow must also get its turn beside sources that are always inside some transaction."""
+        if not (delivery.route.two_way and delivery.flow.entity in self._open_spans):
+            return False
+        return self._pipeline.clock.monotonic() < self._was_whole_at + OPEN_SECONDS
+
+
+def pieces_of(rows: Rows, dues: Dues) -> list[Piece]:
+    """One for each transaction.  That is one in all, unless the records are too large or the flow has a rate."""
+    pieces: list[Piece] = []
+    total = 0
+    for delivery, due in dues.items():
+        for keys, is_forced in batches_of(delivery, due):
+            size = weight(rows, delivery.flow.entity, keys)
+            if not pieces or delivery.flow.rate or total + size > BYTES_MAX:
+                pieces.append(Piece())
+                total = 0
+            by_flow = pieces[-1].forced if is_forced else pieces[-1].keys
+            by_flow.setdefault(delivery.flow.name, []).extend(keys)
+            total += size
+    return pieces

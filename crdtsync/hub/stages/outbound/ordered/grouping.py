@@ -1,0 +1,219 @@
+"""The strategy for a database: its flows are written together, parents first, in one transaction if that can be."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence, Set
+
+from crdtsync.hub.config.partitions import related_tables
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Batches, Dues, Piece
+from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
+from crdtsync.hub.stages.outbound.ordered.finder import Finder, pieces_of
+from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
+from crdtsync.hub.stages.outbound.ordered.retries import Retries
+from crdtsync.hub.stages.outbound.ordered.tables import Tables, first_copy_awaited_by
+from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
+from crdtsync.hub.store import state
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.stored import read_published
+from crdtsync.hub.store.records.work import Work
+
+log = logging.getLogger("crdtsync.hub")
+
+CATALOGUE_SECONDS = 60.0  # after which a write has the catalogue read again
+DOUBTED_SECONDS = 2.0  # the same for a write that is refused
+
+
+class Grouping(Batches):
+    def __init__(self, pipeline: Pipeline, worker: Worker, system: Sequence[Delivery], compounds: Compounds) -> None:
+        """`worker` runs the loop, and `system` has all flows into the database."""
+        super().__init__()
+        self._pipeline, self._rows, self.lock = pipeline, pipeline.state.rows, pipeline.lock
+        self._clock, self._worker, self._system, self._compounds = pipeline.clock, worker, system, compounds
+        self.finder, self._retries = Finder(pipeline), Retries(pipeline.clock)
+        self._tables: Tables | None = None
+        self._tables_read_at, self._schema_changes = 0.0, 0
+        self._awaited: dict[Delivery, str] = {}  # the flow whose first copy each waits for
+
+    def _read_tables(self) -> Tables:
+        changes = self._worker.context.schema_changes[self._worker.system]
+        if self._tables is None or changes != self._schema_changes:
+            config, connector = self._pipeline.config, self._worker.connector
+            if config.file and (tie := next(related_tables(config.file, connector), None)):
+                raise Unavailable(tie.message)
+            self._tables = Tables(config, [each.flow for each in self._system], connector)
+            self._tables_read_at, self._schema_changes = self._clock.monotonic(), changes
+        return self._tables
+
+    # -- who takes part
+
+    def waiting(self, flows: Sequence[Delivery], held: Set[Delivery], paused: Set[Delivery]) -> set[Delivery]:
+        waiting = set(held) if len(held) == len(flows) else self._with_relatives(flows, held, paused)
+        active = [each for each in flows if each not in waiting and each not in paused]
+        waiting |= self._waiting_for_parents(active, waiting | paused)
+        return waiting | self._waiting_for_their_wholes(waiting - paused).intersection(active)
+
+    def _with_relatives(self, flows: Sequence[Delivery], held: Set[Delivery], paused: Set[Delivery]) -> set[Delivery]:
+        """The flows that have to read first, and those whose rows would be refused without theirs."""
+        still = {each for each in held if not each.may_write()}  # the reason may have ended between two of them
+        briefly = [each.flow.name for each in still if each.first_copy.is_done and each not in paused]
+        relatives = self._read_tables().relatives(briefly) if briefly else set()
+        return still | {each for each in flows if each.flow.name in relatives}
+
+    def _waiting_for_parents(self, active: list[Delivery], resting: Set[Delivery]) -> set[Delivery]:
+        uncopied = {each.flow.name: each for each in self._system if not each.first_copy.is_done}
+        ready = {flow for flow, each in uncopied.items() if each.first_copy.is_read() and each not in resting}
+        before, self._awaited = self._awaited, {}
+        for each in (each for each in active if each.flow.name in uncopied):
+            flow, tables = each.flow.name, self._read_tables()
+            # The first copies of a whole and of its parts go together.
+            others = {name for name in tables[flow].ancestors if name in uncopied}
+            others -= {name for name in others if self._is_part_of(each, uncopied[name])}
+            if awaited := first_copy_awaited_by(flow, tables, others, ready):
+                self._awaited[each] = awaited
+                if each not in before:
+                    log.info("%s waits for the first copy of %s, whose table it refers to", flow, awaited)
+        return set(self._awaited)
+
+    def _is_part_of(self, part: Delivery, whole: Delivery) -> bool:
+        return part.flow.entity in self._compounds.parts_of(whole.flow.entity)
+
+    def _waiting_for_their_wholes(self, held: Set[Delivery]) -> set[Delivery]:
+        """An order's first copy waits with that of its lines, and the other way round."""
+        uncopied = [each for each in self._system if not each.first_copy.is_done]
+        wholes = {
+            whole
+            for whole in uncopied
+            if self._compounds.parts_of(whole.flow.entity)
+            for part in held
+            if whole is part or (self._is_part_of(part, whole) and not self._waits_on(part, whole))
+        }
+        return wholes | {part for part in uncopied if any(self._is_part_of(part, whole) for whole in wholes)}
+
+    def _waits_on(self, delivery: Delivery, other: Delivery) -> bool:
+        """Whether the first copy that it waits for waits for the other's in turn."""
+        return delivery in self._awaited and other.flow.name in self._read_tables()[self._awaited[delivery]].ancestors
+
+    def taking_part(self, active: Sequence[Delivery], with_news: Sequence[Delivery]) -> Sequence[Delivery]:
+        """A transaction may need rows of the tables that it refers to, and has to mind those that it cascades to."""
+        if not with_news:
+            return []
+        tables, flows = self._read_tables(), list(active)
+        if len(with_news) < len(active) and not self.finder.needs_all:
+            names = {name for each in with_news for name in tables.neighbours(each.flow.name)}
+            entities = (each.flow.entity for each in active if each.flow.name in names)
+            parts = set[str]().union(*map(self._compounds.parts_of, entities))
+            # Another node's changes can arrive at any moment, and a window must not have only a part of them.
+            is_exposed = not self._pipeline.layouts.standing.alone
+            flows = [
+                each
+                for each in active
+                if each.flow.name in names or each.flow.entity in parts or (is_exposed and each.dues.cursor)
+            ]
+        return sorted(flows, key=lambda each: tables.place[each.flow.name])
+
+    # -- delivering
+
+    def find(self, dues: Dues, *, takes_changes: bool) -> tuple[list[Delivery], list[Piece] | None]:
+        if takes_changes:
+            self.finder.find(dues)
+        else:
+            self.finder.stay(dues)
+        for each, due in dues.items():
+            if due.created and self._is_written_ahead(each):
+                due.created = frozenset()  # the gate would take such a row for another's, if a trigger has changed it
+        if renaming := [each for each, due in dues.items() if each.notice_renames(due)]:
+            return self._with_carried(dues, set(renaming)), None
+        pieces = list(self.pieces(dues))
+        if len(pieces) == 1:
+            self._begin(dues, pieces[0])
+        return [], pieces
+
+    def _is_written_ahead(self, delivery: Delivery) -> bool:
+        """Whether its rows may be written before their creations are due: as parents, in the first copy of a cycle."""
+        flow = delivery.flow.name
+        return not delivery.first_copy.is_done and flow in self._read_tables()[flow].ancestors
+
+    def _with_carried(self, dues: Dues, renaming: set[Delivery]) -> list[Delivery]:
+        """Note which rows these flows' moves carry along, also in flows that are paused.  Returns all that move."""
+        tables = self._read_tables()
+        for parent, due in dues.items():
+            holders = tables.key_holders(parent.flow.name) if parent in renaming else {}
+            for each in self._system if holders else ():
+                if each.flow.name in holders and (rows := each.carried_rows(holders[each.flow.name])):
+                    due.carried.append(rows)
+                    renaming.add(each)
+        return [each for each in dues if each in renaming]
+
+    def _begin(self, dues: Dues, piece: Piece) -> None:
+        """Read the records while the lock still holds them as they were when they were found due."""
+        piece.batch = self.batch(dues, defaultdict(Counter))
+        for flow, part in piece.batch.parts.items():
+            if part.delivery.plans_at_once:
+                part.add(piece.forced.pop(flow, []), force=True)
+                part.add(piece.keys.pop(flow, []))
+            elif part.due.rewinder is not None and flow in piece.keys:
+                part.due.rewinder.load(piece.keys[flow])
+
+    def before_moves(self, dues: Dues, renaming: Sequence[Delivery]) -> Iterator[Piece]:
+        piece = MovingParents(self._pipeline.state, self._read_tables(), self._system).take_deletions(dues, renaming)
+        return iter([piece] if piece.keys else [])
+
+    def pieces(self, dues: Dues) -> Iterator[Piece]:
+        return iter(pieces_of(self._rows, dues))
+
+    def batch(self, dues: Dues, attempts: Attempts) -> Transaction:
+        cascades = Cascades(self._pipeline, tables := self._read_tables(), self._system)
+        parents = MovingParents(self._pipeline.state, tables, self._system)
+        return Transaction(dues, attempts, tables, cascades, parents, self._compounds, self._clock)
+
+    def note_written(self, batch: Batch) -> None:
+        statuses = {result.status for part in batch.parts.values() for result in part.results.values()}
+        if "ok" in statuses:
+            self._retries.notice_write()
+        kept_for = DOUBTED_SECONDS if statuses - {"ok"} else CATALOGUE_SECONDS
+        if self._clock.monotonic() > self._tables_read_at + kept_for:
+            self._tables = None
+
+    def advance(self, dues: Dues) -> None:
+        """All cursors of a window move in one batch of the store."""
+        store = self._pipeline.state
+        if advanced := {each: due.share.cursor for each, due in dues.items() if due.share and due.share.pages}:
+            with store.bucket.batch():
+                for each, cursor in advanced.items():
+                    each.dues.cursor, cursor.committed = cursor, self._clock.time()
+                    store.rows.put(state.CURSORS + each.flow.name, cursor)
+
+    def cures(self, dues: Dues) -> Iterator[Piece]:
+        """A batch of the dead letters that may be cured by now."""
+        if not (waiting := self._retries.take(list(dues))):
+            return
+        began, piece, has_cured = self._clock.monotonic(), Piece(), False
+        for each, keys in waiting.items():
+            (piece.forced if each.route.two_way else piece.repeats)[each.flow.name] = keys
+        yield piece
+        assert piece.batch is not None
+        for each, keys in waiting.items():
+            results = piece.batch.parts[each.flow.name].results
+            self._forget_letters(each, [key for key in keys if key not in results])
+            has_cured |= any(results[key].status == "ok" for key in keys if key in results)
+        self._retries.tried(self._clock.monotonic() - began, has_cured=has_cured)
+        dues[next(iter(waiting))].has_more |= self._retries.is_busy
+
+    def _forget_letters(self, delivery: Delivery, keys: list[str]) -> None:
+        """Remove the dead letters of records that need no write any more.
+
+        One that awaits a rename keeps its letter.  So does a two-way record that another node may have yet to merge.
+        """
+        if delivery.route.two_way and not self._pipeline.merging:
+            rows = self._rows.packed(state.merged_prefix(delivery.flow.entity), keys)
+            keys = [key for key, row in zip(keys, rows, strict=True) if not read_published(row).exists]
+        work = Work(self._pipeline.state)
+        for key in Places(work, delivery.route).writable(keys)[0]:
+            delivery.failures.remove(work, key)
+        self._pipeline.committer.commit(work)

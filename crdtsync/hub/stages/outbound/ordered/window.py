@@ -1,0 +1,103 @@
+"""The next part of the change log for several flows, which ends between two transactions of their sources.
+
+The same cursors never give a shorter window later on.  So a window that is repeated after a crash covers all that the
+first attempt may have committed.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from crdtsync.hub.store.logs.change_log import ChangeLog, LogPage
+from crdtsync.hub.store.logs.cursors import Cursor, Ends, PageMissing, UnreadPage
+
+CHANGES_MIN = 10_000  # that a window takes if they are there.  With one page of a backfill, it would never catch up
+BACKLOG_SHARE = 4  # it takes a quarter of a large backlog, since rewinding reads all the rest
+RECORDS_USUAL = 25_000  # then it ends with the next span
+RECORDS_MAX = 50_000  # of one span; a larger one is split
+
+
+def surviving_pages(log: ChangeLog, cursor: Cursor, ends: Ends) -> Iterator[UnreadPage]:
+    """The unread ones, up to the first that retention has removed."""
+    with suppress(PageMissing):
+        yield from cursor.pages(log, ends)
+
+
+@dataclass
+class Share:
+    """One flow's part of a window."""
+
+    cursor: Cursor  # after it
+    ends: Ends
+    versions: dict[str, int] = field(default_factory=dict)  # by key, of each record's last change
+    created: set[str] = field(default_factory=set)  # the keys of the records that these changes have created
+    removed: set[str] = field(default_factory=set)  # the keys with a change that is neither a creation nor an update
+    pages: list[LogPage] = field(default_factory=list)
+
+    @property
+    def unread(self) -> int:
+        """The number of changes after it."""
+        return self.cursor.backlog(self.ends)
+
+    def take(self, unread: UnreadPage) -> None:
+        page = unread.page
+        changes, known = page.changed_records()[unread.start :], self.versions
+        created = [each.key for each in changes if each.kind == "create"]
+        self.created.update(itertools.filterfalse(known.__contains__, created))
+        if len(created) < len(changes):
+            self.removed.update([each.key for each in changes if each.kind not in ("create", "update")])
+        known.update({change.key: change.version for change in changes})
+        self.cursor.advance(unread)
+        self.pages.append(page)
+
+
+class Window:
+    def __init__(
+        self,
+        log: ChangeLog,
+        cursors: Mapping[str, Cursor],
+        ends: Mapping[str, Ends],
+        open_spans: Mapping[str, float],
+        changes_max: int | None = None,
+    ) -> None:
+        """`cursors` are by flow, `ends` and `open_spans` by entity.  It goes beyond `changes_max` to finish a span."""
+        self._log, self._open_spans = log, open_spans
+        self.shares = {flow: Share(each.within(ends[each.entity]), ends[each.entity]) for flow, each in cursors.items()}
+        self.spans = self.changes = 0
+        self.is_full = False
+        backlog = sum(share.unread for share in self.shares.values())
+        self._fill(max(CHANGES_MIN, backlog // BACKLOG_SHARE) if changes_max is None else changes_max)
+
+    def _fill(self, changes_max: int) -> None:
+        pages = heapq.merge(*map(self._closed_pages, self.shares.values()), key=lambda each: each[1].page.stamp)
+        records = 0
+        for _, span in itertools.groupby(pages, lambda each: each[1].page.stamp.began):
+            if self.changes >= changes_max or records >= RECORDS_USUAL:
+                self.is_full = True
+                return
+            self.spans += 1
+            records_max = records + RECORDS_MAX
+            for _, step in itertools.groupby(span, lambda each: each[1].page.stamp.step):
+                if records >= records_max:
+                    self.is_full = True
+                    return
+                for share, unread in step:
+                    records -= len(share.versions)
+                    share.take(unread)
+                    records += len(share.versions)
+                    self.changes += unread.page.count
+
+    def _closed_pages(self, share: Share) -> Iterator[tuple[Share, UnreadPage]]:
+        for unread in surviving_pages(self._log, share.cursor, share.ends):
+            if unread.page.stamp.began == self._open_spans.get(share.cursor.entity):
+                return
+            yield share, unread
+
+    def has_lost_its_place(self, flow: str) -> bool:
+        """Whether retention has removed the flow's next page."""
+        share = self.shares[flow]
+        return bool(share.unread) and next(surviving_pages(self._log, share.cursor, share.ends), None) is None

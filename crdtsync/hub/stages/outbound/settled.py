@@ -1,0 +1,87 @@
+"""Connects a two-way flow to the compiled routines that plan and confirm the writes of a settled record.
+
+The routines, in native/hub_settled_writes.pxi, take the ordinary cases without expanding the record.  They give the
+same results as `two_way.py`, which takes whatever they leave.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from xxhash import xxh3_64_hexdigest
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.kit.spelling import EMPTY_KEY
+from crdtsync.hub.stages.core.pages import Invalid, Item
+from crdtsync.hub.stages.mapping.large import LargeRecord
+from crdtsync.hub.stages.outbound.items import compiled_builder, item_for_intent
+from crdtsync.hub.store import compiled
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.links.intent import Creations, Intent
+from crdtsync.hub.store.records.settled import Settled
+from crdtsync.hub.store.records.stored import read_published
+from crdtsync.hub.store.records.work import EntityWork
+
+if TYPE_CHECKING:
+    from crdtsync.hub._native import SettledWriter
+
+
+class SettledWrites:
+    """What the routines need to know of a flow."""
+
+    intent_type = Intent
+
+    def __init__(self, route: Route) -> None:
+        flow, reader = route.flow, route.reading.flow
+        self.link, self.creates = flow.link, flow.creates
+        self.sends = route.mapper.sends
+        self._route, self._is_dry_run = route, flow.dry_run or reader.dry_run
+        # What is written and what is read have the same shape.
+        self._is_symmetric = reader is flow and not (flow.transform or flow.transform_out)
+
+    def _writer(self, records: EntityWork) -> SettledWriter | None:
+        if records.settled is None or self._is_dry_run:
+            return None
+        return compiled.native.SettledWriter(records.settled, self, compiled_builder(self._route.mapper))
+
+    def item_for(self, key: str, row: bytes, intent: Intent, ref: Any) -> Item | None:
+        """For a flow that has no compiled builder."""
+        return item_for_intent(self._route.mapper, key, read_published(row), intent, ref)
+
+    def plan(self, records: EntityWork, keys: Sequence[str], creations: Creations, items: list[Item]) -> Sequence[str]:
+        """Add the writes of settled records to `items`.  Returns the keys that it leaves."""
+        if (writer := self._writer(records)) is None or EMPTY_KEY in keys:  # which only the mapper can spell
+            return keys
+        return writer.plan(keys, creations, xxh3_64_hexdigest, items)
+
+    def confirm(self, records: EntityWork, items: list[Item], results: list[Result], now: float) -> Sequence[int]:
+        """Note the results of settled records.  Returns the indexes of the items that it leaves."""
+        if (writer := self._writer(records)) is None:
+            return range(len(items))
+        return writer.confirm(items, results, self._is_symmetric, now)
+
+    def kept_its_key(self, item: Item, event: Event) -> bool:
+        """Whether the returned record certainly has the key as it was written.  It decodes nothing else."""
+        return self._is_symmetric and compiled.AVAILABLE and compiled.native.has_key_data(event, item.write.key_data)
+
+    def is_stored_unchanged(self, item: Item, event: Event) -> bool:
+        """Whether the record that the system has returned has an item's values, and not its own form of them."""
+        try:
+            values = self._route.reading.read(event.data)
+        except Invalid:
+            return False
+        if values is None or isinstance(values, LargeRecord):
+            return False
+        return item.values.items() <= self._route.mapper.fields.comparable(item.write.key, values).items()
+
+
+def own_intent(item: Item) -> Intent:
+    """The intent of an item's write alone, even if it shares one with its batch."""
+    assert item.intent is not None
+    if not isinstance(item.intent, Creations):
+        return item.intent
+    planned = Settled.unpack(item.intent.rows[item.write.key])
+    times = {name: planned.time_of(name) for name in planned.values} | {EXISTS: planned.created}
+    return Intent(item.write.id, planned.values | {EXISTS: True}, times, {}, item.intent.since)

@@ -1,0 +1,322 @@
+"""Plans and confirms the writes to a system that the hub also reads.  It gets the fields in which it differs."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event, Result, Write
+from crdtsync.hub.extension import Levels
+from crdtsync.hub.safety.privacy.dependents import Dependents
+from crdtsync.hub.safety.privacy.screen import Level, Withheld
+from crdtsync.hub.stages.core.pages import Invalid, Item, Plan
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.edits.aliases import note_aliases
+from crdtsync.hub.stages.edits.slow_reads import SlowReads
+from crdtsync.hub.stages.outbound.failures import Failures
+from crdtsync.hub.stages.outbound.items import item_for_intent
+from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
+from crdtsync.hub.stages.outbound.stamps import take_stamps
+from crdtsync.hub.stages.outbound.stored_forms import StoredForms
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
+from crdtsync.hub.store.links.intent import Creations, Intent
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.records.generated_keys import guards_creations
+from crdtsync.hub.store.records.merged import Merged, is_parking_key
+from crdtsync.hub.store.records.places import Places
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.spellings import Spellings
+from crdtsync.hub.store.records.work import Work
+
+
+class TwoWay:
+    def __init__(self, pipeline: Pipeline, route: Route, slow_reads: SlowReads | None = None) -> None:
+        """`slow_reads` are those of the system, if it is being read."""
+        self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
+        self._ledgers = route.mapper.fields.ledgers
+        self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
+        self._forms = StoredForms(pipeline.config, route)
+        self._dependents = Dependents.of(pipeline.state, route)
+        self.levels = route.extension.level_planner(route)
+        self.failures = Failures(pipeline.config, pipeline.state, route)
+
+    # -- plan
+
+    def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
+        """`force` writes even what was refused before.
+
+        `earlier` is a plan whose reads have now been made.  With it, no more reads are asked for.
+        """
+        plan, wanted = Plan(), []
+        with self._pipeline.work() as work:
+            records = work.entity(self._flow.entity)
+            keys, plan.placed = Places(work, self._route).writable(keys)
+            records.load(keys)
+            creations = Creations(work.clock.unique_id(), {EXISTS: True}, {}, {}, -math.inf)
+            for key in self._settled.plan(records, keys, creations, plan.items):
+                record = records.record(key)
+                link = work.link(record, self._route.link_prefix)
+                levels = self.levels.plan(work, record, link)
+                if (seen := self._seen(record, link)) is None:
+                    continue
+                if intent := self._consider(plan, record, seen, link, levels, force, earlier):
+                    wanted.append((record, seen, link, intent))
+                elif link.refused and _is_refusal_moot(seen, link):
+                    self._forget_refusal(work, record, link)
+            for record, seen, link, intent in () if plan.refs or plan.catch_up else wanted:
+                if item := self._item(record, seen, link, intent):
+                    plan.items.append(item)
+            self._prepare_creations(work, [item.write for item in plan.items if _creates(item)])
+            self._spell(work, plan.items)
+            if records.layout.alone:  # the commit takes out those that have changed
+                work.recent_rows.add_planned(self._flow.entity, creations.rows)
+            self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
+        return plan
+
+    def _seen(self, record: Record, link: Link) -> Merged | None:
+        """What the flow may see of a record.  None while its person is unread: the row may have been entered there."""
+        if self._dependents is None:
+            return record.merged
+        verdict = self._dependents.planned_verdict(record.key, record.merged)
+        if verdict.level == Level.UNREAD and link.intent is None:
+            return None
+        return self._dependents.screen.view_in(self._route, record.key, record.merged, link, verdict)
+
+    def _forget_refusal(self, work: Work, record: Record, link: Link) -> None:
+        """No later write would remove its dead letter."""
+        link.refused = {}
+        self._store_link(record, [])
+        self.failures.remove(work, record.key)
+
+    def _spell(self, work: Work, items: list[Item]) -> None:
+        """Address rows as the system spells their keys."""
+        spellings = Spellings(work, self._route)
+        for item in items if spellings.any else ():
+            if not (item.error or _creates(item)):
+                item.write.key_data = self._mapper.key_data(spellings.of(item.write.key))
+
+    def _prepare_creations(self, work: Work, writes: list[Write]) -> None:
+        if not writes:
+            return
+        route, spellings, keys = self._route, Spellings(work, self._route), [write.key for write in writes]
+        wants_events = not route.exact or spellings.any or self._forms.may_differ(keys)
+        if wants_events and not self._flow.dry_run:
+            spellings.creating(keys)
+        # The system may have generated the same key for a row whose event is still on its way.
+        is_guarded = route.exact and guards_creations(work.state, route.reading.flow)
+        for write in writes:
+            write.only_new, write.is_new, write.wants_event = is_guarded, True, wants_events
+
+    def _consider(
+        self, plan: Plan, record: Record, seen: Merged, link: Link, levels: Levels, force: bool, earlier: Plan | None
+    ) -> Intent | None:
+        """The write that a record needs, if any.  Reads that have to come first are added to `plan`."""
+        self._note_failed_attempt(record, link)  # if the hub was stopped during it
+        if link.intent is not None:
+            return link.intent
+        if earlier is None and link.history and link.history.ambiguous and link.ref:
+            plan.refs.append(link.ref)
+            plan.doubts[record.key] = link.history.alternatives()
+            return None
+        intent = self._intent(seen, link, levels, force)
+        if intent is None:
+            return None
+        if earlier is None:
+            plan.catch_up |= self._stock_is_unexplained(link, intent, levels)
+        elif not force and self._newly_in_doubt(link, intent, earlier.doubts.get(record.key, {})):
+            return None  # its link has changed since this batch was read, so a later batch has it again
+        return intent
+
+    def _intent(self, merged: Merged, link: Link, levels: Levels, force: bool) -> Intent | None:
+        if not merged.version and not _was_deleted_unpublished(merged):
+            return None
+        if link.unmerged and link.unmerged != merged.inputs.get(self._flow.link):
+            return None  # writing before another node has merged this system's edit would undo the edit
+        values = self._differences(merged, link, levels)
+        if link.refused and not force and (EXISTS not in values or values == link.refused):
+            values = {name: value for name, value in values.items() if link.refused.get(name, UNKNOWN) != value}
+        if not values:
+            return None
+        times = {name: merged.time_of(name) for name in values}
+        known = {name: link.known[name] for name in values if name != EXISTS and name in link.known}
+        return Intent(self._pipeline.clock.unique_id(), values, times, known, link.version)
+
+    def _differences(self, merged: Merged, link: Link, levels: Levels) -> Snapshot:
+        """What the system lacks of a record, as far as the flow may write it."""
+        flow, is_withheld = self._flow, isinstance(merged, Withheld)
+        if not merged.exists:
+            return {EXISTS: False} if link.exists and (flow.deletes or merged.erased or is_withheld) else {}
+        values = self._mapper.select(merged.values)
+        if not link.exists:
+            may_return = flow.deletes or not link.known or (flow.restriction and link.was_deleted_by_hub)
+            return {**values, EXISTS: True} if flow.creates and may_return else {}
+        if link.is_absent and self._has_open_question():
+            return {}
+        if merged.former and link.created_at <= merged.deleted_at:  # the system has never got the deletion
+            values |= self._mapper.select(dict.fromkeys(merged.dropped_fields))
+        lacking = {name: value for name, value in values.items() if name not in levels and not link.has(name, value)}
+        lacking |= {name: level for name, level in levels.items() if level is not None}
+        return {name: value for name, value in lacking.items() if not merged.held_in(flow.link, name)}
+
+    def _has_open_question(self) -> bool:
+        """About the rows that the system lacks.  An update would insert one, and so take the decision."""
+        reader = self._pipeline.routes[self._route.reading.flow.name]
+        report = verifications.load_report(self._pipeline.state, reader.flow.name, reader.fingerprint)
+        return report is not None and report.question is not None
+
+    def _newly_in_doubt(self, link: Link, intent: Intent, doubts: Snapshot) -> bool:
+        """Whether a snapshot that came after the earlier plan disputes a field, which must be read before a write.
+
+        Stock is left out: a product that sells all the time would never be written.
+        """
+        alternatives = link.history.alternatives() if link.history else {}
+        return any(
+            name in intent.values and name not in self._ledgers and values != doubts.get(name)
+            for name, values in alternatives.items()
+        )
+
+    def _stock_is_unexplained(self, link: Link, intent: Intent, levels: Levels) -> bool:
+        """Whether a stock level without an account is not the one that the hub gave the system, as after a sale."""
+        given = {name: written.stored for name, written in link.written.items()}
+        return any(
+            given.get(name) != intent.known[name] for name in (self._ledgers & intent.known.keys()) - levels.keys()
+        )
+
+    def _item(self, record: Record, seen: Merged, link: Link, intent: Intent) -> Item | None:
+        """Also notes the write in the link."""
+        ref = None if intent.creates and not link.exists else link.ref
+        item = item_for_intent(self._mapper, record.key, seen, intent, ref)
+        if item and link.intent is None and not self._flow.dry_run and link.sending(self._route.rules, intent):
+            record.dirty[self._route.link_prefix] = self._route.rules
+        return item
+
+    def sending(self, items: list[Item]) -> None:
+        """Store what has to survive a crash during the write."""
+        if self._route.rules.history:
+            self._pipeline.state.node.sync()  # the intents
+
+    # -- confirm
+
+    def unanswered(self, items: list[Item]) -> None:
+        """The system may or may not have applied these."""
+        self._pipeline.in_flight.note_unanswered(self._route.link_prefix, self._pipeline.clock.time())
+        with self._pipeline.work() as work:
+            for record in work.records(self._flow.entity, [item.renamed_to or item.write.key for item in items]):
+                self._note_failed_attempt(record, work.link(record, self._route.link_prefix))
+
+    def _note_failed_attempt(self, record: Record, link: Link) -> None:
+        if link.intent is not None and not link.intent.failed:
+            self._store_link(record, link.unanswered(self._route.rules))
+
+    def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
+        """Store the results of the items.  `retry` is not final."""
+        now = self._pipeline.clock.time()
+        with self._pipeline.work() as work:
+            self._learn_spellings(work, items, results)
+            records = work.entity(self._flow.entity)
+            records.load([item.write.key for item in items])
+            for item in items if self._mapper.stamped_fields else [item for item in items if item.renamed_to]:
+                records.record(item.write.key)  # which keeps the compiled routine from that key's record
+            left = self._settled.confirm(records, items, results, now)
+            for index in sorted(set(range(len(items))).difference(left)) if self.failures.any else ():
+                self.failures.note(work, items[index], results[index], 0)
+            for index in left:
+                self._confirm(work, items[index], results[index], now, attempts[items[index].write.key])
+            self._pipeline.in_flight.items.pop(self._route.link_prefix, None)
+
+    def _learn_spellings(self, work: Work, items: list[Item], results: list[Result]) -> None:
+        spellings = Spellings(work, self._route)
+        has_spellings, is_noted = spellings.any, spellings.matter
+        answered = [
+            (item, result.event)  # a creation that was refused in part, or repeated, has a row as well
+            for item, result in zip(items, results, strict=True)
+            if (is_noted or result.event is not None) and _creates(item) and result.status != "retry"
+        ]
+        if answered:
+            spellings.created([item.write.key for item, _ in answered])
+        for item, event in answered:
+            if event is not None:
+                self._forms.note_response()
+                if has_spellings or not self._settled.kept_its_key(item, event):
+                    spellings.learn_from(item.write.key, event)
+
+    def _confirm(self, work: Work, item: Item, result: Result, now: float, attempts: int) -> None:
+        route, event, planned_intent = self._route, result.event, own_intent(item)
+        record = work.record(self._flow.entity, item.renamed_to or item.write.key)
+        if is_parking_key(record.key) and record.merged.moved is None:  # it was deleted, and has no key any more
+            return
+        link = work.link(record, route.link_prefix)
+        if result.status == "retry":
+            self._store_link(record, link.unanswered(route.rules))
+            return
+        after = self._snapshot(record.key, event, link.known | item.values)
+        link.refused = self._refused(record, link, planned_intent, result, after or {})
+        if result.status != "ok" or not link.refused:
+            self.failures.note(work, item, result, attempts)
+        when = now if event is None or event.time is None else min(event.time, now)
+        version = None if event is None else event.time if event.version is None else event.version
+        intent, applied = link.intent or planned_intent, result.status == "ok"
+        if applied and after and any(after.get(name, value) != value for name, value in intent.values.items()):
+            self._forms.note_own_form()
+        if applied and version is None and route.rules.history:
+            self._slow_reads.note_write(route.link_prefix + record.key, intent)
+        if applied and after and (stamped := self._mapper.stamped_fields):
+            planned = self._snapshot(record.key, Event("", item.write.data), link.known | item.values) or {}
+            self._store_link(record, take_stamps(link, route.rules, intent, planned, after, stamped))
+        self._store_link(record, link.answered(route.rules, intent, after, version, when, applied=applied))
+        self.levels.confirm(work, record, link, intent, result, after)
+        if event is not None and event.ref is not None:
+            link.ref = event.ref
+            note_aliases(work, route, item.write.key, event)
+        if record.merged.erased:
+            record.links[route.link_prefix] = link.erased()
+
+    def _refused(self, record: Record, link: Link, intent: Intent, result: Result, after: Snapshot) -> Snapshot:
+        """The values that are not sent again.  They must not hold up the record's other fields, such as stock.
+
+        A value that the system shows `after` the write is not among them: it has taken that part.
+        """
+        wanted = record.merged.values
+        sent = {name: value for name, value in intent.values.items() if after.get(name, UNKNOWN) != value}
+        refused = {
+            name: value
+            for name, value in link.refused.items()
+            if name not in intent.values and wanted.get(name) == value and after.get(name, UNKNOWN) != value
+        }
+        if result.status != "rejected":
+            return refused
+        suspects = {name: value for name, value in sent.items() if name not in self._ledgers}
+        return sent if EXISTS in sent else refused | (suspects or sent)
+
+    def _snapshot(self, key: str, event: Event | None, held: Snapshot) -> Snapshot | None:
+        if event is None:
+            return None
+        if event.deleted:
+            return {EXISTS: False}
+        try:
+            values = self._route.reading.read(event.data)
+        except Invalid:
+            return None  # its webhook or the next poll is quarantined, with the reason
+        return None if values is None else {**self._mapper.fields.seal(key, values, held), EXISTS: True}
+
+    def _store_link(self, record: Record, edited: list[str]) -> None:
+        record.dirty[self._route.link_prefix] = self._route.rules
+        if edited:
+            record.touch(edited)
+
+
+def _creates(item: Item) -> bool:
+    return item.intent is not None and item.intent.values.get(EXISTS) is True
+
+
+def _was_deleted_unpublished(merged: Merged) -> bool:
+    """Created and deleted in one page.  A system has its row all the same if the hub was restored since writing it."""
+    return merged.deleted_at > NEVER and merged.moved is None
+
+
+def _is_refusal_moot(merged: Merged, link: Link) -> bool:
+    """Whether the record is deleted and the system lacks it, or has come back since its deletion was refused."""
+    return link.refused.get(EXISTS) is False if merged.exists else not link.exists

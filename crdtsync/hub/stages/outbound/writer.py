@@ -1,0 +1,94 @@
+"""The write stage: calls the connector with a batch of items, through the gate and at the flow's rate."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from crdtsync.hub.config.checks import copies_json_null
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.kit.connector_faults import check_results, describe
+from crdtsync.hub.kit.json_null import as_none
+from crdtsync.hub.kit.terms import require_current_term
+from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.worker import Worker, explain
+from crdtsync.hub.safety.gate.gate import Gate
+from crdtsync.hub.safety.privacy.screen import Screen
+from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.stages.outbound.failures import Failures
+
+KEEPING_VERSIONS = ("files", "delta")  # types of system
+ITEM_ERRORS = (TypeError, ValueError, LookupError, ArithmeticError, AttributeError)  # a connector chokes on an item
+
+
+def _without_json_null(write: Write) -> Write:
+    data, known = as_none(write.data), as_none(write.known)
+    if data is write.data and known is write.known:
+        return write
+    return dataclasses.replace(write, data=data, changed=as_none(write.changed), known=known)
+
+
+def _as_erasure(write: Write) -> Write:
+    return dataclasses.replace(write, erase=True)
+
+
+class Writer:
+    def __init__(self, route: Route, gate: Gate, failures: Failures, worker: Worker, source: Source) -> None:
+        self._flow, self._mapper, self._gate = route.flow, route.mapper, gate
+        self._failures, self._worker, self._clock = failures, worker, worker.clock
+        self._source = source if route.two_way else None
+        self._may_have_json_null = copies_json_null(worker.context.config, route.flow)
+        # A system that keeps past versions loses those of a withheld record too.
+        kind, mode = worker.context.config.systems[route.flow.system].type, getattr(route.flow.options, "mode", "")
+        keeps_versions = (kind in KEEPING_VERSIONS or mode == "history") and not route.two_way
+        self._erasing_screen = Screen.of(worker.context.store, route) if keeps_versions else None
+        self._free_at = 0.0  # when the rate limit allows the next write
+
+    def keep_rate(self, count: int) -> Steps[None]:
+        """Wait until so many items may be sent."""
+        rate, share = self._flow.rate, self._flow.own_keys
+        if not (rate and count):
+            return
+        yield self._free_at - self._clock.monotonic()
+        if share is None or rate >= 1:
+            self._free_at = self._clock.monotonic() + count / rate
+        else:  # one record from each partition at once would exceed the flow's rate, so they take turns
+            yield (share.number / share.partitions / rate - self._clock.time()) % (1 / rate)
+            self._free_at = self._clock.monotonic() + (count - 0.5) / rate  # which is in time for its next turn
+
+    def send(self, items: list[Item]) -> list[Result]:
+        """One result for each item.  Raises Unavailable if the system as a whole fails, and TransactionRefused."""
+        flow, sendable = self._flow, [item for item in items if not item.error]
+        started = self._clock.monotonic()
+        try:
+            results = iter(self._gate.write(self._worker.connector, sendable, self._call) if sendable else ())
+        except TransactionRefused:
+            raise
+        except Exception as error:
+            wait = error.retry_after if isinstance(error, Unavailable) else 0
+            raise Unavailable(self._failures.scrub(explain(error), *sendable), retry_after=wait) from error
+        self._worker.context.stats.latency(flow.name, "deliver", [self._clock.monotonic() - started], len(sendable))
+        return [Result("rejected", item.error) if item.error else next(results) for item in items]
+
+    def _call(self, items: list[Item]) -> list[Result]:
+        """Halve a batch that the connector chokes on, so that one item does not hold up the others."""
+        connector, writes = self._worker.connector, [item.write for item in items]
+        if self._may_have_json_null and not connector.has_json_null:
+            writes = list(map(_without_json_null, writes))
+        if (screen := self._erasing_screen) is not None:
+            writes = [_as_erasure(w) if w.deleted and screen.present_verdict(w.key).hides else w for w in writes]
+        if self._source is not None:
+            self._source.require_no_unread_restart(self._flow)
+        require_current_term()  # the node may have stood still since it planned
+        try:
+            results = connector.write(self._flow, writes)
+        except ITEM_ERRORS as error:
+            if not connector.can("transaction"):  # which may be open, and has undone the call
+                self._worker.disconnect()
+            if len(items) == 1:
+                return [Result("retry", f"The connector failed with {describe(error)}")]
+            return [*self._call(items[: len(items) // 2]), *self._call(items[len(items) // 2 :])]
+        check_results(results, writes)
+        self._mapper.note_results(writes, results)
+        return results

@@ -1,0 +1,74 @@
+"""A write that the hub has decided on for a system that it also reads."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import Struct
+
+from crdtsync.hub.store.links.edit import EXISTS, IGNORED, Rules, Snapshot, Time, Version
+
+Found = dict[str, list[Any]]  # field -> [the time of the hub's value, then up to two values found in its place]
+
+
+class Intent(Struct, array_like=True):
+    """For a system without an exact log, it is stored before it is sent, and repeated until it is answered."""
+
+    id: str
+    values: Snapshot  # with EXISTS if it creates or deletes the record
+    times: dict[str, Time]  # of the edits that the values come from
+    known: Snapshot  # what the system had
+    since: Version  # the system's version before the write
+    failed: bool = False  # an attempt went unanswered
+    restored: list[str] = []  # fields in which it writes the system's own last edit back
+    found: Found = {}  # by the last two repeats that the system refused
+    # Fields that a repeat leaves alone because the system has certainly edited them, with the version that showed it.
+    yielded: dict[str, Version] = {}
+
+    @property
+    def creates(self) -> bool:
+        return self.values.get(EXISTS) is True
+
+    @property
+    def deletes(self) -> bool:
+        return self.values.get(EXISTS) is False
+
+    @property
+    def until(self) -> dict[str, Version]:
+        """The last version in which a field can have been written.  A creation writes all if the record is gone."""
+        return {} if self.creates else self.yielded
+
+    def sent(self, values: Snapshot) -> Snapshot:
+        """Those of the values whose fields the next attempt changes in a record that exists."""
+        return {name: value for name, value in values.items() if name not in self.yielded} if self.yielded else values
+
+    def pass_obstacles(self, obstacles: Snapshot, version: Version) -> None:
+        """Let the next repeat overwrite texts, to learn the system's form of its own.  Any other value is an edit."""
+        self.known |= obstacles
+        self.yielded |= {name: version for name, value in obstacles.items() if not isinstance(value, str)}
+
+    def note_refusal(self, state: Snapshot) -> None:
+        """A repeat was refused.  Note the values in `state` that may have replaced those of an earlier attempt."""
+        for name in self.known.keys() & state.keys():
+            if state[name] not in (self.known[name], self.values[name]):
+                _, *earlier = self.found.get(name, [None])
+                self.found[name] = [self.times[name], *earlier[-1:], state[name]]
+
+    def obstacles(self, state: Snapshot, rules: Rules) -> Snapshot:
+        """The values that made a repeat stale, if the record may hold the stored form of an earlier attempt."""
+        known = self.sent(self.known)
+        differing = {name: state[name] for name in known if name in state and state[name] != self.values[name]}
+        if not any(isinstance(value, str) for value in differing.values()):
+            return {}
+        return {
+            name: value
+            for name, value in differing.items()
+            # An old stock level is never forced on a system.
+            if value != self.known[name] and rules.policies.get(name) not in ("ledger", IGNORED)
+        }
+
+
+class Creations(Intent):
+    """The one intent of all writes in a batch that create settled records.  Its values have only EXISTS."""
+
+    rows: dict[str, bytes] = {}  # by key, as they were planned; see `outbound.settled.own_intent`

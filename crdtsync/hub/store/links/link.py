@@ -1,0 +1,417 @@
+"""The sync state of one record in one system: what the system has, what it edited, and what the hub wrote to it.
+
+A system with an exact log reports every change in order, and marks the hub's own.  Its link needs only the last state,
+and an edit is a difference from that.  The link of any other system keeps a `History` of snapshots.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import astuple, replace
+
+from crdtsync.hub.store import codec
+from crdtsync.hub.store.links.edit import (
+    ACCUMULATING,
+    EXISTS,
+    NEVER,
+    UNKNOWN,
+    Edit,
+    Rules,
+    Snapshot,
+    Time,
+    Version,
+    after_deletion,
+    counts,
+    fields_of,
+    first_time,
+    next_edit,
+    time_of,
+)
+from crdtsync.hub.store.links.intent import Intent
+from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
+from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
+
+
+class Written(Struct, array_like=True, gc=False):
+    """The hub's last write of one field.  Before the first is answered, it only marks the field as the hub's."""
+
+    value: Any = None
+    stored: Any = None  # the system's form of the value, such as "25.00" for "25.0"
+    time: Time = NEVER  # of the edit that the value comes from
+    seen: Time = NEVER  # the same for the last written value that the system's log has reached
+
+
+class Link(Struct, array_like=True):
+    """It is stored as a list of these fields, so only append."""
+
+    version: Version = -math.inf
+    known: Snapshot = {}
+    edits: dict[str, Edit] = {}
+    ref: Any = None
+    synced: Time = 0  # when the hub last heard of the record from the system, or wrote it there
+    correlation: str = ""  # of the event that brought the last edit
+    versions: dict[str, Version] = {}  # of the fields that the newest event did not send
+    written: dict[str, Written] = {}
+    pending: Snapshot = {}  # written, and the echo has not arrived
+    refused: Snapshot = {}  # values in a dead letter, which are not sent again
+    intent: Intent | None = None
+    history: History | None = None
+    unmerged: str = ""  # identifies edits that were left to another node to merge; see `Merged.inputs`
+    traces: list[str] = []  # the trace contexts of those edits, while tracing is on
+    outside: Version = None  # in which the row did not match the flow's filter, unless it has matched since
+    doubted: dict[str, Time] = {}  # by field, the time of an edit that may be earlier, or a write of the hub
+    forgotten: dict[str, Time] = {}  # by field, the time of an edit that is a write which a restored hub has forgotten
+
+    # -- what the system has
+
+    @property
+    def exists(self) -> bool:
+        return bool(self.pending.get(EXISTS, self.known.get(EXISTS)))
+
+    @property
+    def may_exist(self) -> bool:
+        """Also until the system's events have shown what became of the hub's creation or deletion of the record."""
+        written = self.written.get(EXISTS)
+        is_unechoed = self.history is None and written is not None and written.seen != written.time
+        is_unanswered = self.intent is not None and self.intent.creates
+        return self.exists or bool(self.known.get(EXISTS)) or is_unechoed or is_unanswered
+
+    @property
+    def created_at(self) -> Time:
+        """The time of the last creation or deletion of the record that the system has made or was given."""
+        return max(time_of(self.edits.get(EXISTS)), self.written.get(EXISTS, Written()).time)
+
+    @property
+    def has_unanswered_creation(self) -> bool:
+        """Whether a system with an exact log has neither confirmed nor refused the hub's creation of the record."""
+        written = self.written.get(EXISTS)
+        return self.may_exist and not (self.exists or self.refused) and written is not None and bool(written.value)
+
+    @property
+    def deleted_since_creation(self) -> bool:
+        """Whether the system has deleted the record, and the hub has not set out to create it again."""
+        written = self.written.get(EXISTS)
+        created_again = written is not None and written.value and written.time >= time_of(self.edits.get(EXISTS))
+        return self.known.get(EXISTS) is False and not created_again
+
+    @property
+    def was_deleted_by_hub(self) -> bool:
+        """Whether the hub has set out to delete the record there, and not to create it since."""
+        written = self.written.get(EXISTS)
+        return written is not None and written.value is False
+
+    def has(self, name: str, value: Any) -> bool:
+        """Whether the system has this value, or its own form of it."""
+        present = self.pending.get(name, self.known.get(name, UNKNOWN))
+        written = self.written.get(name)
+        if written is not None and written.value == value and present in (UNKNOWN, written.stored):
+            return True
+        return bool(present == value) or (present is UNKNOWN and value is None)
+
+    def has_never_seen(self, name: str) -> bool:
+        """Whether the system has the record, and the hub has neither read nor written this field of it."""
+        return self.exists and not (name in self.known or name in self.pending or name in self.written)
+
+    @property
+    def is_absent(self) -> bool:
+        """Whether a verification has missed the row and asked a person, and the system has not shown it since."""
+        return EXISTS in self.doubted
+
+    def is_forgotten_write(self, name: str) -> bool:
+        """Whether the field's edit stands for a write of the hub from the time that its restore has lost."""
+        return name in self.edits and self.forgotten.get(name) == self.edits[name].time
+
+    def _seen(self, name: str) -> Time:
+        """An edit that comes before the hub's write in the log was made without seeing the written value."""
+        return self.written[name].seen if name in self.written else NEVER
+
+    # -- reading the system
+
+    def observe(
+        self,
+        rules: Rules,
+        snapshot: Snapshot,
+        version: Version,
+        time: Time,
+        *,
+        current: bool = False,
+        baseline: bool = False,
+        own: bool = False,
+    ) -> list[str] | None:
+        """Take a snapshot.  Returns the fields whose edits changed, or None if the snapshot adds nothing.
+
+        `current`: it was just read from the system.  `baseline`: a backfill found it.  `own`: the hub wrote it.
+        """
+        if self.doubted and version >= self.version:
+            self.doubted.pop(EXISTS, None)
+        if rules.history:
+            is_new = self._history().add(version, time, snapshot, current=current, baseline=baseline)
+            return self._recompute(rules) if is_new else None
+        self.history = None
+        if version < self.version:
+            late = {name: value for name, value in snapshot.items() if self._missed(name, version)}
+            self.versions |= dict.fromkeys(late, version)
+            return self._compare(rules, late, time, baseline, own) if late else None
+        if not snapshot[EXISTS]:
+            self._forget_fields(rules, own)
+        if self.versions or not self.known.keys() <= snapshot.keys():
+            self.versions = {name: self.versions.get(name, self.version) for name in self.known if name not in snapshot}
+        if version == self.version and not self.pending and snapshot.items() <= self.known.items():
+            return None
+        self.version = version
+        return self._compare(rules, snapshot, time, baseline, own)
+
+    def _missed(self, name: str, version: Version) -> bool:
+        """Whether a late event has the newest value of a field, because later events did not send the field."""
+        existence = self.edits.get(EXISTS)
+        if not self.known.get(EXISTS) or (existence is not None and existence.old is False):
+            return False  # the event may be from before a deletion
+        return name != EXISTS and (name not in self.known or self.versions.get(name, math.inf) < version)
+
+    def _forget_fields(self, rules: Rules, own: bool) -> None:
+        """The record was deleted in the system."""
+        self.known = {name: value for name, value in self.known.items() if name == EXISTS}
+        written = self.written.get(EXISTS)
+        deleted_by_hub_at = written.time if own and written is not None and written.value is False else None
+        self.edits = after_deletion(self.edits, deleted_by_hub_at, rules.policies)
+
+    def _compare(self, rules: Rules, snapshot: Snapshot, time: Time, baseline: bool, own: bool) -> list[str]:
+        """Take over the values that differ from the known ones.  Returns the fields in which that is an edit."""
+        edited = []
+        revived = self.known.get(EXISTS) is False
+        deleted_at = max(time_of(self.edits.get(EXISTS)), self._seen(EXISTS)) if revived else NEVER
+        for name, value in snapshot.items():
+            old = self.known.get(name, UNKNOWN)
+            if old == value:
+                continue
+            self.known[name] = value
+            expected = self.pending.pop(name, UNKNOWN) == value
+            if own or (expected and baseline):  # a scan does not mark the hub's writes
+                self._note_echo(name, value)
+            elif counts(policy := rules.policies.get(name), value):
+                is_first = old is UNKNOWN and not revived
+                edited_at = first_time(value, self._after_return(time), baseline=baseline) if is_first else time
+                seen = max(deleted_at, self._seen(name))
+                old = None if old is UNKNOWN else old
+                self.edits[name] = next_edit(policy, self.edits.get(name), old, value, edited_at, seen)
+                edited.append(name)
+        if own:
+            self.pending = {}
+        return edited
+
+    def _after_return(self, time: Time) -> Time:
+        """An event after the record's second creation is not dated before that, or the deletion would undo it."""
+        existence = self.edits.get(EXISTS)
+        return max(time, existence.time) if existence is not None and existence.old is False else time
+
+    def take_echo(self, name: str, value: Any) -> None:
+        """The system has a value from the hub, although no echo has said so."""
+        self.known[name] = value
+        if self.pending.get(name, UNKNOWN) == value:
+            del self.pending[name]
+        self._note_echo(name, value)
+
+    def _note_echo(self, name: str, value: Any) -> None:
+        written = self.written.get(name)
+        if written is not None and written.stored == value:
+            written.seen = written.time
+
+    def _history(self) -> History:
+        if self.history is None:
+            self.history = History()
+            if self.known or self.edits:  # the flow has become two-way, or the edits are from another key
+                base = self.history.base
+                base.version, base.edits = self.version, dict(self.edits)
+                base.values = {name: [value] for name, value in self.known.items()}
+        return self.history
+
+    def _recompute(self, rules: Rules) -> list[str]:
+        """Derive the known values and the edits from the history.  Returns the fields whose edits changed."""
+        history, intent = self._history(), self.intent
+        unanswered = None if intent is None else OwnWrite.unanswered(intent)
+        history.end_creations()
+        history.prune(rules.policies, unanswered)
+        summary = history.summary(rules.policies, unanswered)
+        edited = [name for name in summary.edits.keys() | self.edits if summary.edits.get(name) != self.edits.get(name)]
+        self.version, self.edits = summary.version, summary.edits
+        self.known = summary.likeliest()
+        if intent is not None and EXISTS not in intent.values and not self.exists:
+            # A repeat of the update would bring deleted data back.
+            history.writes.append(OwnWrite(intent.since, self.version, intent.values, {}, until=intent.until))
+            self.intent = None
+        return edited
+
+    def rewind(self, rules: Rules, snapshot: Snapshot) -> None:
+        """Take what the system has, or nothing if it lacks the record, as no edit.  Its earlier edits stay."""
+        # If the record returns, only the change of a sum or a union counts.
+        totals = {name: value for name, value in self.known.items() if rules.policies.get(name) in ACCUMULATING}
+        self.known, self.pending, self.versions, self.intent = totals | snapshot, {}, {}, None
+        self.doubted.pop(EXISTS, None)
+        if rules.history:
+            values = {name: [value] for name, value in self.known.items()}
+            self.history = History(Summary(self.version, values, dict(self.edits)))
+
+    def assume(self, name: str, value: Any) -> None:
+        """Take it that the system had this value before its first snapshot, so that the value is no edit."""
+        self.known[name] = value
+        if self.history is not None:
+            self.history.base.values[name] = [value]
+
+    def assume_form(self, name: str, value: Any, stored: Any, time: Time) -> None:
+        """Take it that the hub has written `value`, and that `stored` is the system's form of it."""
+        self.assume(name, stored)
+        self.written[name] = Written(value, stored, time, time)
+
+    # -- writing to the system
+
+    def sending(self, rules: Rules, intent: Intent) -> bool:
+        """Note a write before it is sent, since its echo can come before its response.  Returns whether to store."""
+        if rules.history:
+            if intent.creates:  # a repeat must not overwrite edits of what the first attempt created
+                intent.known = fields_of(intent.values)
+            intent.restored = [name for name, value in intent.values.items() if self._restores(rules, name, value)]
+            self.intent = intent
+            return True
+        first_written = intent.values.keys() - self.written.keys()
+        self.written |= {name: Written() for name in first_written}
+        if EXISTS in intent.values:
+            exists = intent.values[EXISTS]
+            self.written[EXISTS] = Written(exists, exists, intent.times[EXISTS], self._seen(EXISTS))
+        return EXISTS in intent.values or bool(first_written)
+
+    def _restores(self, rules: Rules, name: str, value: Any) -> bool:
+        """Whether writing a value gives the system its own last edit back."""
+        policy = rules.policies.get(name)
+        if name not in self.edits or policy == "sum":
+            return False
+        if policy == "union":  # its edit lists changes, not the value
+            return any(each.get(name) == value for moment in self._history().moments[-1:] for each in moment.seen)
+        return bool(self.edits[name].value == value)
+
+    def unanswered(self, rules: Rules) -> list[str]:
+        """An attempt to send the intent has failed.  Returns the fields whose edits no longer wait for it."""
+        if self.intent is None or self.intent.failed:
+            return []
+        self.intent.failed = True
+        return self._recompute(rules)
+
+    def answered(
+        self,
+        rules: Rules,
+        intent: Intent,
+        state: Snapshot | None,
+        version: Version | None,
+        time: Time,
+        *,
+        applied: bool,
+    ) -> list[str]:
+        """Record the outcome of a write.  `state` is the system's record after it, if the system returned that.
+
+        Unless the write was `applied`, only the values that show in `state` are the hub's.  Returns the edited fields.
+        """
+        after = state or {}
+        if not applied and intent.failed:
+            intent.note_refusal(after)
+            if version is not None and (obstacles := intent.obstacles(after, rules)):
+                # Only a repeat that is applied shows whether these are edits.  If they are, they are written back then.
+                intent.pass_obstacles(obstacles, version)
+                self._history().add_response(version, time, after, None)
+                return self._recompute(rules)
+        stored = _stored_values(intent, after, applied)
+        if EXISTS in stored:
+            self.written = {}
+        for name, value in stored.items():
+            echoed = self.known.get(name, UNKNOWN) == value
+            seen = intent.times[name] if echoed else self._seen(name)
+            self.written[name] = Written(intent.values[name], value, intent.times[name], seen)
+        self.intent, self.synced = None, time
+        if rules.history:
+            self._add_write_to_history(intent, stored, state, version, time)
+            return self._recompute(rules)
+        if self.version == intent.since:  # otherwise the echo, and an edit after it, may be here already
+            self.pending |= stored
+        elif version is not None and self.version < version and EXISTS not in intent.values:  # only earlier events are
+            self.pending |= {name: value for name, value in stored.items() if self.known.get(name, UNKNOWN) != value}
+        return []
+
+    def _add_write_to_history(
+        self, intent: Intent, stored: Snapshot, state: Snapshot | None, version: Version | None, time: Time
+    ) -> None:
+        history = self._history()
+        high = max(self.version, 0) if version is None else version
+        ours = {**intent.values, **stored}  # even if it was refused: an earlier attempt may have been applied
+        if intent.creates and state is not None and not state[EXISTS] and version is not None:
+            # Whatever an attempt created is gone, so a record that appears after this version is not the hub's.
+            history.writes.append(OwnWrite(intent.since, math.nextafter(high, -math.inf), ours, {}))
+            history.add_response(high, time, state, {EXISTS: False})
+            return
+        if stored.get(EXISTS):
+            history.writes.append(OwnWrite(intent.since, high, ours, {}, opaque=[EXISTS]))
+            ours = {**(state or {}), **ours}  # with the defaults that the system has filled in
+        times = {name: intent.times[name] for name in stored}
+        history.writes.append(
+            OwnWrite(intent.since, high, ours, times, [], intent.restored, intent.found, intent.until)
+        )
+        if state is not None and version is not None:
+            earlier = {EXISTS: False} if intent.creates else {**intent.known, EXISTS: True}
+            recognisable = len(earlier) > 1 or high <= intent.since
+            history.add_response(high, time, state, earlier if recognisable else None)
+        elif state or stored:
+            assumed = stored if stored.get(EXISTS) is False else {**self.known, EXISTS: True, **stored}
+            history.add(high, time, state or assumed, current=True, baseline=False)
+
+    def erased(self) -> Link:
+        """A link without any values, which is enough to delete the record in the system."""
+        ref = self.ref if self.exists else None
+        refused = {EXISTS: False} if self.refused.get(EXISTS) is False else {}  # or it would be sent without end
+        return Link(self.version, {EXISTS: self.exists}, ref=ref, synced=self.synced, refused=refused)
+
+    # -- storage
+
+    def pack(self, policies: Mapping[str, str], format: int = FORMAT) -> bytes:
+        """The link's row, in a format of the hub's state.  A history that does not fit into a row is shortened."""
+        packed = self._packed(format)
+        while len(packed) > ROW_BYTES_MAX and self.history and self.history.moments:
+            self.history.prune(policies, None, keep=len(self.history.moments) // 2)
+            packed = self._packed(format)
+        return packed
+
+    def _packed(self, format: int) -> bytes:
+        """A hub of format 1 refuses a row with the last 3 fields of `Link`, or the last of `Intent` or `OwnWrite`."""
+        stored = self if format >= 2 else self._in_format_1()
+        if self.forgotten and format >= 2:
+            return codec.pack(stored)
+        if self.doubted:
+            unused = ["forgotten"]
+        else:
+            unused = ["outside", "doubted", "forgotten"] if self.outside is None else ["doubted", "forgotten"]
+        return codec.pack(astuple(stored)[: -len(unused)])
+
+    def _in_format_1(self) -> Link:
+        intent, history = self.intent, self.history
+        return replace(
+            self,
+            intent=intent and astuple(intent)[:-1],
+            history=history and replace(history, writes=[astuple(write)[:-1] for write in history.writes]),
+        )
+
+    @staticmethod
+    def unpack(packed: bytes) -> Link:
+        return _decode_link(packed)
+
+
+_decode_link = codec.decoder(Link)
+
+
+def _stored_values(intent: Intent, after: Snapshot, applied: bool) -> Snapshot:
+    """The values of a write that the system has taken, in the system's form.  `after` is its record after the write."""
+    shown = {name: value for name, value in intent.values.items() if after.get(name, UNKNOWN) == value}
+    if not applied:
+        return shown
+    if after.get(EXISTS) is False and not intent.deletes:
+        return {}  # the record was deleted meanwhile
+    return shown | {name: after.get(name, value) for name, value in intent.sent(intent.values).items()}

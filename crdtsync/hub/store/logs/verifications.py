@@ -1,0 +1,129 @@
+"""The rows that say how far a flow can be trusted: its open gap, and the report of its last verification.
+
+Both are stored as dicts, by the name of the flow.  Of the two flows of a two-way link, the one that reads has them.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+from msgspec import Struct
+
+from crdtsync.hub.safety.gate.policy import Cause
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+CORRELATION = "verification"  # of the edits that a pass has found
+
+# See `Gap`.  `held`: the hub has held deletions back.
+GapKind = Literal["lost", "failover", "emptied", "cascaded", "restored", "held"]
+HIDING_EDITS = frozenset(("lost", "failover", "restored"))  # the kinds after which any value may differ
+
+
+class OpenGap(Struct):
+    """All gaps since the flow was last verified."""
+
+    id: str  # changes with every further gap
+    kinds: list[GapKind]
+    reason: str
+    since: float
+    at_takeover: bool = False  # it may hide writes of another node, of which this one has no record
+    is_reload: bool = False  # the table was emptied or replaced, and rows that it lacks may still come
+    state_time: float = 0  # if the hub was restored: when its state was last current
+    transaction: str = ""  # that has emptied and refilled the table, and so has deleted the rows that it lacks
+
+    @property
+    def hides_edits(self) -> bool:
+        return not HIDING_EDITS.isdisjoint(self.kinds)
+
+
+class Question(Struct):
+    """A conflict in which a verification has asked a person."""
+
+    conflict: str  # its id
+    records: int  # how many it is about
+    gap: str  # the id of the gap that was open when they were last counted, if any
+    cause: Cause = "repair"
+    passes_at: float = 0  # without an answer, if it ever does
+    missing: str = ""  # then a digest of the keys of the missing records
+
+
+class Report(Struct):
+    fingerprint: str  # of the flow; one that has changed starts again
+    since: float  # when the hub began to verify the flow
+    has_changed: bool = False  # the flow was another one at its last pass without drift, as with another `key`
+    finished: float | None = None  # the last complete pass; the counts are of that pass
+    records: int = 0  # that the system has, or should have
+    different: int = 0  # of them
+    drift: int = 0  # of the different ones, those that are not known to be repaired, and wait for no person
+    foreign: int = 0  # records of a target that the hub has never had
+    example: str = ""  # of the drift
+    repaired: int = 0  # records for which a repair was made, in all passes
+    adapted: list[str] = []  # see `Side.adapted`
+    question: Question | None = None
+    error: str = ""  # why the last pass did not come to its end
+    unlisted: str = ""  # why the system cannot list the flow's records, if that has shown only once connected
+    request: str | None = None  # the last one of an operator that has been carried out
+    epoch: str | None = None  # see `Connector.data_epoch`
+    former: str = ""  # with `has_changed`, the fingerprint at that pass
+    recovered: float = 0  # when a pass last closed a gap that may have hidden edits
+
+
+def open_gap(store: State, flow: str) -> OpenGap | None:
+    row = store.rows.get(state.GAPS + flow)
+    return None if row is None else msgspec.convert(row, OpenGap)
+
+
+def note_gap(
+    store: State,
+    flow: str,
+    kind: GapKind,
+    reason: str,
+    *,
+    at_takeover: bool = False,
+    is_reload: bool = False,
+    state_time: float = 0,
+) -> None:
+    """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
+    earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time())
+    if "restored" in earlier.kinds and kind != "restored":
+        reason = earlier.reason
+    kinds = sorted({*earlier.kinds, kind})
+    gap = OpenGap(store.clock.unique_id(), kinds, reason[:1000], earlier.since, earlier.at_takeover or at_takeover)
+    gap.is_reload = earlier.is_reload or is_reload or kind == "emptied"
+    gap.state_time = earlier.state_time or state_time
+    store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
+
+
+def note_refill(store: State, flow: str, transaction: str) -> None:
+    """The transaction that has emptied the flow's table has also loaded it.  Hold the pipeline's lock."""
+    if (gap := open_gap(store, flow)) is not None:
+        gap.is_reload, gap.transaction = False, transaction
+        store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
+
+
+def load_report(store: State, flow: str, fingerprint: str) -> Report | None:
+    row = store.logs.get(state.VERIFIED + flow)
+    return msgspec.convert(row, Report) if row is not None and row["fingerprint"] == fingerprint else None
+
+
+def is_compared(store: State, flow: str, fingerprint: str, gap: OpenGap) -> bool:
+    """Whether a pass has read all rows since the gap, which then stays open only because a person has to decide."""
+    report = load_report(store, flow, fingerprint)
+    return report is not None and report.question is not None and report.question.gap == gap.id
+
+
+def begin_report(store: State, flow: str, fingerprint: str) -> Report:
+    """The flow's report.  A flow that is new or has changed gets an empty one."""
+    if (report := load_report(store, flow, fingerprint)) is None:
+        report = Report(fingerprint, store.clock.time())
+        if (earlier := store.logs.get(state.VERIFIED + flow)) is not None:
+            report.former = earlier.get("former", "") if earlier["has_changed"] else earlier["fingerprint"]
+            report.has_changed = report.former != fingerprint  # otherwise a mistake was corrected
+        store_report(store, flow, report)
+    return report
+
+
+def store_report(store: State, flow: str, report: Report) -> None:
+    store.logs.put(state.VERIFIED + flow, msgspec.to_builtins(report))
