@@ -4,6 +4,7 @@ import pytest
 
 from crdtsync.devtools.hub_sim.systems import Cache
 from crdtsync.hub.operations import actions
+from crdtsync.hub.store.logs import verifications
 from tests.hub.losses.site import execute, flow, rows
 from tests.lengths import first_few
 
@@ -133,6 +134,25 @@ def test_an_edit_that_is_taken_back_while_a_gap_is_open_is_no_lost_echo(site, pa
     site.time.may_step = lambda task: True
     site.wait(20)
     assert rows(erp)[0] == rows(branch)[0] == ("1", "Lamp", 10)
+
+
+@pytest.mark.parametrize("name", ["Lamp", "Light"], ids=["the first value", "the last written one"])
+def test_a_return_to_an_echoed_value_is_an_edit_although_the_gap_is_noticed_later(site, pair, name):
+    erp, branch = pair
+    execute(erp, "UPDATE items SET name = 'Light' WHERE id = '1'")
+    site.wait(2)
+    site.time.may_step = lambda task: not task.name.startswith(("verify/", "stream/"))
+    with branch.transaction() as transaction:
+        transaction.execute("UPDATE items SET name = 'Typo' WHERE id = '1'")
+        transaction.execute(f"UPDATE items SET name = '{name}' WHERE id = '1'")
+    site.wait(2)
+    verifications.note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
+    site.time.may_step = lambda task: not task.name.startswith("verify/")
+    site.wait(2)
+    site.time.may_step = lambda task: True
+    site.wait(20)
+    assert verifications.open_gap(site.store, "branch.items.items") is None
+    assert rows(erp)[0] == rows(branch)[0] == ("1", name, 10)
 
 
 def test_a_cache_that_is_emptied_after_an_agreeing_pass_is_refilled(site):

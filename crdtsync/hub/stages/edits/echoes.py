@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain
+from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.store.links.edit import (
@@ -152,13 +153,12 @@ def backdate_forgotten_insert(route: Route, link: Link, record: Record, names: l
             link.edits[name] = Edit(INITIAL, link.edits[name].value, None, NEVER)
 
 
-def _is_edited_since_gap(link: Link, name: str, gap: OpenGap) -> bool:
+def _is_edited_since_restore(link: Link, name: str, gap: OpenGap) -> bool:
     """Then the log has shown the field after the gap.  Its next value is an edit, even if another system has it too."""
     edit = link.edits.get(name)
-    if edit is None or link.synced < gap.since or (gap.at_takeover and not gap.state_time):
-        return False  # after a takeover, a later gap may hide a write that is not pending here
-    began = gap.state_time or gap.since
-    return edit.time > max(began, edit.after + TICK)  # one that was found in a row has no later time
+    if edit is None or not gap.state_time or link.synced < gap.since:
+        return False
+    return edit.time > max(gap.state_time, edit.after + TICK)  # one that was found in a row has no later time
 
 
 def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapshot, gap: OpenGap, type: str) -> bool:
@@ -173,12 +173,13 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
         for name, value in snapshot.items()
         if name in written and link.known.get(name, UNKNOWN) not in (value, merged.get(name))
         if not link.is_forgotten_write(name)  # the log has shown that, and so all that follows it
-        if name in link.pending or not _is_edited_since_gap(link, name, gap)
+        if name in link.pending or not _is_edited_since_restore(link, name, gap)
     }
-    ours = {name for name in unsure if unsure[name] in (merged.get(name, UNKNOWN), link.pending.get(name, UNKNOWN))}
+    ours = {name for name in unsure if unsure[name] == link.pending.get(name, UNKNOWN)}
+    ours |= {name for name in unsure if unsure[name] in _unechoed_values([merged], link, name)}
     others = unsure.keys() - ours - (route.mapper.fields.ledgers if _can_doubt(work, record) else set())
-    for values in _values_from_elsewhere(work, route, record, gap) if others else ():
-        ours |= {name for name in others if values.get(name, UNKNOWN) == unsure[name]}
+    changes = list(_values_from_elsewhere(work, route, record, gap)) if others else []
+    ours |= {name for name in others if unsure[name] in _unechoed_values(changes, link, name)}
     is_copy = may_be_ours and _is_copy(route, link, gap, len(ours), len(written))
     if may_be_ours and not (is_copy or record.merged.exists):
         return False  # the row creates the record again, which needs all of its values
@@ -190,6 +191,19 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
         for name in written - ours:
             link.take_echo(name, link.pending.get(name, merged.get(name)))
     return is_copy or bool(ours)
+
+
+def _unechoed_values(changes: list[Snapshot], link: Link, name: str) -> list[Any]:
+    """Return the values of a field that the hub may have written without seeing an echo.
+
+    The hub writes changes in order.  So if the last write has had its echo, a return to that value or to an earlier one
+    is the system's own edit.
+    """
+    values, written = [change[name] for change in changes if name in change], link.written[name]
+    has_had_echo = bool(link.known.get(EXISTS)) and written.seen == written.time != NEVER
+    while has_had_echo and written.value in values:
+        del values[: values.index(written.value) + 1]
+    return values
 
 
 def _is_copy(route: Route, link: Link, gap: OpenGap, matching: int, written: int) -> bool:
