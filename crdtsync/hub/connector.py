@@ -127,6 +127,7 @@ class Gap:
     resource: str = ""  # empty: all of the system's
     transaction: str = ""  # that has emptied it.  If that also fills it again, the hub expects no further rows
     is_replaced: bool = False  # with `lost`: a new table has taken its place, and may still be being loaded
+    is_log_whole: bool = False  # with `lost`: the log has every write, and only a migration may have changed rows
 
 
 @dataclass(slots=True)

@@ -155,6 +155,19 @@ def test_a_return_to_an_echoed_value_is_an_edit_although_the_gap_is_noticed_late
     assert rows(erp)[0] == rows(branch)[0] == ("1", name, 10)
 
 
+@pytest.mark.parametrize("is_log_whole", [True, False], ids=["migration", "lost writes"])
+def test_an_unanswered_insert_is_in_doubt_only_if_the_log_may_lack_writes(site, pair, is_log_whole):
+    erp, branch = pair
+    branch.go_down()
+    execute(erp, "INSERT INTO items VALUES ('3', 'Chair', 30)")
+    site.wait(2)
+    verifications.note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
+    verifications.note_gap(site.store, "branch.items.items", "lost", "It has changed.", is_log_whole=is_log_whole)
+    branch.come_up()
+    site.wait(60)
+    assert (len(rows(branch)), len(site.conflicts())) == ((3, 0) if is_log_whole else (2, 1))
+
+
 def test_a_cache_that_is_emptied_after_an_agreeing_pass_is_refilled(site):
     erp, cache = site.database("erp"), Cache(site.network)
     site.network["cache"] = cache

@@ -232,7 +232,8 @@ class Decoder:
         outboxes = {flow.resource for flow in self._watch.schema.flows if flow.options.mode == "outbox"}
         for resource, name in self._watch.names.items():
             if name in touched and resource not in outboxes:
-                self._note(Gap(f"The table {resource} was {what}.", kind, resource, is_replaced=is_replaced))
+                reason = f"The table {resource} was {what}."
+                self._note(Gap(reason, kind, resource, is_replaced=is_replaced, is_log_whole=not is_replaced))
 
     # -- rows
 

@@ -58,7 +58,14 @@ class Gaps:
                 log.warning("%s is verified at once. %s", flow.name, reason)
                 self._note_truncation(flow, gap)
                 at_takeover = self._is_at_takeover(flow, gap, read_until)
-                self._open(flow, gap.kind, reason, at_takeover=at_takeover, is_reload=gap.is_replaced)
+                self._open(
+                    flow,
+                    gap.kind,
+                    reason,
+                    at_takeover=at_takeover,
+                    is_reload=gap.is_replaced,
+                    is_log_whole=gap.is_log_whole,
+                )
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)
 
@@ -123,10 +130,19 @@ class Gaps:
         *,
         at_takeover: bool = False,
         is_reload: bool = False,
+        is_log_whole: bool = False,
     ) -> None:
         with self._lock:
             self._watched[flow.resource] = self._clock.monotonic()
-            verifications.note_gap(self._store, flow.name, kind, reason, at_takeover=at_takeover, is_reload=is_reload)
+            verifications.note_gap(
+                self._store,
+                flow.name,
+                kind,
+                reason,
+                at_takeover=at_takeover,
+                is_reload=is_reload,
+                is_log_whole=is_log_whole,
+            )
 
     def screen(self, events: list[Event]) -> list[Event]:
         """The events without those that are held back.  Raises Unavailable."""

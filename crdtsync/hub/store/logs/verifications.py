@@ -32,6 +32,7 @@ class OpenGap(Struct):
     is_reload: bool = False  # the table was emptied or replaced, and rows that it lacks may still come
     state_time: float = 0  # if the hub was restored: when its state was last current
     transaction: str = ""  # that has emptied and refilled the table, and so has deleted the rows that it lacks
+    is_log_whole: bool = False  # none of them has swallowed a write; see `Gap.is_log_whole`
 
     @property
     def hides_edits(self) -> bool:
@@ -83,15 +84,17 @@ def note_gap(
     *,
     at_takeover: bool = False,
     is_reload: bool = False,
+    is_log_whole: bool = False,
     state_time: float = 0,
 ) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
-    earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time())
+    earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time(), is_log_whole=True)
     if "restored" in earlier.kinds and kind != "restored":
         reason = earlier.reason
     kinds = sorted({*earlier.kinds, kind})
     gap = OpenGap(store.clock.unique_id(), kinds, reason[:1000], earlier.since, earlier.at_takeover or at_takeover)
     gap.is_reload = earlier.is_reload or is_reload or kind == "emptied"
+    gap.is_log_whole = earlier.is_log_whole and (is_log_whole or kind not in HIDING_EDITS)
     gap.state_time = earlier.state_time or state_time
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
