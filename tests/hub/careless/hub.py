@@ -2,8 +2,10 @@
 
 import json
 import shutil
+import signal
 import subprocess
 import sys
+from contextlib import contextmanager
 
 from crdtsync.devtools.ports import free_port
 from tests.cli.running import call, environment
@@ -74,6 +76,17 @@ class Hub:
             self._process.terminate()
             assert self._process.wait(120) == 0
         self._process = None
+
+    @contextmanager
+    def frozen(self):
+        """As in a virtual machine that is paused.  A hub that is down stays so."""
+        if self.is_running:
+            self._process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            if self.is_running:
+                self._process.send_signal(signal.SIGCONT)
 
     def restart_with(self, text):
         """Returns the hub file's former text."""

@@ -1,15 +1,15 @@
 """The application's writes, and the pause in which the databases come to agree."""
 
 import time
+from itertools import cycle, islice
 
 from crdtsync.hub.schema.new_tables.review import QUIET_SECONDS
 from tests.hub.randomised import writes
 from tests.hub.randomised.events.registry import event
-from tests.hub.randomised.setups import POSTGRES
 from tests.hub.randomised.statements import Insert
 
 FLOOD_TRANSACTIONS, FLOOD_ROWS = 64, 170  # in each, so that pages end within transactions
-SILENCE_SECONDS = 8  # after which the hub seems to have nothing to say about a migration
+NOTICE_SECONDS = 2.5  # within which a hub sees a migration.  It is less than QUIET_SECONDS
 STEADY_RATE = 25  # transactions a second
 MANY_ROWS = {150: 6, 1100: 3, 5200: 1}  # a statement of the hub has up to 100 rows, and a page 1,000 or 5,000
 
@@ -57,29 +57,23 @@ def write_steadily(trial, dice):
 
 @event()
 def flood(trial, dice):
-    """Give the hub a backlog of several pages, at the moment when it begins to follow the last migration.
+    """Give the hub a backlog of several pages from each writer, at the moment when it follows the last migration.
 
-    No later write touches these rows, so none can make up for one that is lost.
+    The hub is frozen after it has seen the migration, and until that has been quiet for long enough.  No later write
+    touches these rows, so none can make up for one that is lost.
     """
     writers = trial.writers if trial.has_agreed else [trial.source]
-    # Only PostgreSQL's connector divides transactions of this size between pages.
-    site = dice.weighted({each: 5 if each.kind == POSTGRES else 1 for each in writers})
-    batches = ([{"tag": dice.name("flood")} for _ in range(FLOOD_ROWS)] for _ in range(FLOOD_TRANSACTIONS))
-    statements = [Insert(trial.schema["marker"], rows).sql(site) for rows in batches]
-    _await_reaction(trial)
-    for statement in statements:
-        trial.journal.note(site.name, statement)
-        site.run(statement)
-    for statement in statements:
-        trial.oracle.run(statement)
-
-
-def _await_reaction(trial):
-    """Wait for the hub's first line once the new schema has been quiet.  Its next heartbeat then ends its tasks."""
-    time.sleep(max(0, trial.migrated_at + QUIET_SECONDS - time.monotonic()))
-    size, deadline = trial.hub.log.stat().st_size, time.monotonic() + SILENCE_SECONDS
-    while trial.hub.is_running and trial.hub.log.stat().st_size == size and time.monotonic() < deadline:
-        time.sleep(0.005)
+    time.sleep(max(0, trial.migrated_at + NOTICE_SECONDS - time.monotonic()))
+    trial.journal.note("", "-- the hub is frozen")
+    with trial.hub.frozen():
+        until = time.monotonic() + QUIET_SECONDS
+        for site in islice(cycle(writers), FLOOD_TRANSACTIONS):
+            rows = [{"tag": dice.name("flood")} for _ in range(FLOOD_ROWS)]
+            statement = Insert(trial.schema["marker"], rows).sql(site)
+            trial.journal.note(site.name, statement)
+            site.run(statement)
+            trial.oracle.run(statement)
+        time.sleep(max(0, until - time.monotonic()))
 
 
 @event()
