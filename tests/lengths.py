@@ -17,6 +17,7 @@ ALL_CASES = os.environ.get("ALL_CASES") == "1"
 LONG_PERCENT = int(os.environ.get("LONG_PERCENT", "100"))
 STRIDE = 1 if ALL_CASES else 5
 SEEDS_MIN = 4  # many tests choose their variant by the seed modulo 2, 3 or 4
+KILLS = max(5, 20 * LONG_PERCENT // 100)  # of a hub process, in each test that kills it at random moments
 
 T = TypeVar("T")
 
@@ -41,9 +42,9 @@ def long_cases(count: int, at_least: int = 1) -> int:
     return max(at_least, count * LONG_PERCENT // 100)
 
 
-def long_share(seeds: Sequence[T]) -> Sequence[T]:
+def long_share(seeds: Sequence[T], at_least: int = SEEDS_MIN) -> Sequence[T]:
     """Return the seeds to run of a campaign. Name a seed that has found a fault separately, so that it always runs."""
-    return seeds[: long_cases(len(seeds), SEEDS_MIN)]
+    return seeds[: long_cases(len(seeds), at_least)]
 
 
 def long_seeds(seeds: Sequence[int]) -> list[object]:

@@ -23,6 +23,7 @@ from crdtsync.testing.webhooks import post
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.servers.postgres import execute
 from tests.hub.servers.redis import redis_server  # noqa: F401
+from tests.lengths import KILLS
 from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
@@ -300,10 +301,10 @@ def test_a_product_is_edited_after_a_kill_during_its_creation(tmp_path):
 
 
 def test_kills_with_sqlite(tmp_path):
-    run_with_kills(tmp_path, sqlite(tmp_path / "erp.db"), sqlite(tmp_path / "copy.db"), 20)
+    run_with_kills(tmp_path, sqlite(tmp_path / "erp.db"), sqlite(tmp_path / "copy.db"), KILLS)
 
 
 def test_kills_with_postgres_and_redis(tmp_path, postgres_dsn, redis_server):  # noqa: F811
     erp = Database({"type": "postgres", "dsn": postgres_dsn}, partial(execute, postgres_dsn))
     erp.run("ALTER TABLE receipts REPLICA IDENTITY FULL")
-    run_with_kills(tmp_path, erp, Cache(redis_server), 20)
+    run_with_kills(tmp_path, erp, Cache(redis_server), KILLS)

@@ -27,6 +27,16 @@ from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  #
 from tests.system.integration.waiting import until
 from tests.web.serving import client_of
 
+LONG_RUN_LINES = long_cases(20_001, at_least=1501)
+LONG_RUN = f"""
+import sys
+from crdtsync.cli.main import main
+from crdtsync.devtools.demo.shop import scale
+from tests.lengths import long_cases
+scale.SHORT_LINES_MAX = {LONG_RUN_LINES - 1}
+sys.exit(main())
+"""
+
 
 @pytest.fixture
 def data():
@@ -36,8 +46,8 @@ def data():
         absent(f"{error.message} {error.hint}")
 
 
-def demo(*arguments, cwd):
-    command = [sys.executable, "-m", "crdtsync", "demo", "shop", *map(str, arguments)]
+def demo(*arguments, cwd, program=("-m", "crdtsync")):
+    command = [sys.executable, *program, "demo", "shop", *map(str, arguments)]
     done = subprocess.run(command, cwd=cwd, env=environment(), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "All five systems match the file." in done.stdout
@@ -215,12 +225,15 @@ def test_the_default_slice(data, tmp_path):
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_long_run_takes_a_share_of_the_orders_through_the_erp(data, tmp_path):
-    assert "whose number ends in 0 go to the ERP" in demo("--lines", 20_001, "--products", 300, cwd=tmp_path)
+    output = demo("--lines", LONG_RUN_LINES, "--products", 300, cwd=tmp_path, program=("-c", LONG_RUN))
+    assert "whose number ends in 0 go to the ERP" in output
 
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_with_postgres(data, tmp_path, postgres_dsn):  # noqa: F811
-    assert "ERP (PostgreSQL)" in demo("--lines", 2000, "--postgres", postgres_dsn, cwd=tmp_path)
+    assert "ERP (PostgreSQL)" in demo(
+        "--lines", long_cases(2000, at_least=300), "--products", 60, "--postgres", postgres_dsn, cwd=tmp_path
+    )
     for left in ("pg_replication_slots", "pg_publication", "pg_stat_user_tables"):
         assert execute(postgres_dsn, f"SELECT count(*) FROM {left}") == [(0,)]

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.lengths import long_cases
+
 from . import workloads
 from .bench import Bench
 from .checkers import Op, available, check_counter, check_ids, check_set
@@ -77,10 +79,10 @@ def test_topology_is_accepted(make: Callable[..., Bench]) -> None:
 @pytest.mark.parametrize("name", WORKLOADS)
 @pytest.mark.parametrize("faults", [{"latency": 0.1}, {"latency": 0.02, "loss": 0.2}], ids=["late", "lossy"])
 def test_long_runs(make: Callable[..., Bench], name: str, faults: dict[str, float], capsys) -> None:
-    """Five nodes for one minute with alternating partitions: Maelstrom's own conditions, plus message loss."""
+    """Five nodes for up to a minute with alternating partitions: Maelstrom's own conditions, plus message loss."""
     rng = random.Random(11)
     bench = make(name, 5, rng, **faults)
-    history = run_and_check(bench, rng, 60.0, 5, 3)
+    history = run_and_check(bench, rng, long_cases(60, at_least=12), 5, 3)
     with capsys.disabled():
         between = bench.network.counts["between nodes"]
         print(f"\n  {name} {faults}: {len(history)} requests, {between / len(history):.1f} messages each, "

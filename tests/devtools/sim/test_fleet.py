@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from crdtsync.devtools.sim import __main__ as program
 from crdtsync.devtools.sim.fleet import SEED, SIZES, FleetResult, run_fleet, superlinear
 from crdtsync.devtools.sim.network import Traffic
-from tests.lengths import long_seeds
+from tests.lengths import long_seeds, long_share
 
 
 def converged(seed: int, devices: int) -> FleetResult:
@@ -42,8 +42,8 @@ def test_the_command_prints_a_line_per_size(capsys: pytest.CaptureFixture[str]) 
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-def test_250_devices_converge_with_linear_traffic() -> None:
-    assert not superlinear([converged(SEED, devices) for devices in SIZES])
+def test_larger_fleets_converge_with_linear_traffic() -> None:
+    assert not superlinear([converged(SEED, devices) for devices in long_share(SIZES, at_least=3)])
 
 
 @pytest.mark.long

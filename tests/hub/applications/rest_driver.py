@@ -21,6 +21,7 @@ import crdtsync
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.store import state
 from tests.hub.servers.postgres import execute
+from tests.lengths import KILLS
 
 FIELDS = ("code", "name", "note")
 LINES_MAX = 40
@@ -127,7 +128,9 @@ class Traffic:
         return found
 
 
-def survive_kills(folder, text, api, database, *, kills=20, environment=None, seed=0, after_kill=lambda number: None):
+def survive_kills(
+    folder, text, api, database, *, kills=KILLS, environment=None, seed=0, after_kill=lambda number: None
+):
     """Returns the hub's log.  Each kill comes while the hub is creating records in the API."""
     assert len(text.strip().splitlines()) <= LINES_MAX
     hub, traffic = HubProcess(folder, text, environment or {}), Traffic(api, database, seed)

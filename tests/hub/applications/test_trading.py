@@ -2,11 +2,15 @@
 
 import pytest
 
+from tests.lengths import long_share
+
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
-APPLICATIONS = ["sideshow", "oscar", "tryton", "pagila"]
+# A short run starts each application in one of the two ways.
+EMPTY = long_share(["sideshow", "oscar", "tryton", "pagila"], at_least=2)
+RESTORED = long_share(["pagila", "tryton", "oscar", "sideshow"], at_least=2)
 
 
-@pytest.mark.parametrize("application", APPLICATIONS)
+@pytest.mark.parametrize("application", EMPTY)
 def test_from_an_empty_database(business, application):
     firm = business(application, "empty")
     firm.interrupt()  # in the first copy
@@ -15,7 +19,7 @@ def test_from_an_empty_database(business, application):
     firm.check()
 
 
-@pytest.mark.parametrize("application", APPLICATIONS)
+@pytest.mark.parametrize("application", RESTORED)
 def test_from_a_restored_dump(business, application):
     firm = business(application, "restored")
     firm.connect()

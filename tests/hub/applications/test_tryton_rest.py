@@ -114,7 +114,7 @@ class Addresses:
 
 
 @pytest.mark.parametrize("keys", [BY_CODE, BY_ID], ids=["a shared code", "generated ids"])
-def test_twenty_kills_lose_and_double_nothing(databases, postgres_dsn, tmp_path, keys):
+def test_kills_lose_and_double_nothing(databases, postgres_dsn, tmp_path, keys):
     table = Table(postgres_dsn)
     if keys is BY_CODE:
         table.key_by_code()

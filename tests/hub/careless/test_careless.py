@@ -20,7 +20,7 @@ def seeds():
     """(seed, whether it makes its mistakes)."""
     if not (chosen := os.environ.get("CARELESS_SEEDS")):
         others = [(seed, True) for seed in range(100) if not ALWAYS.get(seed)]
-        return [*ALWAYS.items(), *long_share(others)]  # each takes about a minute
+        return [*ALWAYS.items(), *long_share(others, at_least=1)]  # each takes about a minute
     ranges = [part.split("-") for part in chosen.split(",")]
     return [(seed, True) for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
 

@@ -11,8 +11,8 @@ import pytest
 from crdtsync.devtools.ports import free_port
 from tests.hub.orders.cycle import DATABASES, OPENS_ACCOUNTS, connect, eventually, hub_file, shipped
 from tests.hub.test_kills import HubProcess
+from tests.lengths import KILLS, long_share
 
-KILLS = 8
 EMAILS = [f"buyer{number}@example.com" for number in range(4)]
 
 
@@ -95,7 +95,7 @@ class Reader(threading.Thread):
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("erp", DATABASES, indirect=True)
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", long_share([1, 2], at_least=1))
 def test_everything_arrives_once(tmp_path, erp, shops, seed):
     port, business = free_port(), Business(erp, shops, seed)
     erp(f"INSERT INTO customers (email) VALUES ('{EMAILS[0]}'), ('only@example.com')")

@@ -18,9 +18,10 @@ from crdtsync.hub.store.state import BACKFILLS, State
 from tests.cli.running import call, started
 from tests.hub.servers import sample
 from tests.hub.whole_databases.databases import Postgres
+from tests.lengths import KILLS
 from tests.system.integration.waiting import until
 
-KILLS, PATIENCE = 20, 300
+PATIENCE = 300
 HISTORY = """
 [[flows]]
 system = "lake"

@@ -15,6 +15,7 @@ import pytest
 from tests.cli.running import call, command, started
 from tests.hub.servers import sample
 from tests.hub.whole_databases.databases import SQLite
+from tests.lengths import KILLS
 from tests.system.integration.waiting import until
 
 PATIENCE = 600
@@ -172,4 +173,4 @@ def test_chinook_in_three_databases(tmp_path, database):
     script = gzip.decompress(sample("chinook/postgresql.sql.gz").read_bytes()).decode("utf-8-sig")
     databases = {kind: database(kind) for kind in ("postgres", "mariadb", "sqlite")}
     databases["postgres"].run(script.partition("\\c chinook_serial;")[2])
-    sell_through_kills(tmp_path, databases, kills=20)
+    sell_through_kills(tmp_path, databases, kills=KILLS)

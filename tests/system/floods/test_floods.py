@@ -31,7 +31,7 @@ import pytest
 import crdtsync
 from crdtsync.security.selftest import client_context
 from crdtsync.transport.pb import data_pb2 as pb
-from tests.lengths import LONG_PERCENT
+from tests.lengths import LONG_PERCENT, long_cases
 from tests.security.support import client_pair, node_pair, settings, write
 from tests.system.floods import wire
 from tests.system.floods.wire import Connect, call, frame, hung_up, message, push
@@ -146,15 +146,22 @@ def connections(victim: Victim, port: str, many: int, hello: bytes = b"") -> Ite
     until(lambda: victim.stats()["files"] < 200, 60)  # the node releases closed sockets
 
 
+def large(many: int) -> Any:
+    return pytest.param(long_cases(many, at_least=many // 4), marks=[pytest.mark.long, pytest.mark.timeout(900)])
+
+
 def sizes(few: int, many: int) -> Any:
-    """Parametrize `size` with a small value for regular runs and the full value for long runs."""
-    long = pytest.param(many, marks=[pytest.mark.long, pytest.mark.timeout(900)])
-    return pytest.mark.parametrize("size", [few, long])
+    """Parametrize `size` with a small value for regular runs and a large one for long runs."""
+    return pytest.mark.parametrize("size", [few, large(many)])
 
 
-@pytest.mark.long
+def long_size(many: int) -> Any:
+    """Like `sizes`, for a test that only long runs have."""
+    return pytest.mark.parametrize("size", [large(many)])
+
+
 @pytest.mark.parametrize("port", PORTS)
-@sizes(200, 10_000)
+@long_size(10_000)
 def test_idle_connections(victim: Victim, port: str, size: int) -> None:
     with unharmed(victim, 64 * 1024 * size), connections(victim, port, size, wire.HELLO):
         if victim.context is None and port != "node":  # otherwise, keepalive has already closed some of them
@@ -225,9 +232,8 @@ def test_settings_flood(victim: Victim, port: str, size: int) -> None:
         victim.assert_serving()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("port", PORTS)
-@sizes(2000, 100_000)
+@long_size(100_000)
 def test_rapid_resets(victim: Victim, port: str, size: int) -> None:
     """Calls are opened and immediately reset (CVE-2023-44487)."""
     with unharmed(victim), connections(victim, port, 4, wire.HELLO) as attackers:
@@ -245,9 +251,8 @@ def test_rapid_resets(victim: Victim, port: str, size: int) -> None:
     until(lambda: victim.stats()["running"] == 0, 60)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("port", PORTS)
-@sizes(4, 40)
+@long_size(40)
 def test_continuation_flood(victim: Victim, port: str, size: int) -> None:
     """Each connection sends 16 MiB of unterminated CONTINUATION frames (CVE-2024-27983 and similar).
 
@@ -269,8 +274,7 @@ def header_of(number: int) -> bytes:
 
 
 @pytest.mark.parametrize("port", PORTS)
-@sizes(2, 20)
-@pytest.mark.long
+@long_size(20)
 def test_hpack_bomb(victim: Victim, port: str, size: int) -> None:
     """An HPACK bomb: thousands of indexed headers, where every 8 KB expands to a megabyte.
 
@@ -291,8 +295,7 @@ def test_hpack_bomb(victim: Victim, port: str, size: int) -> None:
         victim.assert_serving()
 
 
-@pytest.mark.long
-@sizes(8, 200)
+@long_size(200)
 def test_unread_responses_are_ended(victim: Victim, size: int) -> None:
     """Large scans on half-closed streams with a one-byte flow control window are ended after `stall_max`."""
     for number in range(200):
@@ -306,8 +309,7 @@ def test_unread_responses_are_ended(victim: Victim, size: int) -> None:
     until(lambda: victim.stats()["running"] == 0, 60)
 
 
-@pytest.mark.long
-@sizes(300, 100_000)
+@long_size(100_000)
 def test_watch_flood_is_bounded(victim: Victim, size: int) -> None:
     """Up to `watchers_max` watches are accepted, the rest count as `server_busy`, and all are released at the end."""
     request = message(pb.WatchRequest(bucket="default").SerializeToString())
