@@ -24,6 +24,7 @@ from crdtsync.devtools.demo.shop.warehouse import Warehouse
 from crdtsync.errors import EnvironmentFault
 from tests.hub.servers import absent
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.lengths import long_cases
 from tests.system.integration.waiting import until
 from tests.web.serving import client_of
 
@@ -32,7 +33,6 @@ LONG_RUN = f"""
 import sys
 from crdtsync.cli.main import main
 from crdtsync.devtools.demo.shop import scale
-from tests.lengths import long_cases
 scale.SHORT_LINES_MAX = {LONG_RUN_LINES - 1}
 sys.exit(main())
 """

@@ -11,6 +11,7 @@ from crdtsync.hub.store import state
 from tests.hub.applications.rest_driver import PATIENCE, HubProcess, Table, survive_kills
 from tests.hub.applications.sites import Program
 from tests.hub.helpers import until
+from tests.lengths import KILLS
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -110,7 +111,7 @@ def test_two_way_through_kills_and_expiring_tokens(site, postgres_dsn, tmp_path)
     database.key_by_code()
     log = survive_kills(tmp_path, TWO_WAY, api, database, environment=variables | {"DSN": postgres_dsn})
     tokens = api.refresh_tokens()
-    assert len(tokens) > 5 and "o 400" not in api.answers(), api.answers()
+    assert len(tokens) > KILLS // 4 and "o 400" not in api.answers(), api.answers()
     files = b"".join(path.read_bytes() for path in (tmp_path / "node").rglob("*") if path.is_file())
     assert not [token for token in tokens if token in log or token.encode() in files]
 
