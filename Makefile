@@ -115,9 +115,10 @@ check:
 	@$(MAKE) $(ALL_AT_ONCE) MARKS='not long and not slow' mypy $(CHECKED_AREAS:%=quick-%)
 
 # All quick tests on the compiled kernels, and those closest to the kernels again on the pure ones.
+# What needs no kernels comes first, and so runs while they are compiled.
 test:
-	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(DATA) lint proto-check
-	@$(MAKE) $(ALL_AT_ONCE) mypy test-client $(AREAS:%=quick-%) test-pure stubs test-alone
+	@$(MAKE) $(ALL_AT_ONCE) $(VENV)/.kernels $(DATA) lint proto-check mypy test-pure \
+		test-client $(AREAS:%=quick-%) stubs test-alone
 
 # pytest exits with 5 in an area that has only long tests.
 MARKS := not long
@@ -172,7 +173,7 @@ endif
 # tests/hub/conftest.py groups the tests that share a server.  Reordered groups would start the slow tests last.
 long-%: $(VENV)/.kernels $(DATA)
 	ALL_CASES=1 $(PYTEST) -m '$(LONG_MARKS)' --timeout 7200 -n 4 --dist loadgroup --no-loadscope-reorder \
-		$(if $(filter $*,$(AREAS)),,--part $*) $$($(ASK) --paths $*)
+		--part $* $$($(ASK) --paths $*)
 
 HUB_ON_PURE := $(addprefix tests/hub/,test_settled.py connectors/test_postgres.py connectors/test_redis.py)
 long-pure: $(VENV)/.kernels $(DATA)

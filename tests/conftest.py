@@ -32,6 +32,7 @@ PACKAGES_WITH_CONSTANTS = ("datatypes", "handles", "kernels", "rows", "transport
 FOLDERS_WITH_CONSTANTS = tuple(f"{crdtsync.__path__[0]}/{name}/" for name in PACKAGES_WITH_CONSTANTS)
 providers.is_local_module_file = lambda path: path.startswith(FOLDERS_WITH_CONSTANTS)
 
+GC_THRESHOLD = 20_000  # allocations between two collections.  Python's default makes the tests slower
 FOLDERS_WITH_WRITTEN_SEGMENTS = [Path(__file__).with_name(name) for name in ("storage", "system")]
 
 # gRPC's fork handlers crash about one forked child in three with a segfault if other threads are in a call.
@@ -90,6 +91,7 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(GC_THRESHOLD)
         gc.enable()
 
 

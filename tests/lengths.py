@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 def cases(count: int) -> int:
     """Return how many of `count` cases to run."""
-    return count if ALL_CASES else max(1, count // 3)
+    return count if ALL_CASES else max(1, count // 5)
 
 
 def first_few(values: Iterable[object], count: int = 1) -> list[object]:

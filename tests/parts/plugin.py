@@ -7,11 +7,13 @@ from pathlib import Path
 import pytest
 
 from tests.parts import durations
-from tests.parts.division import all_parts
+from tests.parts.division import Part, all_parts
+
+SLOW_SECONDS = 60
 
 
 def pytest_addoption(parser):
-    parser.addoption("--part", help="run only the tests of this part of the area that is given")
+    parser.addoption("--part", help="run only this part of the area that is given, or all of the area")
     parser.addoption("--store-durations", type=Path, metavar="FILE", help="write each test's duration to this file")
 
 
@@ -24,9 +26,16 @@ def pytest_configure(config):
 
 def pytest_collection_modifyitems(config, items):
     if config.option.part:
-        part = all_parts()[config.option.part]
+        part = all_parts().get(config.option.part) or Part(config.option.part, config.option.part)
         config.hook.pytest_deselected(items=[item for item in items if not part.has(id_of(item))])
         items[:] = [item for item in items if part.has(id_of(item))]
+        put_slowest_first(items, durations.load(f"long-{part.area}"))
+
+
+def put_slowest_first(items, stored):
+    """At the end of a run, a slow test would leave the other workers idle.  The others keep their order."""
+    seconds = {each.test: each.elapsed for each in stored if each.elapsed >= SLOW_SECONDS}
+    items.sort(key=lambda item: -seconds.get(id_of(item), 0))
 
 
 def id_of(item):

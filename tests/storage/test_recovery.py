@@ -14,6 +14,7 @@ from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal import journal
 from crdtsync.storage.wal.disk import MemoryDisk, MemorySegment
 from crdtsync.storage.wal.framing import HEADER_SIZE, decode_header, encode_header, segment_name, segment_number
+from tests.lengths import first_few
 from tests.storage.helpers import (
     add,
     batch,
@@ -68,7 +69,7 @@ def used_bytes(disk: MemoryDisk) -> list[tuple[str, int]]:
     return [(name, len(bytes(content).rstrip(b"\0"))) for name, content in sorted(disk.files.items())]
 
 
-@pytest.mark.parametrize("synced", [False, True])
+@pytest.mark.parametrize("synced", first_few([True, False]))
 def test_wal_truncated_at_any_byte_recovers_a_prefix(synced: bool) -> None:
     disk, table, states = write_wal(synced)
     lost = 0
@@ -80,7 +81,7 @@ def test_wal_truncated_at_any_byte_recovers_a_prefix(synced: bool) -> None:
     assert lost > 100
 
 
-@pytest.mark.parametrize("synced", [False, True])
+@pytest.mark.parametrize("synced", first_few([True, False]))
 def test_wal_zeroed_from_any_byte_recovers_a_prefix(synced: bool) -> None:
     """This is what a crash leaves: the file has its full size, and the unwritten part is zeros."""
     disk, table, states = write_wal(synced)
@@ -91,7 +92,7 @@ def test_wal_zeroed_from_any_byte_recovers_a_prefix(synced: bool) -> None:
             opens_to_a_prefix(cut, rows, states, synced)
 
 
-@pytest.mark.parametrize("synced", [False, True])
+@pytest.mark.parametrize("synced", first_few([True, False]))
 def test_wal_with_any_byte_flipped_recovers_a_prefix(synced: bool) -> None:
     disk, table, states = write_wal(synced)
     for name, size in used_bytes(disk):

@@ -9,9 +9,10 @@ from crdtsync.devtools.hub_sim.systems import Database, Network
 from crdtsync.devtools.hub_sim.systems.shop import Shop
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub import parse, run
+from tests.lengths import first_few
 
 
-@pytest.mark.parametrize("change", ["removal", "cancellation"])
+@pytest.mark.parametrize("change", first_few(["cancellation", "removal"]))
 def test_a_change_in_the_second_of_the_orders_insert_reaches_the_erp(tmp_path, change):
     """The shop dates it at the start of that second, and so before the insert that the hub has forgotten."""
     world = World(0)

@@ -22,7 +22,7 @@ def assert_passes(plan):
     assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
 
 
-@pytest.mark.parametrize("seed", first_few(range(1, 9), 2))
+@pytest.mark.parametrize("seed", first_few(range(1, 9)))
 def test_a_deleted_row_that_a_restore_brings_back_stays_deleted(seed):
     """With local ids, the ERP deletes a customer. The branch is restored to before that, and edits the row."""
     assert_passes(replace(load("deleted-row-returns-after-restore"), seed=seed))

@@ -64,7 +64,7 @@ def test_only_high_seeds_draw_features_and_in_every_combination() -> None:
 
 
 # The most recent ones first: the older a seed, the less its current run resembles the schedule that failed.
-@pytest.mark.parametrize("seed", first_few(reversed(regression_seeds()), 3))
+@pytest.mark.parametrize("seed", first_few(reversed(regression_seeds())))
 def test_regression_seeds_pass(seed: int) -> None:
     verdict = run(seed, plan=basic(seed))
     assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])

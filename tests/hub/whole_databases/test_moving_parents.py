@@ -10,6 +10,7 @@ from tests.hub.clock import clock
 from tests.hub.helpers import rows, until
 from tests.hub.whole_databases.copying import WAYS, become_equal
 from tests.hub.whole_databases.databases import status_of
+from tests.lengths import first_few
 
 TABLES = (
     "CREATE TABLE shelf (id {key} PRIMARY KEY, name text)",
@@ -62,12 +63,12 @@ def play(database, connect, hub):
 
 
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("story", STORIES)
+@pytest.mark.parametrize("story", first_few(STORIES))
 def test_each_child_ends_with_its_own_parent(play, story, way):
     play(STORIES[story], WAYS[way])
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", first_few(WAYS))
 def test_a_new_child_waits_until_a_slow_swap_has_freed_its_parents_key(play, monkeypatch, way):
     advance = Mover.advance
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-PAUSE_MIN, PAUSE_MAX = 0.01, 0.1  # seconds between two looks
+PAUSE_MIN, PAUSE_MAX_IF_CHEAP, PAUSE_MAX = 0.01, 0.1, 1.0  # seconds between two looks
 
 
 def until(condition: Callable[[], bool], seconds: float) -> None:
@@ -16,9 +16,11 @@ def until(condition: Callable[[], bool], seconds: float) -> None:
     """
     deadline = time.monotonic() + seconds
     while True:
-        began = time.monotonic()
+        began, work_before = time.monotonic(), time.thread_time()
         if condition():
             return
         now = time.monotonic()
         assert now < deadline, f"not within {seconds} s"
-        time.sleep(min(max(4 * (now - began), PAUSE_MIN), PAUSE_MAX))
+        # Only a condition that has computed for long gets a long pause.  Others may have been slow because they sleep.
+        pause = max(PAUSE_MIN, min(4 * (now - began), PAUSE_MAX_IF_CHEAP), 10 * (time.thread_time() - work_before))
+        time.sleep(min(pause, PAUSE_MAX))
