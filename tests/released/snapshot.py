@@ -45,7 +45,6 @@ FUNCTIONS = {"crdtsync.aio": ["open", "connect"], "crdtsync.ops.logs": ["configu
              "crdtsync.hub.config": ["load", "parse"], "crdtsync.hub.state": ["State"], "crdtsync.hub.pii": ["Cipher"],
              "crdtsync.hub.units": ["Seconds"], "crdtsync.hub.connectors": ["BUILT_IN", "connector_class"]}  # fmt: skip
 FUNCTIONS |= OPERATIONS | CONNECTORS
-WHOLE_MODULES = {"crdtsync.hub.connector", "crdtsync.hub.spec"}  # every class and constant in them is public
 # Classes that programs call, besides those of the hub.
 CONSTRUCTED = {"ClusterSettings", "CrdtsyncError", "MetricsServer", "Item", "Change", "Cluster", "ShopifyStandIn",
                "WooCommerceStandIn"}  # fmt: skip
@@ -57,7 +56,7 @@ WHOLE_OBJECTS = {"Connector()", "Unavailable()", "HubConfig()", "Flow()", "State
 def members(name: str, owner: Any, documented: set[str]) -> dict[str, str]:
     """The members of an object that programs may rely on."""
     if inspect.ismodule(owner):
-        exported = _defined_in(owner) if name in WHOLE_MODULES else FUNCTIONS.get(name) or owner.__all__
+        exported = FUNCTIONS.get(name) or getattr(owner, "__all__", None) or _defined_in(owner)
         return {each: _module_member(owner, each) for each in exported}
     if inspect.isclass(owner) and hasattr(owner, "Settings"):  # a built-in connector has the members of the base class
         return {each: _class_member(owner, each) for each in vars(Connector) if not each.startswith("_")}
@@ -73,6 +72,7 @@ def members(name: str, owner: Any, documented: set[str]) -> dict[str, str]:
 
 
 def _defined_in(module: ModuleType) -> list[str]:
+    """Return the classes and constants of a module without `__all__`, all of which are public."""
     return [
         name
         for name, member in vars(module).items()

@@ -13,7 +13,7 @@ from dataclasses import fields
 from operator import attrgetter
 from typing import Any, ClassVar, SupportsIndex
 
-from crdtsync.hub.connector import Event, Write
+from crdtsync.hub.kit.messages import Event, Write
 from crdtsync.hub.store import codec, compiled
 
 PLAIN_NUMBER = re.compile("[1-9][0-9]{0,18}")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from contextvars import ContextVar
 
-from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit.errors import Unavailable
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 
-from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit.errors import Unavailable
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 STOP_LOOK_SECONDS = 0.25
