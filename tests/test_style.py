@@ -6,8 +6,11 @@ import ast
 import re
 from collections.abc import Iterator
 from functools import cache
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 from typing import NamedTuple
+
+import pytest
 
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "crdtsync"
@@ -98,19 +101,20 @@ ARROWS = {
     "ops": {"cli", "daemon", "devtools", "web"},  # re-exports of released import paths
     "sim": {"devtools.sim"},  # likewise
 }
-# Within the hub, a folder or module imports only those before it.  The first line is shared by all.
+# Within the hub, a folder or module imports only those before it, also under `TYPE_CHECKING` and in functions.
 # A module that is named by itself has that place, and not its folder's.
 HUB_LAYERS = [
-    "__init__ _native connector extension spec kit store runtime.tracing safety.gate.effects runtime.tasks",
-    "safety.gate.policy",
+    "_native default_extension spec kit store connector capabilities",
+    "runtime.tasks runtime.tracing.context safety.gate.effects safety.gate.policy",
     "connectors",
-    "runtime.leases",
+    "runtime.leases runtime.tracing.settings",
     "store.links",
     "stages.core.pages",
     "stages.mapping",
     "store.logs",
     "config safety.privacy.lineage safety.privacy.rules",
     "store.records",
+    "schema.ids.pairs schema.ids.blocks schema.ids.keys extension",
     "safety.privacy.screen safety.privacy.dependents",
     "safety.identity.known safety.identity.judgement safety.identity.checks safety.identity.witnesses "
     "stages.merge.flow_conflicts",
@@ -118,7 +122,7 @@ HUB_LAYERS = [
     "stages.merge",
     "stages.edits",
     "stages.commit",
-    "safety.verification.budget",
+    "runtime.tracing safety.verification.budget",
     "stages.core",
     "safety.gate.claims safety.gate.allowances",
     "safety.identity",
@@ -261,21 +265,49 @@ def check_arrows(path: Path) -> None:
 
 
 @cache
+def hub_imports() -> dict[str, set[str]]:
+    """Return, for each module of the hub, what it imports of the hub.  The names are those below `crdtsync.hub`.
+
+    `hub/__init__.py` is left out, since it only lists the public names, which it loads on first use.
+    """
+    paths = {dotted(path): path for path in modules() if dotted(path).startswith("hub.")}
+
+    def module_of(name: str) -> str:
+        """A name in a package that is no module comes from that package's `__init__.py`."""
+        package = name.rpartition(".")[0]
+        return (package if name not in paths and package in paths else name).removeprefix("hub.")
+
+    return {
+        module_of(module): {
+            module_of(name) for kind, name in imports(path) if kind == "ours" and covered(name, {"hub"})
+        }
+        for module, path in paths.items()
+    }
+
+
+@cache
 def hub_layer(name: str) -> int:
-    inner = name.removeprefix("hub").removeprefix(".") or "__init__"
     entries = [(entry, number) for number, layer in enumerate(HUB_LAYERS) for entry in layer.split()]
-    return max(((len(entry), number) for entry, number in entries if covered(inner, {entry})), default=(0, 0))[1]
+    places = [(len(entry), number) for entry, number in entries if covered(name, {entry})]
+    assert places, f"crdtsync.hub.{name} needs a place in HUB_LAYERS. Import a public name from its own module."
+    return max(places)[1]
 
 
 def test_the_hubs_folders_import_in_one_direction() -> None:
-    wrong = [
-        f"{dotted(path)} imports {name}"
-        for path in modules()
-        if hub_layer(dotted(path)) > 0 and dotted(path).startswith("hub.")
-        for kind, name in imports(path)
-        if kind == "ours" and name.startswith("hub.") and hub_layer(name) > hub_layer(dotted(path))
+    assert not [
+        f"{module} imports {name}"
+        for module, names in hub_imports().items()
+        for name in names
+        if hub_layer(name) > hub_layer(module)
     ]
-    assert not wrong
+
+
+def test_the_hubs_modules_have_no_import_cycle() -> None:
+    try:
+        TopologicalSorter(hub_imports()).prepare()
+    except CycleError as error:
+        cycle = " imports ".join(reversed(error.args[1]))
+        pytest.fail(f"{cycle}. Move the type down, or take a small protocol.")
 
 
 def test_every_module_says_its_idea() -> None:

@@ -33,7 +33,6 @@ if TYPE_CHECKING:
         Unavailable,
         Write,
     )
-    from crdtsync.hub.extension import Extension
     from crdtsync.hub.kit.catalogue import Catalogue, Column, ForeignKey, TableDefinition
     from crdtsync.hub.kit.connector_faults import ConnectorBug
     from crdtsync.hub.kit.identities import Identity, Mark
@@ -74,11 +73,12 @@ __all__ = [
 ]  # fmt: skip
 
 
-def default_extension() -> Extension:
-    """What a hub has beyond its core.  It builds on the core, so it is loaded only with the first hub file."""
-    from crdtsync.hub.commerce.extension import COMMERCE
+def default_extension() -> object:
+    """Return the `Extension` that a hub has beyond its core.
 
-    return COMMERCE
+    It builds on the core, so it is loaded by name, as the connectors are, and only with the first hub file.
+    """
+    return import_module("crdtsync.hub.commerce.extension").COMMERCE
 
 
 def __getattr__(name: str) -> Any:

@@ -1,53 +1,36 @@
 """The points at which a feature extends the hub's core.  `commerce/` uses them, and the core does not import it.
 
 Every `HubConfig` has an `Extension`, and each stage asks it for what a flow needs beyond the plain behaviour.
+`config/extension.py` has the points for reading the file, which the stages build on.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import Any, Protocol, cast
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-    from contextlib import AbstractContextManager
+from crdtsync.hub.config.extension import FileExtension, Shorthand, Traits
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event, Result, Write
+from crdtsync.hub.schema.ids.pairs import Pairs
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.core.pages import Arrival, Finding, Reading
+from crdtsync.hub.store.links.edit import Snapshot
+from crdtsync.hub.store.links.intent import Intent
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.state import State
 
-    from crdtsync.hub.config.routes import Route
-    from crdtsync.hub.connector import Event, Result, Write
-    from crdtsync.hub.schema.ids.pairs import Pairs
-    from crdtsync.hub.spec import Findings, Flow, HubConfig, Table
-    from crdtsync.hub.stages.core.pages import Arrival, Finding, Reading
-    from crdtsync.hub.stages.mapping.fields import Fields
-    from crdtsync.hub.stages.mapping.mapper import Mapper
-    from crdtsync.hub.store.links.edit import Snapshot
-    from crdtsync.hub.store.links.intent import Intent
-    from crdtsync.hub.store.links.link import Link
-    from crdtsync.hub.store.records.record import Record
-    from crdtsync.hub.store.records.work import Work
-    from crdtsync.hub.store.state import State
+__all__ = [
+    "BulkReader", "Extension", "LevelPlanner", "Levels", "PageReader", "Reader", "RecordFollower", "RowMatcher",
+    "Shortcut", "Shorthand", "Traits", "extension_of",
+]  # fmt: skip
 
 Levels = dict[str, int | None]  # by field, the level to write in place of the record's, or None for no write
-
-
-class Traits(NamedTuple):
-    """How the core has to treat a flow."""
-
-    shape: list[object]  # what else belongs to its fingerprint
-    has_own_ids: bool  # its mapper translates the system's ids, so `ids/` leaves it alone
-    keeps_keys: bool  # a record's key means nothing to the system, so a rename moves nothing there
-    gives_way: bool  # of equal edits, those of the other flows win
-    is_read_first: bool  # its backfill comes before the others of its system
-    scans_after_log: bool  # the system's log has to bring a row before a backfill does
-    overwrites_levels: bool  # see `Connector`
-
-
-class Shorthand(NamedTuple):
-    """A section of the hub file that stands for entities and flows.  Its functions get its keys, and the systems."""
-
-    keys: type[Table]
-    mistakes: Callable[[Any, HubConfig], Findings]  # with paths within the section
-    document: Callable[[Any, HubConfig], dict[str, Any]]  # its `entities` and `flows`, as a file would have them
 
 
 class Reader(Protocol):
@@ -116,15 +99,8 @@ class LevelPlanner(Protocol):
 
 
 @dataclass(frozen=True)
-class Extension:
-    # -- loading a file
-    shorthands: Mapping[str, Shorthand]  # by the name of the section
-    flow_defaults: Callable[[HubConfig, Mapping[str, Any]], dict[str, Any]]  # for a `[[flows]]` table
-    complete: Callable[[HubConfig], None]  # once all flows are read
-    problems: Callable[[HubConfig], Findings]  # of a file that has no others
-    traits: Callable[[HubConfig, Flow], Traits]
+class Extension(FileExtension):
     # -- from an event to a record
-    mapper: Callable[[HubConfig, Flow, Mapping[str, Fields], State | None], Mapper]  # the `Fields` are by entity
     reader: Callable[[HubConfig, Route, Sequence[Route]], Reader | None]  # None: the flow reads records
     page_reader: Callable[[HubConfig, Sequence[Route], Mapping[str, Reader]], PageReader]  # for a system's routes
     record_follower: Callable[[HubConfig, Mapping[str, Route]], RecordFollower]
@@ -135,3 +111,8 @@ class Extension:
     # -- local ids
     paired_entities: Callable[[HubConfig], set[str]]  # whose tables need pairs even if they are only read
     row_matchers: Callable[[HubConfig, State], dict[str, Callable[[Pairs], RowMatcher]]]  # by entity
+
+
+def extension_of(owner: HubConfig | Route) -> Extension:
+    """Return the extension with its full type, which `HubConfig` and `Route` cannot name since it builds on them."""
+    return cast(Extension, owner.extension)

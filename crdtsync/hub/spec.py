@@ -1,4 +1,4 @@
-"""What a hub file describes: entities, systems and flows.  `config.py` reads and validates the file."""
+"""What a hub file describes: entities, systems and flows.  `config/` reads and validates the file."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ import msgspec
 from msgspec import Meta, Struct
 
 from crdtsync.hub import default_extension
-from crdtsync.hub.extension import Extension
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.kit.units import Seconds
@@ -415,7 +414,7 @@ class HubConfig:
     secrets: frozenset[str] = field(default=frozenset(), repr=False)
     file: HubConfig | None = None  # all of it, if this is only the part that one hub runs; see `partitions/layout.py`
     partition: int | None = None  # the number of the partition whose part this is
-    extension: Extension = field(default_factory=default_extension, repr=False)
+    extension: object = field(default_factory=default_extension, repr=False)  # see `extension.extension_of`
     followed: dict[str, Group] = field(default_factory=dict)  # by system, with `new_tables` or `known_tables`
     written: Written | None = field(default=None, repr=False, compare=False)
     additions: list[Addition] = field(default_factory=list)  # which its entities and flows include

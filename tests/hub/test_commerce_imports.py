@@ -12,7 +12,13 @@ import crdtsync.hub
 HUB = Path(crdtsync.hub.__file__).parent
 MAY_NAME_IT = ("__init__.py", "commerce/", "runtime/", "operations/", "connectors/shopify/", "connectors/woocommerce/")
 NAMES_IT = re.compile(r"hub\.commerce\b|hub import (\([^)]*|.*)\bcommerce\b")
-STAGES = ("core.pipeline", "inbound.source", "outbound.flows", "ids.translator", "config.file")
+STAGES = (
+    "stages.core.pipeline",
+    "stages.inbound.source",
+    "stages.outbound.flows",
+    "schema.ids.translator",
+    "config.file",
+)
 
 
 def test_only_the_composition_root_names_commerce():

@@ -11,6 +11,7 @@ from typing import Any
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import changes, columns, derived, keyless, logins, partitions, schedules, stock
+from crdtsync.hub.config.extension import file_extension_of
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
@@ -113,7 +114,9 @@ def problems(config: HubConfig) -> Findings:
     yield from partitions.problems(config)
     yield from logins.problems(config)
     mistakes = [found for index, flow in enumerate(config.flows) for found in _flow(config, flow, ("flows", index))]
-    yield from mistakes or list(id_problems(config)) or list(restrict(config)) or config.extension.problems(config)
+    yield from (
+        mistakes or list(id_problems(config)) or list(restrict(config)) or file_extension_of(config).problems(config)
+    )
     for name in () if mistakes else config.systems:
         connector = new_connector(config, name)
         found = [*_directions(config, connector), *partitions.unfit_flows(config, connector), *connector.validate()]

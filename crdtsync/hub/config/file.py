@@ -20,6 +20,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config import keyless, shorthands, stock
 from crdtsync.hub.config.additions import merge
 from crdtsync.hub.config.checks import problems
+from crdtsync.hub.config.extension import file_extension_of
 from crdtsync.hub.config.flow_groups import DATABASES, EVERY_ENTITY, expand_flows
 from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.config.toml_lines import deepest_line, key_lines, string_lines
@@ -137,7 +138,9 @@ class _Reader:
     def read(self, document: dict[str, Any]) -> None:
         config = self.config
         document = self.expand(document, ())
-        self.refuse_unknown(document, (), ["hub", "entities", "systems", "flows", *config.extension.shorthands])
+        self.refuse_unknown(
+            document, (), ["hub", "entities", "systems", "flows", *file_extension_of(config).shorthands]
+        )
         config.hub = self.convert(document.get("hub", {}), Settings, ("hub",))
         document["entities"] = self.table(document.get("entities", {}), ("entities",))
         for name, table in self.table(document.get("systems", {}), ("systems",)).items():
@@ -155,12 +158,12 @@ class _Reader:
         copied_whole = {flow.entity for flow in config.flows if flow.schema == "whole"}
         for flow in config.flows:
             flow.keeps_json_text = flow.entity in copied_whole
-        config.extension.complete(config)
+        file_extension_of(config).complete(config)
 
     def spell_out(self, document: dict[str, Any]) -> None:
         """Replace each section that is a shorthand with its entities and flows."""
         config = self.config
-        for name, shorthand in config.extension.shorthands.items():
+        for name, shorthand in file_extension_of(config).shorthands.items():
             if name in document:
                 section = self.convert(document.pop(name), shorthand.keys, (name,))
                 for keys, message in shorthand.mistakes(section, config):
@@ -329,7 +332,7 @@ class _Reader:
         if isinstance(table.get("movements"), str):
             table["movements"] = {"field": table["movements"]}
         connector = self.connectors[table["system"]]
-        table = self.config.extension.flow_defaults(self.config, table)
+        table = file_extension_of(self.config).flow_defaults(self.config, table)
         defaults = connector.defaults(table)
         if isinstance(table.get("movements"), dict):
             table["movements"] = _movements(table, defaults)

@@ -7,10 +7,10 @@ from functools import cache
 
 import msgspec
 
+from crdtsync.hub.config.extension import FileExtension, Traits, file_extension_of
 from crdtsync.hub.config.stock import stock_flows
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.extension import Extension, Traits
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.safety.privacy.lineage import Lineage
 from crdtsync.hub.spec import Flow, HubConfig, Restriction, Table, location_field
@@ -40,7 +40,7 @@ class Route:
     offers: dict[str, Offer]
     counted_by_rows: frozenset[str]  # the entity's ledgers for which some flow has `movements.count`
     traits: Traits
-    extension: Extension
+    extension: FileExtension
     clock: Clock
     lineage: Lineage
     # If the hub removes withheld data from the system, `rules` take no deletion or blank for an edit.  These do.
@@ -59,7 +59,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
     """By flow name, in the order of the file.  Large values need the `store`."""
     fields = {name: Fields(entity, cipher, store) for name, entity in config.entities.items()}
     readers = {(flow.entity, flow.link): flow for flow in config.flows if flow.inbound and not flow.movements}
-    routes, extension, lineage = {}, config.extension, Lineage(config.entities, config.flows)
+    routes, extension, lineage = {}, file_extension_of(config), Lineage(config.entities, config.flows)
     traits = {flow.name: extension.traits(config, flow) for flow in config.flows}
     for flow in config.flows:
         connector = connector_class(config.systems[flow.system].type)

@@ -6,12 +6,9 @@ Where the role may not run a statement itself, the advice says who may.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from crdtsync.hub.connectors.sql import quote
-
-if TYPE_CHECKING:
-    from crdtsync.hub.connectors.postgres.database import Database
 
 LAST_STATEMENT = re.compile(r"(?:^|(?<=\. ))(?=(?:(?!\. ).)*[Rr]un: )")  # before the sentence that has the SQL
 
@@ -63,8 +60,16 @@ def needing(who: str, message: str) -> str:
     return LAST_STATEMENT.sub(lambda _: f"The SQL needs {who}. ", message, 1) if who else message
 
 
+class Queries(Protocol):
+    """What an `Advisor` needs of `database.Database`."""
+
+    def query(self, statement: str, /, *parameters: Any) -> list[Any]: ...
+
+    def one(self, statement: str, /, *parameters: Any) -> Any: ...
+
+
 class Advisor:
-    def __init__(self, db: Database) -> None:
+    def __init__(self, db: Queries) -> None:
         self._db = db
         ((user, self._is_superuser, self._takes_alter_system, roles),) = db.query(ROLE, list(SERVICES))
         self.user = quote(user)

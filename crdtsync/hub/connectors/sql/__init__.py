@@ -16,14 +16,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from crdtsync.hub.connector import Problem, Unavailable, Write
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import COPIES, ROW, Flow
-
-if TYPE_CHECKING:
-    from crdtsync.hub.connectors.sql.tables import Column
 
 KEY_TAKEN = "The table {table} has another row with that key. Delete that row, or give it another key."
 
@@ -53,7 +50,13 @@ def key_columns(flow: Flow) -> list[str]:
     return [] if flow.is_keyless else columns_in(flow.row_paths)
 
 
-def identifying_columns(flow: Flow, columns: Mapping[str, Column]) -> list[str]:
+class MayBeGenerated(Protocol):
+    """What `identifying_columns` needs of `tables.Column`."""
+
+    generated: bool
+
+
+def identifying_columns(flow: Flow, columns: Mapping[str, MayBeGenerated]) -> list[str]:
     """The same, or all that a table without a key stores."""
     return [name for name, column in columns.items() if not column.generated] if flow.is_keyless else key_columns(flow)
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Any
 
+from crdtsync.hub.extension import extension_of
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.runtime.tasks.feeds import refresh_seconds
 from crdtsync.hub.runtime.tasks.steps import Steps
@@ -143,7 +144,7 @@ class Retainer:
                 yield REST
                 if worker.stopping:
                     return
-        yield from self._expire(worker, state.DOCUMENTS, self._pipeline.config.extension.posted_at, cutoff)
+        yield from self._expire(worker, state.DOCUMENTS, extension_of(self._pipeline.config).posted_at, cutoff)
 
     def _longest_absence(self) -> float:
         """A till that is offline has movements that folding would supersede."""

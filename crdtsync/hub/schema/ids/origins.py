@@ -8,6 +8,7 @@ from typing import NamedTuple
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.ids import IdColumns
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.extension import extension_of
 from crdtsync.hub.schema.ids.keys import as_id
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.pages import chunks
@@ -39,7 +40,7 @@ def _flows_of(config: HubConfig, entity: str, *, has_own_ids: bool) -> list[Flow
 
 def _has_own_ids(config: HubConfig, flow: Flow) -> bool:
     connector = connector_class(config.systems[flow.system].type)
-    return config.extension.traits(config, flow).has_own_ids or connector.has_own_ids(flow)
+    return extension_of(config).traits(config, flow).has_own_ids or connector.has_own_ids(flow)
 
 
 def _has_records(store: State, entity: str) -> bool:

@@ -8,15 +8,14 @@ from __future__ import annotations
 import dataclasses
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
+from crdtsync.hub.config.ids import IdColumns
 from crdtsync.hub.connector import Event
 from crdtsync.hub.schema.ids import columns
 from crdtsync.hub.schema.ids.keys import as_id, as_value
-from crdtsync.hub.schema.ids.pairs import Keys
-
-if TYPE_CHECKING:
-    from crdtsync.hub.schema.ids.tables import Tables
+from crdtsync.hub.schema.ids.pairs import Keys, Pairs, PairTable
+from crdtsync.hub.schema.ids.types import Types
 
 WHOLE_NUMBERS = {int, type(None)}
 
@@ -42,8 +41,18 @@ class Logged(NamedTuple):
     highest_ids: dict[str, int]  # by entity, the highest id of the rows of its table among them
 
 
+class IdTables(Protocol):
+    """What a `Reader` needs of `tables.Tables`."""
+
+    columns: dict[str, IdColumns]  # by resource
+    pair_table: PairTable
+    types: Types
+
+    def logged_pairs(self, entity: str) -> Pairs | None: ...
+
+
 class Reader:
-    def __init__(self, tables: Tables) -> None:
+    def __init__(self, tables: IdTables) -> None:
         self._tables = tables
         # By resource and column, the entity whose id it holds.
         self._entities = {

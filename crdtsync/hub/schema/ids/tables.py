@@ -12,6 +12,7 @@ from functools import cached_property
 from crdtsync.hub.config.ids import IdColumns, holds_rows, id_columns
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
+from crdtsync.hub.extension import extension_of
 from crdtsync.hub.safety.identity.checks import known_connector
 from crdtsync.hub.schema.ids import apis, origins
 from crdtsync.hub.schema.ids.checks import obstacle
@@ -131,7 +132,7 @@ class Tables:
     def _needs_pairs(self, table: IdColumns) -> bool:
         """A table that is only read can do without."""
         entity = table.flow.entity
-        if table.is_written or entity in self._config.extension.paired_entities(self._config):
+        if table.is_written or entity in extension_of(self._config).paired_entities(self._config):
             return True
         has_old_rows = self._system in self._origins(entity).shared or self._config.entities[entity].match
         return bool(has_old_rows) and not self._spelling(entity).is_plain

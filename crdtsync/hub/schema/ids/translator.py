@@ -13,7 +13,7 @@ from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import IdColumns, field_of, holds_rows, id_columns
 from crdtsync.hub.connector import Connector, Event, Gap, Page, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connectors.sequences import WritesBesideSequences
-from crdtsync.hub.extension import RowMatcher
+from crdtsync.hub.extension import RowMatcher, extension_of
 from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.schema.ids import apis, origins, restores
@@ -86,7 +86,7 @@ class Translator(Connector):
         self._tables = Tables(config, store, inner)
         self._reader = Reader(self._tables)
         self._loose = LooseReferences(config, store, self._tables, self._pairs, inner.has_record)
-        self._matchers = config.extension.row_matchers(config, store) if matches_rows else {}
+        self._matchers = extension_of(config).row_matchers(config, store) if matches_rows else {}
         self._in_transaction = self._is_locked = self._defers = False
         self._unusable: dict[str, Unavailable] = {}  # by entity, why its table is not ready for this transaction
         vars(self).update({name: getattr(inner, name) for name in UNTRANSLATED})

@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.hub.config.routes import Route, compile_routes
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.extension import extension_of
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.runtime.tracing.context import HISTORY_MAX
 from crdtsync.hub.spec import HubConfig
@@ -73,7 +74,7 @@ class Pipeline:
         self.boundaries = Boundaries(self.state, config.flows)
         self.committer = Committer(self.state, self.change_log, self.boundaries)
         by_entity = {name: [self.routes[flow.name] for flow in config.flows_about(name)] for name in config.entities}
-        self._follower = config.extension.record_follower(config, self.routes)
+        self._follower = extension_of(config).record_follower(config, self.routes)
         self.layouts = Layouts(self.state, config, by_entity, self._follower.entities, self.lock)
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
         self._forks = Forks(self.state, self.committer.copies, self.mergers)

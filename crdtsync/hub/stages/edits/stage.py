@@ -7,7 +7,7 @@ from contextlib import closing
 
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.extension import BulkReader, Reader, Shortcut
+from crdtsync.hub.extension import BulkReader, Reader, Shortcut, extension_of
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pages import Finding, Invalid, Reading
 from crdtsync.hub.stages.edits.filters import Filter
@@ -19,7 +19,7 @@ from crdtsync.hub.store.records.work import EntityWork, Work
 def reader_for(config: HubConfig, route: Route, all_routes: Mapping[str, Route]) -> Reader:
     flow = route.flow
     routes = [all_routes[each.name] for each in config.flows_about(flow.entity)]
-    if (reader := config.extension.reader(config, route, routes)) is not None:
+    if (reader := extension_of(config).reader(config, route, routes)) is not None:
         return reader
     with closing(new_connector(config, flow.system)) as connector:
         filter = Filter(route, lists_records=connector.lists_records(flow))

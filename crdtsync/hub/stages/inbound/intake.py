@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.extension import extension_of
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.core.pages import EXTREME, Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -45,7 +46,7 @@ class Intake:
         self.filling: set[str] = set()  # see `Origin.filling`
         self.request_poll: Callable[[], None] = lambda: None  # called when a document has to be read again
         self._readers = {route.flow.name: reader_for(config, route, pipeline.routes) for route in self.routes}
-        self._page_reader = config.extension.page_reader(config, self.routes, self._readers)
+        self._page_reader = extension_of(config).page_reader(config, self.routes, self._readers)
         self._mappings = [
             FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._page_reader.flows
         ]

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.extension import extension_of
 from crdtsync.hub.stages.core.pages import Arrival
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules
@@ -100,7 +101,7 @@ class Renamer:
             left = self._vacated(link, arrival) if is_source else self._left_behind(work, route, record.key, link)
             work.moved_links.append((prefix, record.key, target.key))
             if route is not None:
-                route.extension.follow_rename(work, route, record, target)
+                extension_of(route).follow_rename(work, route, record, target)
                 Places(work, route).follow(record.key, target.key)
         else:  # the rows stay under their keys and get their new records' values, so only the edits move
             moved = _with_edits(other if other.may_exist else Link(other.version), link.edits)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -24,17 +24,23 @@ from crdtsync.hub.store.records.merged import is_parking_key
 from crdtsync.hub.store.records.places import Move, Places, may_have_row
 from crdtsync.hub.store.records.work import Work
 
-if TYPE_CHECKING:
-    from crdtsync.hub.stages.outbound.moves import Mover
-
 Positions = tuple[int, ...]  # of the parts of a parent's key, within the key of a row below it
 Moves = Mapping[str, str]  # the new keys, by the old ones
+
+
+class RowMover(Protocol):
+    """What carried rows need of their own flow's `moves.Mover`."""
+
+    @property
+    def has_postponed(self) -> bool: ...
+
+    def note_carried(self, work: Work, key: str, to: str) -> None: ...
 
 
 class CarriedRows:
     """Of one flow, below one parent.  It lasts for one turn, since it lists the flow's keys at most once."""
 
-    def __init__(self, pipeline: Pipeline, route: Route, references: Sequence[Positions], mover: Mover) -> None:
+    def __init__(self, pipeline: Pipeline, route: Route, references: Sequence[Positions], mover: RowMover) -> None:
         self._pipeline, self._route, self._references, self.mover = pipeline, route, references, mover
         self._width = len(route.flow.key_paths)
         # If the keys begin with the parent's, the store finds them.  Otherwise they all have to be listed.

@@ -73,6 +73,10 @@ class Mover:
             self._attempts.clear()
         self._agenda |= dict.fromkeys(keys)
 
+    @property
+    def has_postponed(self) -> bool:
+        return bool(self._postponed)
+
     def note_carried(self, work: Work, key: str, to: str) -> None:
         """The database has moved a row along with its parent."""
         self.notice([key, to])
@@ -85,7 +89,7 @@ class Mover:
 
         They wait until all that was due is delivered, since other rows may refer to them until then.
         """
-        if any(rows.mover._postponed for rows in below):
+        if any(rows.mover.has_postponed for rows in below):
             return
         self.notice(list(self._postponed))
         self._released |= self._postponed

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result, Write
-from crdtsync.hub.extension import Levels
+from crdtsync.hub.extension import Levels, extension_of
 from crdtsync.hub.safety.privacy.dependents import Dependents
 from crdtsync.hub.safety.privacy.screen import Level, Withheld
 from crdtsync.hub.stages.core.pages import Invalid, Item, Plan
@@ -40,7 +40,7 @@ class TwoWay:
         self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
         self._forms = StoredForms(pipeline.config, route)
         self._dependents = Dependents.of(pipeline.state, route)
-        self.levels = route.extension.level_planner(route)
+        self.levels = extension_of(route).level_planner(route)
         self.failures = Failures(pipeline.config, pipeline.state, route)
 
     # -- plan
