@@ -8,10 +8,25 @@ from urllib.parse import quote
 import urllib3
 from msgspec import Meta
 
-from crdtsync.hub import Connector, Event, Flow, Page, Problem, Result, Seconds, Table, Unavailable, Write, to_json
+from crdtsync.hub import (
+    CanPoll,
+    CanScan,
+    CanWrite,
+    Connector,
+    Event,
+    Flow,
+    Page,
+    Problem,
+    Result,
+    Seconds,
+    Table,
+    Unavailable,
+    Write,
+    to_json,
+)
 
 
-class Stockroom(Connector):
+class Stockroom(Connector, CanPoll, CanScan, CanWrite):
     class Settings(Table, kw_only=True):
         url: Annotated[str, Meta(description="The address of the API.")]
         token: Annotated[str, Meta(description="Sent as a bearer token.")]

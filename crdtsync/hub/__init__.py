@@ -14,6 +14,20 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.errors import ConfigError
 
 if TYPE_CHECKING:
+    from crdtsync.hub.capabilities import (
+        CanDescribe,
+        CanFence,
+        CanFetch,
+        CanIdentify,
+        CanLookUp,
+        CanPoll,
+        CanReceive,
+        CanScan,
+        CanStream,
+        CanTransact,
+        CanTranslateIds,
+        CanWrite,
+    )
     from crdtsync.hub.config import load, parse
     from crdtsync.hub.connector import (
         IDLE_SECONDS,
@@ -46,6 +60,10 @@ if TYPE_CHECKING:
     from crdtsync.hub.store.pieces import whole_value
 
 _MODULES = {
+    "capabilities": (
+        "CanDescribe", "CanFence", "CanFetch", "CanIdentify", "CanLookUp", "CanPoll", "CanReceive", "CanScan",
+        "CanStream", "CanTransact", "CanTranslateIds", "CanWrite",
+    ),
     "kit.catalogue": ("Catalogue", "Column", "ForeignKey", "TableDefinition"),
     "config": ("load", "parse"),
     "connector": (
@@ -65,11 +83,12 @@ _MODULES = {
 }  # fmt: skip
 
 __all__ = [
-    "IDLE_SECONDS", "Backlog", "BrokenReference", "Candidate", "CascadedRows", "Catalogue", "Column", "Connector",
-    "ConnectorBug", "Event", "Field", "Flow", "ForeignKey", "Gap", "Hub", "HubConfig", "Identity", "Mark", "Page",
-    "Problem", "Range", "Receipt", "Request", "Result", "Seconds", "System", "Table", "TableDefinition",
-    "TransactionRefused", "Transition", "Unavailable", "WholeRow", "Write", "bucket_of", "load", "parse", "run",
-    "to_json", "whole_value",
+    "IDLE_SECONDS", "Backlog", "BrokenReference", "CanDescribe", "CanFence", "CanFetch", "CanIdentify", "CanLookUp",
+    "CanPoll", "CanReceive", "CanScan", "CanStream", "CanTransact", "CanTranslateIds", "CanWrite", "Candidate",
+    "CascadedRows", "Catalogue", "Column", "Connector", "ConnectorBug", "Event", "Field", "Flow", "ForeignKey", "Gap",
+    "Hub", "HubConfig", "Identity", "Mark", "Page", "Problem", "Range", "Receipt", "Request", "Result", "Seconds",
+    "System", "Table", "TableDefinition", "TransactionRefused", "Transition", "Unavailable", "WholeRow", "Write",
+    "bucket_of", "load", "parse", "run", "to_json", "whole_value",
 ]  # fmt: skip
 
 

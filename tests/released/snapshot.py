@@ -59,7 +59,7 @@ def members(name: str, owner: Any, documented: set[str]) -> dict[str, str]:
         exported = FUNCTIONS.get(name) or getattr(owner, "__all__", None) or _defined_in(owner)
         return {each: _module_member(owner, each) for each in exported}
     if inspect.isclass(owner) and hasattr(owner, "Settings"):  # a built-in connector has the members of the base class
-        return {each: _class_member(owner, each) for each in vars(Connector) if not each.startswith("_")}
+        return {each: _class_member(owner, each) for each in dir(Connector) if not each.startswith("_")}
     inherited = tuple if isinstance(owner, tuple) else float if name == "Seconds" else Exception
     names = set(dir(owner)) - set(dir(inherited))
     if name not in WHOLE_OBJECTS:

@@ -16,6 +16,7 @@ import crdtsync
 from crdtsync import hub
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.kit.connector_faults import describe
+from crdtsync.hub.kit.defaults import Defaults
 from crdtsync.testing import connectors
 from examples.stockroom_server import StockroomServer
 from tests.system.integration.waiting import until
@@ -139,6 +140,7 @@ def missing(names, text):
 def test_the_reference_has_every_name_and_field():
     assert not missing(hub.__all__, section("## Hub") + section("## Connectors"))
     assert not missing(vars(hub.Connector), section("### Connector"))
+    assert not missing(vars(Defaults), section("### Capabilities"))
     for kind in hub.Event, hub.Page, hub.Request, hub.Receipt, hub.Write, hub.Result, hub.Problem:
         assert not missing(kind.__annotations__, section(f"### {kind.__name__}"))
     members = [

@@ -74,7 +74,7 @@ class Numbering(ABC):
         raise NotImplementedError
 
     def insert(self, flow: Flow, writes: Sequence[Write]) -> list[tuple[int | None, Result]]:
-        """Like `Connector.write`, for new rows.  It ignores `key_data`.  Returns each id, or None with a refusal."""
+        """Like `CanWrite.write`, for new rows.  It ignores `key_data`.  Returns each id, or None with a refusal."""
         raise NotImplementedError
 
     # -- for a database that gives the id of a deleted row to a new one

@@ -23,14 +23,14 @@ class SharedStream(ABC):
 
     @abstractmethod
     def places_of(self, position: Any) -> Places:
-        """Of a position as `Connector.stream` has it."""
+        """Of a position as `CanStream.stream` has it."""
 
     @abstractmethod
     def position_of(self, places: Places) -> Any: ...
 
     @abstractmethod
     def pages(self, places: Places) -> Iterator[Page]:
-        """Like `Connector.stream`, for this process's shards.  A page's position is the places of all shards, or None.
+        """Like `CanStream.stream`, for this process's shards.  A page's position is the places of all shards, or None.
 
         It acknowledges nothing.  Another call starts again from other places, and the process keeps its shards.
         """

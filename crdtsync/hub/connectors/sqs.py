@@ -17,6 +17,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from msgspec import Meta
 
+from crdtsync.hub.capabilities import CanStream, CanWrite
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Connector, Event, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.descriptions import about
@@ -44,7 +45,7 @@ class Failed(Unavailable):
         self.code = code.rpartition(".")[2]
 
 
-class SQS(Connector):
+class SQS(Connector, CanStream, CanWrite):
     class Settings(Table, kw_only=True):
         region: Annotated[str, about("The AWS region.", default="as for the AWS CLI")] = ""
         endpoint_url: Annotated[str, about("A VPC endpoint or a compatible service.", default="AWS")] = ""

@@ -1,1 +1,1 @@
-"""The types and helpers that connectors share with the hub, beside `crdtsync.hub.connector`."""
+"""The types and helpers that connectors share with the hub, beside `connector.py` and `capabilities.py`."""

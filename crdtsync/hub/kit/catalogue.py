@@ -150,7 +150,7 @@ class SchemaRefused(Exception):
 
 
 class Catalogue(Protocol):
-    """What `Connector.catalogue` returns.  Each method connects, and may raise Unavailable."""
+    """What `CanDescribe.catalogue` returns.  Each method connects, and may raise Unavailable."""
 
     def tables(self) -> list[TableDefinition]:
         """All that the user can see, without those of the database itself and of the hub."""

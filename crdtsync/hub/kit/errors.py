@@ -16,7 +16,7 @@ class Unavailable(Exception):
 
 
 class TransactionRefused(Exception):
-    """A row has failed all of a `Connector.transaction`, as with a deferred constraint.  Nothing has taken effect.
+    """A row has failed all of a `CanTransact.transaction`, as with a deferred constraint.  Nothing has taken effect.
 
     The hub tries once more, and then in ever smaller transactions.  `reason` and `curable` are those of a `Result`.
     """
@@ -27,4 +27,4 @@ class TransactionRefused(Exception):
 
 
 class BrokenReference(Exception):
-    """A foreign key does not hold at the end of `Connector.deferring`.  The writes within that are undone."""
+    """A foreign key does not hold at the end of `CanTransact.deferring`.  The writes within that are undone."""

@@ -17,7 +17,7 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """What `Connector.identity` returns."""
+    """What `CanIdentify.identity` returns."""
 
     # The system's own identifiers, by names for people, such as "server" and "database".  A restart, a new password and
     # ordinary writes change none.  A clone may have the same.

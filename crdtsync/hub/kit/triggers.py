@@ -46,7 +46,7 @@ class GuardRefused(Exception):
 
 
 class Triggers(Protocol):
-    """What `Connector.triggers` returns.  Each method connects, and may raise Unavailable."""
+    """What `CanDescribe.triggers` returns.  Each method connects, and may raise Unavailable."""
 
     def version(self) -> object:
         """It changes with the triggers and their routines.  The hub asks before it writes, so it has to be cheap."""

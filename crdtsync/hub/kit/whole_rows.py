@@ -9,10 +9,10 @@ from typing import Any
 
 @dataclass(slots=True)
 class WholeRow:
-    """What `Connector.look_up` returns for a record that the system has."""
+    """What `CanLookUp.look_up` returns for a record that the system has."""
 
     data: dict[str, Any]  # as the event of a scan has it, for comparing it with a write
-    content: Any  # all that `Connector.put_back` needs, with the columns that no flow maps, in the connector's own form
+    content: Any  # all that `CanLookUp.put_back` needs, with the columns that no flow maps, in the connector's own form
     # For a deletion: by table, the number of other rows that foreign keys would delete or change, at any depth.  A row
     # that several deletions of one call reach counts for one of them, and those deletions' own rows do not count.
     cascade: Mapping[str, int] = field(default_factory=dict)
@@ -20,7 +20,7 @@ class WholeRow:
 
 @dataclass(slots=True)
 class CascadedRows:
-    """A page of `Connector.cascaded_rows`: rows of one table that the deletion of one record would delete or change."""
+    """A page of `CanLookUp.cascaded_rows`: rows of one table that the deletion of one record would delete or change."""
 
     key: str  # of the deletion's `Write`
     table: str

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property, lru_cache
 from typing import Annotated, Any
 
+from crdtsync.hub.capabilities import CanReceive, CanStream
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.debezium import values
@@ -27,7 +28,7 @@ HEADER_PREFIX = "x-debezium-"
 SCHEMAS_MAX = 1000  # whose translation is kept
 
 
-class Debezium(Connector, SharesStream):
+class Debezium(Connector, SharesStream, CanStream, CanReceive):
     serves_partitions = True
 
     class Settings(ClientSettings, kw_only=True):

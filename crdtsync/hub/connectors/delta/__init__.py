@@ -19,6 +19,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from crdtsync.hub.capabilities import CanDescribe, CanLookUp, CanScan, CanWrite
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors.delta.catalogue import DeltaCatalogue
 from crdtsync.hub.connectors.delta.settings import DeltaOptions, DeltaSettings
@@ -31,7 +32,7 @@ from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow, System
 
 
-class Delta(Connector):
+class Delta(Connector, CanScan, CanWrite, CanLookUp, CanDescribe):
     Settings = DeltaSettings
     Options = DeltaOptions
     keeps_only_copies = True

@@ -11,6 +11,7 @@ from typing import Any
 
 from crdtsync import encryption
 from crdtsync.errors import ConfigError, ExtraMissing
+from crdtsync.hub.capabilities import CanPoll, CanScan, CanWrite
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors.files import options
 from crdtsync.hub.connectors.files.sink import Sink
@@ -18,7 +19,7 @@ from crdtsync.hub.connectors.files.source import Source
 from crdtsync.hub.spec import Flow
 
 
-class Files(Connector):
+class Files(Connector, CanPoll, CanScan, CanWrite):
     """A folder on a local or mounted file system."""
 
     Settings = options.Settings

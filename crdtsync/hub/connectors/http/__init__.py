@@ -21,6 +21,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from crdtsync.hub.capabilities import CanFetch, CanIdentify, CanPoll, CanReceive, CanScan, CanTranslateIds, CanWrite
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Unavailable, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.http import checks
@@ -44,7 +45,7 @@ from crdtsync.hub.spec import Flow, System
 PAGE_PAUSE_MIN = 0.25  # seconds
 
 
-class Http(Connector):
+class Http(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdentify, CanTranslateIds):
     Settings = HttpSettings
     Options = HttpOptions
 

@@ -9,6 +9,7 @@ from typing import Annotated, Any, ClassVar
 
 from confluent_kafka import KafkaError, KafkaException, Producer
 
+from crdtsync.hub.capabilities import CanStream, CanWrite
 from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem, Result, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.descriptions import about
@@ -25,7 +26,7 @@ from crdtsync.hub.spec import Flow, Table
 REJECTIONS = {KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.RECORD_LIST_TOO_LARGE, KafkaError.INVALID_RECORD}
 
 
-class Kafka(Connector, SharesStream):
+class Kafka(Connector, SharesStream, CanStream, CanWrite):
     serves_partitions = True
 
     class Settings(ClientSettings, kw_only=True):

@@ -38,6 +38,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+from crdtsync.hub.capabilities import CanDescribe, CanFence, CanIdentify, CanScan, CanStream, CanTransact, CanWrite
 from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors.mysql import horizon, identity, lineage
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
@@ -69,7 +70,7 @@ from crdtsync.hub.spec import Flow, System
 AnyWriter = TypeVar("AnyWriter", bound=Writer)
 
 
-class MySQL(SqlServer):
+class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, CanDescribe, CanFence):
     Settings = Settings
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:

@@ -92,7 +92,7 @@ class Snapshot:
             yield Page(events, self._position(last), total)
 
     def read_range(self, after: Any, until: Any, known: str) -> Range:
-        """`Connector.read_range`."""
+        """`CanScan.read_range`."""
         if not self._is_resumable or self._source.outbox or self._is_keyless:
             raise NotImplementedError
         first, last = self._key_in(after), self._key_in(until)

@@ -7,7 +7,8 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from crdtsync.hub import Flow, Problem
+from crdtsync.hub.connector import Problem
+from crdtsync.hub.spec import Flow
 
 KEY = "_key"  # the property by which the hub finds a node: its record's key
 REFERS = "_ref_"  # + a reference: the key that it names, by which a parent that comes later finds its children

@@ -9,7 +9,8 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta
 
-from crdtsync.hub import Seconds, Table
+from crdtsync.hub.kit.units import Seconds
+from crdtsync.hub.spec import Table
 
 SCHEMES = [protocol + security for protocol in ("neo4j", "bolt") for security in ("", "+s", "+ssc")]
 

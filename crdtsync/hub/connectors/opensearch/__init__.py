@@ -9,6 +9,7 @@ from typing import Any
 
 import opensearchpy
 
+from crdtsync.hub.capabilities import CanIdentify, CanLookUp, CanScan, CanWrite
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Write
 from crdtsync.hub.connectors.opensearch import scanning, whole_rows
 from crdtsync.hub.connectors.opensearch.identity import Cluster
@@ -22,7 +23,7 @@ from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow, System
 
 
-class OpenSearch(Connector):
+class OpenSearch(Connector, CanScan, CanWrite, CanIdentify, CanLookUp):
     Settings = OpenSearchSettings
     scans_cheaply = True
     keeps_only_copies = True

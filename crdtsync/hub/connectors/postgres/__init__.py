@@ -50,6 +50,7 @@ from typing import Any
 
 import psycopg2
 
+from crdtsync.hub.capabilities import CanDescribe, CanFence, CanIdentify, CanScan, CanStream, CanTransact, CanWrite
 from crdtsync.hub.connector import BrokenReference, Event, Page, Problem, Range, Result, TransactionRefused, Write
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.postgres import checks, fence, identity
@@ -77,7 +78,9 @@ from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
 
-class Postgres(SqlServer, WritesBesideSequences):
+class Postgres(
+    SqlServer, WritesBesideSequences, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, CanDescribe, CanFence
+):
     Settings = Settings
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:

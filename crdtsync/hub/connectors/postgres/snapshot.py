@@ -91,7 +91,7 @@ class Snapshot:
             yield Page(self._events(rows, packs=True), last, total)
 
     def read_range(self, after: Any, until: Any, known: str) -> Range:
-        """`Connector.read_range`."""
+        """`CanScan.read_range`."""
         if not self._resumable or self._source.outbox or self._flow.is_keyless:
             raise NotImplementedError
         first, last = self._key_in(after), self._key_in(until)

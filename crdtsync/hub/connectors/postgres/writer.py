@@ -1,7 +1,7 @@
 """Writes a batch in one transaction, with one statement for each set of columns.
 
 If the server refuses a batch, the halves are tried on their own, down to the rows at fault.  Unlike savepoints, that
-also finds the rows that fail a deferred constraint.  Within `Connector.transaction`, each attempt is a savepoint.
+also finds the rows that fail a deferred constraint.  Within `CanTransact.transaction`, each attempt is a savepoint.
 
 A table is *simple* if it has a unique index on the flow's key and nothing reacts to a write (`Relation.reactive`).
 There, rows that look new are looked up before they are updated, and RETURNING shows rows as they will be committed.

@@ -15,6 +15,7 @@ import pika
 from msgspec import Meta
 
 from crdtsync.config import is_loopback
+from crdtsync.hub.capabilities import CanStream, CanWrite
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Connector, Event, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors import cloudevents, messages
 from crdtsync.hub.connectors.descriptions import about
@@ -27,7 +28,7 @@ HEADER_BYTES_MAX = 64 << 10  # all headers must fit into one frame
 PRECONDITION_FAILED = 406
 
 
-class RabbitMQ(Connector):
+class RabbitMQ(Connector, CanStream, CanWrite):
     class Settings(Table, kw_only=True):
         url: Annotated[
             str,

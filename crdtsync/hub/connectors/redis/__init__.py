@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from crdtsync.hub.capabilities import CanIdentify, CanLookUp, CanScan, CanStream, CanWrite
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Write
 from crdtsync.hub.connectors.redis import cache, identity, losses, streams, whole_rows
 from crdtsync.hub.connectors.redis.client import Client, pack, pairs
@@ -20,7 +21,7 @@ MODE_OF = {"store_as": "write-through", "ttl": "write-through"}
 MODE_OF |= dict.fromkeys(("format", "body_field", "max_length", "start"), "stream")
 
 
-class Redis(Connector):
+class Redis(Connector, CanStream, CanScan, CanWrite, CanIdentify, CanLookUp):
     Settings = RedisSettings
     Options = RedisOptions
     serves_partitions = True

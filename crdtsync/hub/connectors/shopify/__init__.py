@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from crdtsync.hub.capabilities import CanFetch, CanIdentify, CanLookUp, CanPoll, CanReceive, CanScan, CanWrite
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.connectors.kept_values import KeptValues
@@ -47,7 +48,7 @@ LAST_IN_SECOND = 0.99999
 BULK_FROM = 10_000  # variants
 
 
-class Shopify(Connector):
+class Shopify(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdentify, CanLookUp):
     Settings = settings.Settings
     Options = settings.Options
     coarse_versions = True

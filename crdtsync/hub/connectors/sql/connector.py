@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import Any
 
+from crdtsync.hub.capabilities import CanLookUp
 from crdtsync.hub.connector import Connector, Event, Gap, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import table_modes
@@ -24,7 +25,7 @@ COUNTED_MAX = 500_000  # rows, for an estimate where the database has none
 BATCH_SIZE = 5000  # rows.  Each statement has a cost of its own, and the hub bounds the bytes of a batch
 
 
-class SqlConnector(Connector):
+class SqlConnector(Connector, CanLookUp):
     """A database, whose `whole_rows` serves `look_up`, `cascaded_rows`, `put_back` and `count`."""
 
     marks_own_writes = True

@@ -32,6 +32,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Annotated, Any
 
+from crdtsync.hub.capabilities import CanDescribe, CanIdentify, CanScan, CanStream, CanTransact, CanWrite
 from crdtsync.hub.connector import Event, Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
@@ -73,7 +74,7 @@ class Settings(Table, kw_only=True):
             raise ValueError("`path` must name a database file")
 
 
-class SQLite(SqlConnector):
+class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, CanDescribe):
     Settings = Settings
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:

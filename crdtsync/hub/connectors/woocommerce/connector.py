@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from crdtsync.hub.capabilities import CanFetch, CanIdentify, CanLookUp, CanPoll, CanReceive, CanScan, CanWrite
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
 from crdtsync.hub.connectors import shop_catalogue
 from crdtsync.hub.connectors.httpclient import without_secrets
@@ -63,7 +64,7 @@ PING = re.compile(rb"webhook_id=\d+")
 ENTITY = re.compile(r"&(?:amp|lt|gt|quot|#0*39);")  # those that WooCommerce decodes in a secret before it signs
 
 
-class WooCommerce(Connector):
+class WooCommerce(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdentify, CanLookUp):
     Settings = settings.Settings
     Options = settings.Options
     coarse_versions = True

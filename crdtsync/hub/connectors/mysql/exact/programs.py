@@ -94,6 +94,6 @@ class Programs:
         return MySQLObject(id, statements, tuple(needs), definition=text, sql_mode=sql_mode, collation=collation)
 
     def _sequence(self, id: ObjectId) -> MySQLObject:
-        """Its position is left to `tables/sequences.py`."""
+        """Its position is left to `schema/tables/sequences.py`."""
         text = self._shown(id)[1]
         return MySQLObject(id, (text,) if text else ())

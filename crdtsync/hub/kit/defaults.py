@@ -1,0 +1,147 @@
+"""What a connector answers for the methods of `hub/capabilities.py` that it does not implement."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
+
+from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.identities import Identity, Mark
+from crdtsync.hub.kit.messages import Event, Page, Problem, Range, Receipt, Request, Result, Write
+from crdtsync.hub.kit.triggers import Triggers
+from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
+from crdtsync.hub.spec import Flow
+
+
+class Defaults:
+    """The base of `Connector`.  With it, the hub can ask any connector, and an override can call `super()`."""
+
+    can: Callable[[str], bool]  # see `Connector.can`
+
+    # -- CanStream
+
+    def stream(self, position: Any) -> Iterator[Page]:
+        raise NotImplementedError
+
+    # -- CanPoll
+
+    def poll(self, position: Any) -> Iterator[Page]:
+        raise NotImplementedError
+
+    def lag(self) -> float:
+        return 0
+
+    # -- CanReceive
+
+    def receive(self, request: Request) -> Receipt:
+        raise NotImplementedError
+
+    def complete_webhooks(self, events: list[Event]) -> list[Event]:
+        return events
+
+    # -- CanScan
+
+    def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
+        raise NotImplementedError
+
+    def estimate(self, flow: Flow) -> int:
+        raise NotImplementedError
+
+    def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
+        raise NotImplementedError
+
+    def lists_records(self, flow: Flow) -> bool:
+        return self.can("scan")
+
+    def proves_absence(self, flow: Flow) -> bool:
+        return True
+
+    def page_pause(self) -> float | None:
+        return None
+
+    # -- CanFetch
+
+    def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
+        raise NotImplementedError
+
+    # -- CanWrite
+
+    def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        raise NotImplementedError
+
+    @classmethod
+    def renames_in_place(cls, flow: Flow) -> bool:
+        return False
+
+    @classmethod
+    def keeps_versions(cls, flow: Flow) -> bool:
+        return False
+
+    @classmethod
+    def takes_packed_writes(cls, flow: Flow) -> bool:
+        return False
+
+    def records_expire(self, flow: Flow) -> bool:
+        return False
+
+    def data_epoch(self, flow: Flow) -> str:
+        raise NotImplementedError
+
+    def emails(self, flow: Flow, writes: Sequence[Write]) -> list[str]:
+        return []
+
+    def delete_old_files(self, flow: Flow) -> None:
+        raise NotImplementedError
+
+    # -- CanIdentify
+
+    def identity(self) -> Identity:
+        raise NotImplementedError
+
+    def leave_mark(self, mark: Mark) -> bool:
+        raise NotImplementedError
+
+    # -- CanLookUp
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        raise NotImplementedError
+
+    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+        raise NotImplementedError
+
+    def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:
+        raise NotImplementedError
+
+    def part_of(self, content: Any, names: Sequence[str], *, if_blank: bool) -> Any:
+        raise NotImplementedError
+
+    def count(self, flow: Flow, at_most: int) -> int:
+        raise NotImplementedError
+
+    # -- CanTransact
+
+    def transaction(self) -> AbstractContextManager[None]:
+        raise NotImplementedError
+
+    def deferring(self) -> AbstractContextManager[None]:
+        raise NotImplementedError
+
+    # -- CanDescribe
+
+    def catalogue(self) -> Catalogue:
+        raise NotImplementedError
+
+    def triggers(self) -> Triggers:
+        raise NotImplementedError
+
+    # -- CanFence
+
+    def check_fence(self) -> list[Problem]:
+        return []
+
+    # -- CanTranslateIds
+
+    @classmethod
+    def has_own_ids(cls, flow: Flow) -> bool:
+        return False
