@@ -106,7 +106,7 @@ class Extension(FileExtension):
     record_follower: Callable[[HubConfig, Mapping[str, Route]], RecordFollower]
     follow_rename: Callable[[Work, Route, Record, Record], None]  # a link has moved from one record to the other
     posted_at: Callable[[Any], float]  # of a row under `state.DOCUMENTS`, for retention
-    # -- from a record to a write.  `FlowParts` in `outbound/delivery.py` has the rest
+    # -- from a record to a write.  `FlowParts` in `stages/outbound/delivery.py` has the rest
     level_planner: Callable[[Route], LevelPlanner]
     # -- local ids
     paired_entities: Callable[[HubConfig], set[str]]  # whose tables need pairs even if they are only read

@@ -186,7 +186,7 @@ class Movements(Table, omit_defaults=True):
 
 
 class Restriction(Struct):
-    """What `consent` and `regions` mean for a flow or a derived entity; see `privacy/`."""
+    """What `consent` and `regions` mean for a flow or a derived entity; see `safety/privacy/`."""
 
     purposes: list[str]  # to all of which a person must have consented
     region: str  # of the system.  Empty if all personal fields may go there
@@ -260,7 +260,7 @@ class Flow(Table):
     match_fields: list[str] = []  # its entity's `match`
     purpose: str = ""  # for which the system needs a person's consent
     restriction: Restriction | None = None
-    schedule: str = ""  # a cron expression.  The flow polls and delivers only then; see `logs/runs.py`
+    schedule: str = ""  # a cron expression.  The flow polls and delivers only then; see `store/logs/runs.py`
     time_zone: str = "UTC"  # of `schedule`
 
     @property
@@ -412,7 +412,9 @@ class HubConfig:
     path: Path = Path("hub.toml")  # relative paths and Python modules are looked up beside it
     lines: dict[Keys, int] = field(default_factory=dict, repr=False)
     secrets: frozenset[str] = field(default=frozenset(), repr=False)
-    file: HubConfig | None = None  # all of it, if this is only the part that one hub runs; see `partitions/layout.py`
+    file: HubConfig | None = (
+        None  # all of it, if this is only the part that one hub runs; see `stages/partitions/layout.py`
+    )
     partition: int | None = None  # the number of the partition whose part this is
     extension: object = field(default_factory=default_extension, repr=False)  # see `extension.extension_of`
     followed: dict[str, Group] = field(default_factory=dict)  # by system, with `new_tables` or `known_tables`

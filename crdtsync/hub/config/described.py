@@ -1,6 +1,6 @@
 """How SQL sees an entity that is read from a database: under its table's name, and with the columns of its key.
 
-`tables/describer.py` stores the descriptions, and `query/descriptions.py` has their form.
+`schema/tables/describer.py` stores the descriptions, and `query/descriptions.py` has their form.
 """
 
 from __future__ import annotations

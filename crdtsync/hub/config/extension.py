@@ -16,7 +16,7 @@ class Traits(NamedTuple):
     """How the core has to treat a flow."""
 
     shape: list[object]  # what else belongs to its fingerprint
-    has_own_ids: bool  # its mapper translates the system's ids, so `ids/` leaves it alone
+    has_own_ids: bool  # its mapper translates the system's ids, so `schema/ids/` leaves it alone
     keeps_keys: bool  # a record's key means nothing to the system, so a rename moves nothing there
     gives_way: bool  # of equal edits, those of the other flows win
     is_read_first: bool  # its backfill comes before the others of its system

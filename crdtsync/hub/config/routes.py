@@ -46,7 +46,7 @@ class Route:
     # If the hub removes withheld data from the system, `rules` take no deletion or blank for an edit.  These do.
     plain_rules: Rules | None
     share: Share | None = None  # in a partition, the records that it has
-    keeps_versions: bool = False  # it delivers every change to a table of versions; see `Connector.keeps_versions`
+    keeps_versions: bool = False  # it delivers every change to a table of versions; see `CanWrite.keeps_versions`
     purges: bool = False  # it brings a derived entity's present rows to a system that has `delete_old_files`
 
     @property

@@ -4,7 +4,7 @@ Format 2 adds settled records and the change log's cursors.  Every row of format
 
 1. A hub of format 1 checks the stored format only at its start.  So the state stays at format 1 until the heartbeat of
    every hub announces format 2, and all their nodes are in reach.  Then the node that merges raises it.
-2. Each one-way flow finishes its backlog of rows, and goes on with the change log; see `outbound/backlog.py`.
+2. Each one-way flow finishes its backlog of rows, and goes on with the change log; see `stages/outbound/backlog.py`.
 3. The node that merges settles the records of each entity, a slice at a time, with a checkpoint in the same batch.
    That changes no version and adds nothing to the change log, so nothing is delivered again.
 """

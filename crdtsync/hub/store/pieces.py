@@ -2,7 +2,8 @@
 
 A reference is `large:1:<id>:<size in bytes>`, with `pii:1:` in front if the value is encrypted.  The value's head is
 written first, then its pieces, and only then a row that refers to it, all in one bucket.  So a node that has the
-reference has the pieces, and an interrupted write leaves a head by which `upkeep/pieces.py` finds and removes the rest.
+reference has the pieces, and an interrupted write leaves a head by which `runtime/upkeep/pieces.py` finds and removes
+the rest.
 """
 
 from __future__ import annotations

@@ -71,7 +71,7 @@ CONVERTED = ROOT + "converted/"  # + entity: how far its records of format 1 hav
 TABLES = ROOT + "tables/"  # + digest of flow and resource: what the hub knows of a table that it follows
 SCHEMAS = ROOT + "schemas/"  # + digest of system and model/digest of table: the objects that the hub has copied
 IDS = ROOT + "ids/"  # + entity: the `Origins` of its keys, if it has local ids
-RANGES = ROOT + "ranges/"  # + digest of a sequence's label/system: a `Claim`; see `ids/ranges`
+RANGES = ROOT + "ranges/"  # + digest of a sequence's label/system: a `Claim`; see `schema/ids/ranges`
 PEOPLE = ROOT + "people/"  # + entity/: which record a shop's customer is; see `commerce/customers/people.py`
 LISTS = ROOT + "lists/"  # + digest of link and document: the elements that it had last
 LINES = ROOT + "lines/"  # + digest of entity, field and shipment/key: a line that the shipment has or had
@@ -81,7 +81,7 @@ GENERATED = ROOT + "generated/"  # + digest of entity and link: whether the tabl
 PARTITIONS = ROOT + "partitions/"  # + entity: the number of partitions among which its records are divided
 DERIVED = ROOT + "derived/"  # + entity: a digest of the query from which its records were last computed
 ERASED = ROOT + "erased/"  # + entity: when the last of its records was erased for the first time
-RECOMPUTED = ROOT + "recomputed/"  # + entity: the erasures that its records reflect; see `outbound/old_files.py`
+RECOMPUTED = ROOT + "recomputed/"  # + entity: the erasures that its records reflect; see `stages/outbound/old_files.py`
 PURGED = ROOT + "purged/"  # + flow: that row, as it was when the target's old files were last deleted
 LARGE = ROOT + "large/"  # + entity: it has had a large value
 

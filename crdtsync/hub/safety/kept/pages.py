@@ -71,7 +71,7 @@ class Row(Struct, array_like=True, gc=False):
 
 
 class Cascaded(Struct, array_like=True, gc=False):
-    """A page of `Connector.cascaded_rows`."""
+    """A page of `CanLookUp.cascaded_rows`."""
 
     owner: str  # the key of the deleted row
     table: str

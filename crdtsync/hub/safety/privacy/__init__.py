@@ -15,5 +15,5 @@ look through the same screen, so the removal is an ordinary write, and nothing p
 | `changes`    | applies the screen to a flow that delivers every change                      |
 | `derived`    | keeps records without consent out of the query of a derived entity           |
 
-What keeps a removal from coming back as an edit is in `config/routes.py` and `edits/records.py`.
+What keeps a removal from coming back as an edit is in `config/routes.py` and `stages/edits/records.py`.
 """

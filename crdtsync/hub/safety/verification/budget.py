@@ -38,7 +38,7 @@ class Pace:
         self._began += seconds
 
     def end_step(self, *, used_quota: bool, page_pause: float | None = None) -> float:
-        """Returns the time of `Clock.monotonic` until which to rest.  See `Connector.page_pause`."""
+        """Returns the time of `Clock.monotonic` until which to rest.  See `CanScan.page_pause`."""
         now = self._clock.monotonic()
         paid_at = self._budget.spend(self._began, self._clock.processor_time() - self._cpu)
         if used_quota:

@@ -1,7 +1,7 @@
 """Notes the columns that have been copied as numbers, and are references to local ids from now on.
 
 Such a number is right in the database that it came from, and may name another row elsewhere.  So each database is read
-again, and only the value of the one that it came from counts; see `inbound/remapping.py`.
+again, and only the value of the one that it came from counts; see `stages/inbound/remapping.py`.
 """
 
 from __future__ import annotations

@@ -70,7 +70,7 @@ class Writer:
         self._results: dict[int, Result] = {}
 
     def write(self, writes: Sequence[Write], *, defers: bool = False) -> list[Result]:
-        """`defers`: it is within `Connector.deferring`, so a parent needs an id, but no row yet."""
+        """`defers`: it is within `CanTransact.deferring`, so a parent needs an id, but no row yet."""
         self._read(writes)
         self._look_up()
         if self._own is not None and writes[0].previous is not None:

@@ -48,7 +48,7 @@ class Arrival(Struct, gc=False):
     version: Version
     correlation: str
     duplicate: bool = False  # an event with its id was applied before
-    trace: str = ""  # the context of its span; see `tracing/context.py`
+    trace: str = ""  # the context of its span; see `runtime/tracing/context.py`
     follows_move: bool = False  # the hub's change of another row's key has set it off; see `inbound/own_effects.py`
 
     @property

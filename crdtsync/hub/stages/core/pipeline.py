@@ -17,7 +17,7 @@ An edit passes through these stages, a page at a time.  `pages.py` has what they
 Between them is the store: `outbound/dues.py` finds there which records a flow has to deliver.
 
 Every record can take this way, and one that a shop has always does.  For the ordinary changes of a settled record, as
-between two databases, stages 3 and 4 and the two-way planning have compiled shortcuts; see `records/`.
+between two databases, stages 3 and 4 and the two-way planning have compiled shortcuts; see `store/records/`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Stage 3, find edits: compares each reading with what its system had, to tell edits from echoes and repeats.
 
-The rules for one record in one system are in `links/`.  This package applies them to a page.
+The rules for one record in one system are in `store/links/`.  This package applies them to a page.
 
 | module           | job                                                               |
 |------------------|-------------------------------------------------------------------|

@@ -1,8 +1,8 @@
 """Finds the records that an event is about, and whether it has changed the key of one.
 
 An event has the system's key.  That can be another spelling of the record's key, or a key that the record has left in
-the hub; see `records/spellings.py` and `records/places.py`.  Where the hub cannot rename a record, it deletes the old
-key and creates the new one.
+the hub; see `store/records/spellings.py` and `store/records/places.py`.  Where the hub cannot rename a record, it
+deletes the old key and creates the new one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Notes what a system's log has missed, and holds back a burst of deletions.  `verification/` acts on both."""
+"""Notes what a system's log has missed, and holds back a burst of deletions.  `safety/verification/` acts on both."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Gaps:
             if (route.flow.explicit_deletes_max or route.flow.explicit_deletes_share) and route.flow.name in verified
         ]
         self._weighing = threading.Lock()  # not the pipeline's, since a brake may ask the system
-        # By name, the resources of the flows that are not read until `gate/preview.py` has accepted them.
+        # By name, the resources of the flows that are not read until `safety/gate/preview.py` has accepted them.
         self.unread = {flow.name: flow.resource for flow in self._flows if awaits_preview(self._store, flow)}
         self._truncations: dict[str, str] = {}  # by resource, the transaction that has emptied it and may refill it
         self._started = store.clock.time()

@@ -1,6 +1,6 @@
 """Stores the pages of a database's stream so that the change log shows where its transactions end.
 
-See `logs/boundaries.py`.
+See `store/logs/boundaries.py`.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 If a table's key holds its parent's key, `ON UPDATE CASCADE` *carries* its rows to new keys.  A write that such a row
 still awaits would go to the old key and miss it, so a deleted row would stay.  Each of these rows therefore gets a move
-of its own before the parent's is sent.  Their flow then takes them from where they are; see `records/places.py`.
+of its own before the parent's is sent.  Their flow then takes them from where they are; see `store/records/places.py`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Moves a system's rows to the new keys of their records; see `records/places.py`.
+"""Moves a system's rows to the new keys of their records; see `store/records/places.py`.
 
 A row moves only to a key that is free, and no key takes part twice in one batch.  Each move is stored before it is sent
 and confirmed before either key is used again.  A repeat therefore finds the old key empty, and changes nothing.

@@ -28,7 +28,7 @@ from crdtsync.hub.store.pii import Cipher
 
 
 def collected_pages(exchange: Exchange, cipher: Cipher | None, position: Any, worker: Worker) -> Iterator[Page]:
-    """In place of `Connector.stream`, once the dispatcher has attached all partitions.  Raises Unavailable."""
+    """In place of `CanStream.stream`, once the dispatcher has attached all partitions.  Raises Unavailable."""
     context, session = worker.context, worker.clock.unique_id()
     with closing(DividedStream(context.config, worker.system, cipher)) as divided:
         outlets: dict[str, Outlet] = {}

@@ -2,7 +2,7 @@
 
 The store keeps only one of two rows that were written concurrently, and merges two maps field by field.  That happens
 at any failover, since the former node may have rows that it had not replicated.  So each batch also appends its rows to
-a page under a key of its own, from which `merge/reunion.py` gets back the row that has lost.
+a page under a key of its own, from which `stages/merge/reunion.py` gets back the row that has lost.
 
 Each node has a *head*: by node, the id of the last page that its own rows take into account.  Two nodes have worked
 concurrently exactly if neither head covers the other.

@@ -1,6 +1,6 @@
 """Reads the change log from a cursor.  Every follower of the log does it through `Cursor.pages`.
 
-A one-way flow stores its cursor.  One without follows the records' rows instead; see `outbound/backlog.py`.
+A one-way flow stores its cursor.  One without follows the records' rows instead; see `stages/outbound/backlog.py`.
 """
 
 from __future__ import annotations

@@ -66,7 +66,7 @@ class Report(Struct):
     error: str = ""  # why the last pass did not come to its end
     unlisted: str = ""  # why the system cannot list the flow's records, if that has shown only once connected
     request: str | None = None  # the last one of an operator that has been carried out
-    epoch: str | None = None  # see `Connector.data_epoch`
+    epoch: str | None = None  # see `CanWrite.data_epoch`
     former: str = ""  # with `has_changed`, the fingerprint at that pass
     recovered: float = 0  # when a pass last closed a gap that may have hidden edits
 

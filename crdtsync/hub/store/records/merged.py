@@ -17,7 +17,7 @@ from crdtsync.hub.store.links.edit import NEVER, Edit, Time
 VERSION_STEP = 1000  # the numbers in between are for deliveries that an operator asks for
 HOLDING = ("manual", "review", "error", "creation")  # kinds of open conflict that freeze a field
 WHOLE_RECORD = "*"  # in place of a field, for a conflict about all of them
-PARKING = "~moving-"  # starts the key of a parked record; see `merge/renaming.py`
+PARKING = "~moving-"  # starts the key of a parked record; see `stages/merge/renaming.py`
 FORMER_MARK = b"~former"  # shows without decoding that a row may have a `Former`
 
 

@@ -1,8 +1,9 @@
 """Under which key a system has a record, while that is not the record's key.
 
 A rename moves a record in the hub at once, and leaves a note for each system that still has it under the old key.  The
-system's events under that key then go to the record, and ordinary writes of both keys wait.  `outbound/moves.py` moves
-the row, and the note goes.  A system that is only read keeps it until it renames the row itself.
+system's events under that key then go to the record, and ordinary writes of both keys wait.
+`stages/outbound/moves.py` moves the row, and the note goes.  A system that is only read keeps it until it renames the
+row itself.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class Place(Struct, array_like=True, frozen=True):
     location: str = ""  # the system's key for it
     change: str = ""  # identifies the last change.  The key is delivered after that, and then the place is removed
     # About the system's row again.
-    carried: bool = False  # a change of its parent's key brings it here; see `outbound/carried_rows.py`
+    carried: bool = False  # a change of its parent's key brings it here; see `stages/outbound/carried_rows.py`
 
     @property
     def is_taken(self) -> bool:

@@ -1,4 +1,4 @@
-"""A unit of work: the records and other rows that one page reads and changes.  `commit/` writes it to the store."""
+"""A unit of work: the records and other rows that one page reads and changes.  `stages/commit/` stores it."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class EntityWork:
         # Of a derived entity, whose changed rows are put into `rows`: by key, the values for their maps.
         self.derived: dict[str, dict[str, Any]] = {}
         self.replaced: set[str] = set()  # those of these whose map is deleted first
-        # By key, the movements of records that are not expanded.  `merge/moved_rows.py` changes their `rows`.
+        # By key, the movements of records that are not expanded.  `stages/merge/moved_rows.py` changes their `rows`.
         self.moved: dict[str, list[PostedMovement]] = {}
         self.merged_in_rows: list[str] = []
         self._store, self._recent = store, recent

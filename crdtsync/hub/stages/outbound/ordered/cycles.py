@@ -1,6 +1,6 @@
 """Rows that need each other: each has a reference that cannot be NULL, so none can be written first.
 
-They are written together within `Connector.deferring`, which checks their references once all are there.
+They are written together within `CanTransact.deferring`, which checks their references once all are there.
 """
 
 from __future__ import annotations
