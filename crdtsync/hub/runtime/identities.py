@@ -54,7 +54,8 @@ def with_guard(
         return workers
     guard = None
     if system in cheap:
-        guard = Guard(pipeline, context.witnesses, system, source.gaps.note_move, source.restarts.note)
+        notes = source.gaps.note_move, source.restarts.note, context.changed.set
+        guard = Guard(pipeline, context.witnesses, system, *notes)
     for worker in workers:
         worker.guard = guard
     watcher = Watcher(pipeline, context, system, guard, source.has_read_until, is_cheap=cheap.get(system, False))

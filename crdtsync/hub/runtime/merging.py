@@ -15,7 +15,7 @@ from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.runtime import requests
 from crdtsync.hub.runtime.concurrency import Concurrency
-from crdtsync.hub.runtime.tasks.feeds import refresh_seconds
+from crdtsync.hub.runtime.tasks.feeds import idle_refresh_seconds, refresh_seconds
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.safety.verification.budget import Budget
@@ -89,13 +89,13 @@ def _follow_records(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[No
     with store.node.consumer(name, f"{entity}:", bucket=store.name, records=True, batch_size=BATCH_SIZE) as consumer:
         follower = pipeline.committer.map_followers[entity] = MapFollower(consumer, entity, Signal())
         consumer.listen(follower.news.set)
-        was_busy = False
+        was_busy, idle_seconds = False, idle_refresh_seconds(pipeline.config)
         try:
             while not worker.stopping:
                 follower.news.clear()
                 follower.is_idle = not was_busy  # while it is busy, it passes the batches that it ignores in bulk
                 rest = _merge_next_writes(pipeline, follower, worker)
-                wait = Wait(follower.news, WAKE if was_busy else refresh_seconds(pipeline.config))
+                wait = Wait(follower.news, WAKE if was_busy else idle_seconds)
                 follower.is_idle &= rest is None
                 was_busy = rest is not None
                 yield wait if rest is None else rest
@@ -239,7 +239,8 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
     remerging, arrived = _remerge(pipeline), Signal()
     with closing(queues.Reader(pipeline.state, queues.MERGE, arrived)) as reader:
         while not worker.stopping:
-            busy = not worker.context.progress.unfollowed and next(remerging, False)
+            is_followed = not worker.context.progress.unfollowed
+            busy = is_followed and next(remerging, False)
             arrived.clear()
             for key, request in (entries := reader.take()):
                 with pipeline.lock:
@@ -249,4 +250,9 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
                     reader.done([(key, request)])
                 worker.succeeded()
                 yield 0
-            yield 0 if busy or entries else Wait(arrived, WAKE)
+            if busy or entries:
+                yield 0
+            elif not is_followed:  # changed rules wait for that
+                yield Wait(arrived, WAKE)
+            else:
+                yield from worker.rest(arrived)

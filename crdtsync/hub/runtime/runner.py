@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -23,7 +23,8 @@ from crdtsync.hub.runtime.identities import expect_witnesses, with_guard
 from crdtsync.hub.runtime.partitions import PartitionHost, look_for_strays
 from crdtsync.hub.runtime.progress import copy_meters
 from crdtsync.hub.runtime.roles import MERGE, heartbeat_interval
-from crdtsync.hub.runtime.tasks.steps import Scheduler, Steps
+from crdtsync.hub.runtime.tasks.feeds import Changes
+from crdtsync.hub.runtime.tasks.steps import Scheduler, Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.threads import Threads
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.runtime.tracing.startup import spans_for
@@ -135,7 +136,11 @@ class Hub:
         self._upkeep = Upkeep(self.pipeline)
         self._stop_confirming: Callable[[], None] = lambda: None
         self._supervisor = Worker(self.context, "roles", self._supervise)
+        self._heartbeat = heartbeats.Writer(self.pipeline.state, self.pipeline.stats)
+        self._added, self._watching = Signal(), ExitStack()
         try:
+            self._watching.enter_context(closing(Changes(store, state.PAUSED, self.context.changed)))
+            self._watching.enter_context(closing(Changes(store, added.ADDITIONS, self._added)))
             self._stop_confirming = offer_confirmations(self.pipeline.state)
             if self.pipeline.spans:
                 self.pipeline.spans.tracer.open()
@@ -279,16 +284,30 @@ class Hub:
             self.partitions.stop()
         self._coordination.stop()
         self._stop_confirming()
+        self._watching.close()
         self.pipeline.layouts.stop_merging()
         if self.pipeline.spans:
             self.pipeline.spans.tracer.close()
 
     def _supervise(self, worker: Worker) -> Steps[None]:
-        yield heartbeat_interval(self.config)
+        yield from self._await_beat(worker)
         if not worker.stopping:
+            self._added.clear()
             self._beat()
             self._upkeep.sample()
             worker.succeeded()
+
+    def _await_beat(self, worker: Worker) -> Steps[None]:
+        """Wait for the next heartbeat.  Additions to the file end the wait, as does the end of the old tasks."""
+        seconds = heartbeat_interval(self.config)
+        if worker.failures:
+            yield seconds
+        elif self._coming is None:
+            yield Wait(self._added, seconds)
+        else:
+            deadline = worker.clock.monotonic() + seconds
+            for each in (each for workers in self._released.values() for each in workers):
+                yield Wait(each.ended, deadline - worker.clock.monotonic())
 
     def _beat(self) -> None:
         self._release(set())
@@ -400,7 +419,7 @@ class Hub:
             "id_blocks": True,  # it can read them; see ids/blocks.py
             "awaited": self._awaited,
         }
-        self.pipeline.state.rows.put(state.HEARTBEATS + self.node.name, beat | self._coordination.heartbeat())
+        self._heartbeat.write(beat | self._coordination.heartbeat(), is_alone=self._coordination.roles.alone)
 
     def workers(self) -> dict[str, dict[str, Any]]:
         """The state of each task on this node, by names such as `stream/erp` and `out/cache.product`."""

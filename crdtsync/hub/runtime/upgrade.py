@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import itertools
 import logging
+import math
 from typing import Any
 
 from msgspec import Struct
@@ -107,7 +108,10 @@ def convert(pipeline: Pipeline, worker: Worker) -> Steps[None]:
             _convert_slice(pipeline, entity)
             yield REST_FACTOR * (pipeline.clock.monotonic() - started)
         worker.succeeded()
-        yield 0 if ready else max(5 * WAKE, refresh_seconds(pipeline.config))
+        if unconverted:
+            yield 0 if ready else max(5 * WAKE, refresh_seconds(pipeline.config))
+        else:
+            yield math.inf
 
 
 def _convert_slice(pipeline: Pipeline, entity: str) -> None:

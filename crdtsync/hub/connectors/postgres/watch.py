@@ -24,16 +24,20 @@ class Watch:
         self.blocked: dict[str, str] = {}  # as in `Page.blocked`
         self._catalog: dict[int, shapes.Entry] = {}
         self._publish_at = 0.0
+        self._snapshot = ""  # the server's, from before the last thorough look
 
     def look(self, *, thoroughly: bool = False) -> list[Gap]:
         """The gaps since the last look.  Raises Unavailable if no flow can be read, so that the log waits for them."""
+        snapshot = self._db.one("SELECT pg_current_snapshot()::text")
+        if snapshot == self._snapshot and not (thoroughly or self.blocked):  # no transaction has ended since
+            return []
         is_due = thoroughly or time.monotonic() >= self._publish_at
         if not is_due and self._read_catalog() == self._catalog:
             return []
         sources, memberships, blocked = self._publication.publish()
         if not sources:
             raise Unavailable(next(iter(blocked.values())))
-        self.sources, self.blocked = sources, blocked
+        self.sources, self.blocked, self._snapshot = sources, blocked, snapshot
         rest = PUBLISH_SECONDS if blocked else max(PUBLISH_SECONDS, SECONDS_PER_TABLE * len(sources))
         self._catalog, self._publish_at = self._read_catalog(), time.monotonic() + rest
         if any(self._is_outdated(source) for source in sources):  # a migration came between the two queries

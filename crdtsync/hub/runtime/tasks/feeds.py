@@ -9,6 +9,7 @@ from crdtsync.hub.store.state import State
 REFRESH_MIN, REFRESH_MAX = 0.2, 30.0  # s
 REFRESH_PER_ENTITY = 0.1  # s, beyond the first few
 FEW_ENTITIES = 5
+IDLE_FACTOR = 10
 
 
 def refresh_seconds(config: HubConfig) -> float:
@@ -17,6 +18,11 @@ def refresh_seconds(config: HubConfig) -> float:
     All consumers together are read about as often, however many entities there are.
     """
     return min(max(REFRESH_PER_ENTITY * (len(config.entities) - FEW_ENTITIES), REFRESH_MIN), REFRESH_MAX)
+
+
+def idle_refresh_seconds(config: HubConfig) -> float:
+    """The same for a consumer that has had nothing to do for a while, and that any change of its own keys wakes."""
+    return min(IDLE_FACTOR * refresh_seconds(config), REFRESH_MAX)
 
 
 class Changes:
@@ -34,4 +40,5 @@ class Changes:
         return keys
 
     def close(self) -> None:
+        self._watcher.wake = None  # closing would set the signal, which may outlast this
         self._watcher.close()

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextvars
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
 from typing import NamedTuple, Protocol, TypeVar
 
 from crdtsync.support.clock import Clock
@@ -28,6 +29,15 @@ class Signal:
 
     def clear(self) -> None:
         self.is_set = False
+
+    @contextmanager
+    def passed_on_to(self, other: Signal) -> Iterator[None]:
+        """Within the block, each call of `set` also sets the other signal."""
+        self.waiters[other.set] = None
+        try:
+            yield
+        finally:
+            self.waiters.pop(other.set, None)
 
 
 class Wait(NamedTuple):
@@ -57,6 +67,7 @@ class Task:
     def __init__(self, name: str, steps: Steps[None], clock: Clock, lane: str = "") -> None:
         self.name, self.lane, self.clock = name, lane or name, clock
         self.has_ended = False
+        self.ended = Signal()  # is set after its last step
         self._steps, self._context = steps, contextvars.Context()
         self._scheduler: Scheduler | None = None
         self._is_stopped = False
@@ -97,6 +108,7 @@ class Task:
             wait = self._context.run(next, self._steps)
         except BaseException as error:
             self.has_ended = True
+            self.ended.set()
             if isinstance(error, StopIteration):
                 return None
             raise

@@ -7,6 +7,7 @@ import threading
 import traceback
 from collections import Counter
 from collections.abc import Callable, Collection
+from contextlib import ExitStack
 from random import Random
 from typing import Any
 
@@ -15,7 +16,7 @@ from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.connector_faults import ConnectorBug, describe
 from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.kit.waiting import is_stopping
-from crdtsync.hub.runtime.tasks.steps import Steps, Task
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.hub.safety.identity.guard import Guard
 from crdtsync.hub.safety.identity.witnesses import Witnesses
 from crdtsync.hub.schema.ids.translator import connect
@@ -27,7 +28,8 @@ from crdtsync.hub.store.state import KEY_BYTES_MAX, PAUSED, State, merged_prefix
 
 log = logging.getLogger("crdtsync.hub")
 
-WAKE = 0.2  # s between looks at whether to stop or pause
+WAKE = 0.2  # s between two looks of a task that has work under way
+REST = 5.0  # s after which an idle task looks again, although no signal has woken it
 DEFAULTS = Flow("", "", "in")
 
 
@@ -72,6 +74,8 @@ class WorkerContext:
         self.config, self.store, self.stats = config, store, stats
         self.backpressure, self.progress, self.witnesses = Backpressure(), Progress(), Witnesses(store.clock)
         self.schema_changes: Counter[str] = Counter()  # by system, how often the hub has changed its schema
+        # Wakes every worker that rests.  It is set for rare events, such as a pause or the end of a doubt.
+        self.changed = Signal()
 
     def configure(self, config: HubConfig) -> None:
         """Take other entities and flows.  No worker of a role may be running."""
@@ -106,6 +110,7 @@ class Worker(Task):
         self.guard: Guard | None = None  # of its system, if that can tell who it is.  Set it before `start`
         self.stand_in: Connector | None = None  # while it is set, `connector` returns it
         self.has_record: Callable[[Flow, str], bool] = lambda flow, key: has_record(context.store, flow.entity, key)
+        self.woken = Signal()  # ends its `rest`
         self._job, self._stopping = job, threading.Event()
         self._connector: Connector | None = None
 
@@ -136,11 +141,11 @@ class Worker(Task):
             if self.guard is not None:
                 self.guard.admit(connector, has_failed=self.failures > 0)
         except Unavailable:
-            if self._is_in_doubt or not self.name.startswith("inbox/"):
+            if self.is_in_doubt or not self.name.startswith("inbox/"):
                 raise
 
     @property
-    def _is_in_doubt(self) -> bool:
+    def is_in_doubt(self) -> bool:
         return self.guard is not None and bool(self.guard.doubt)
 
     @property
@@ -161,6 +166,14 @@ class Worker(Task):
     def sleep(self, seconds: float) -> None:
         """Block the lane.  It is for the jobs of partitions, which wait for other threads and processes anyway."""
         self._stopping.wait(seconds)
+
+    def rest(self, *signals: Signal, seconds: float = REST) -> Steps[None]:
+        """Wait until one of the signals is set, or `woken`.  The caller clears its own signals."""
+        with ExitStack() as stack:
+            for signal in signals:
+                stack.enter_context(signal.passed_on_to(self.woken))
+            yield 0 if any(signal.is_set for signal in signals) else Wait(self.woken, min(seconds, REST))
+        self.woken.clear()
 
     def yield_to_critical(self) -> Steps[None]:
         return self.context.backpressure.give_way(self)
@@ -184,7 +197,7 @@ class Worker(Task):
 
     def status(self) -> dict[str, Any]:
         state = self.state
-        if (lender := self.lender) is not None and (lender.state == "waiting" or self._is_in_doubt):
+        if (lender := self.lender) is not None and (lender.state == "waiting" or self.is_in_doubt):
             state = "paused" if self.paused else "waiting"
         status = {"state": state, "error": self.error, "failures": self.failures, "succeeded": self.succeeded_at}
         return status | self.details
@@ -200,6 +213,11 @@ class Worker(Task):
     def _run(self) -> Steps[None]:
         current_term.set(self.term)
         is_stopping.set(lambda: self.stopping)
+        with self.context.changed.passed_on_to(self.woken):
+            yield from self._repeat_job()
+        self.disconnect()
+
+    def _repeat_job(self) -> Steps[None]:
         while not self.stopping:
             try:
                 if self.lender is not None:
@@ -207,14 +225,14 @@ class Worker(Task):
                 elif self.paused:
                     self.state = "paused"
                     self.disconnect()
-                    yield WAKE
-                elif self._is_in_doubt:
+                    yield from self.rest()
+                elif self.is_in_doubt:
                     self.state = "waiting"
                     self.disconnect()
-                    yield WAKE
+                    yield from self.rest()
                 elif self.is_held():
                     self.state = "waiting"
-                    yield WAKE / 4
+                    yield from self.rest()
                 else:
                     self.show("")
                     yield from self._job(self) or ()
@@ -225,14 +243,13 @@ class Worker(Task):
                 self.disconnect()
                 if not self.stopping:
                     yield self.failed(error)
-        self.disconnect()
 
     def message_for(self, error: Exception) -> str:
         return message_for(self.context.config, self.system, error)
 
     def failed(self, error: Exception) -> float:
         """Count and log a failure.  Returns how long to wait."""
-        if self._is_in_doubt:  # the status reports that once, and no backoff should follow the answer
+        if self.is_in_doubt:  # the status reports that once, and no backoff should follow the answer
             return WAKE
         flow = self.flows[0] if self.flows else DEFAULTS
         message = self.message_for(error)

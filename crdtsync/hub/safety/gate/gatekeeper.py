@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import closing
 
+from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.safety.gate import addresses, preview
@@ -41,18 +43,20 @@ class Gatekeeper:
                 flow_conflicts.lapse(self._store, row["id"], "The flow has another table, key or direction.")
 
     def _run(self, worker: Worker) -> Steps[None]:
-        for key in list(self._store.bucket.keys(WITHHELD)):
-            if (review := self._reviews.get(key)) is not None and review.is_due():
-                review.run(lambda: worker.connector)
-        for name, each in list(self._previews.items()):
-            try:
-                if each.passes(lambda: worker.connector, self._go_on):
-                    self._accept(name)
-            except Interrupted:
-                return
-        worker.succeeded()
-        worker.disconnect()
-        yield WAKE
+        with closing(Changes(self._store, WITHHELD, worker.woken)):
+            reviews = [self._reviews[key] for key in self._store.bucket.keys(WITHHELD) if key in self._reviews]
+            for review in reviews:
+                if review.is_due():
+                    review.run(lambda: worker.connector)
+            for name, each in list(self._previews.items()):
+                try:
+                    if each.passes(lambda: worker.connector, self._go_on):
+                        self._accept(name)
+                except Interrupted:
+                    return
+            worker.succeeded()
+            worker.disconnect()
+            yield from [WAKE] if reviews or self._previews else worker.rest()
 
     def _go_on(self, _asked_system: bool) -> None:
         if self.worker.stopping:

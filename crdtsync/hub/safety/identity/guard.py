@@ -45,13 +45,15 @@ class Guard:
         system: str,
         note_move: Callable[[], None],
         note_restart: Callable[[], None],
+        note_doubt: Callable[[], None],
     ) -> None:
         """`note_move` is called when the system has moved, and has brought the hub's latest mark.
 
         `note_restart` is called when its server has restarted, or another one has taken over.
+        `note_doubt` is called when a doubt has begun or ended.
         """
         self._pipeline, self._store, self._system, self._note_move = pipeline, pipeline.state, system, note_move
-        self._note_restart = note_restart
+        self._note_restart, self._note_doubt = note_restart, note_doubt
         self._witnesses, self._flows = witnesses, pipeline.config.flows_of(system)
         self._question = Question(self._store, pipeline.config, system)
         self._lock = threading.Lock()  # for whatever changes `Known` or the mark
@@ -111,7 +113,7 @@ class Guard:
         if verdict.kind == "doubt" and not self._question.is_confirmed(found):
             reason = self._pipeline.config.redact(checks.explain(self._system, verdict.reason))
             conflict = self._question.ask(found, reason, is_renamed=verdict.is_renamed)
-            self.doubt = f"{reason} See: crdtsync hub conflicts show {conflict}"
+            self._set_doubt(f"{reason} See: crdtsync hub conflicts show {conflict}")
             raise InDoubt(self.doubt)
         # The consequences are stored first, so that a crash in between only repeats them.
         self._note_consequences(before or Known.new(self._pipeline.clock.random), found, verdict)
@@ -131,7 +133,13 @@ class Guard:
             self._no_mark_before = self._pipeline.clock.monotonic() + RELOAD_SECONDS
         if self._is_mark_due and not (may_be_loading and found.is_empty):
             self._leave_mark(connector)
-        self._is_mark_due, self.doubt = False, ""
+        self._is_mark_due = False
+        self._set_doubt("")
+
+    def _set_doubt(self, doubt: str) -> None:
+        if doubt != self.doubt:
+            self.doubt = doubt
+            self._note_doubt()
 
     def _judge_by_former_names(self, found: Identity) -> Verdict | None:
         """With local ids, the keys of a database's rows depend on its name."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import logging
+from contextlib import closing
 
 from msgspec.structs import replace
 
 from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.restores import why_writes_wait
@@ -22,7 +24,7 @@ from crdtsync.hub.store.logs.undo_log import Skipped
 
 log = logging.getLogger("crdtsync.hub")
 
-IDLE_SECONDS, BUSY_SECONDS = 0.5, 0.1  # between two looks for jobs
+BUSY_SECONDS = 0.1  # between two looks at the jobs that wait
 PATIENCE_SECONDS = 30  # for which a job leaves a restored record to a flow that runs
 
 
@@ -49,7 +51,13 @@ class Restorer:
             worker.disconnect()
             self._waiting_since, self._put_off = {}, set()
         worker.succeeded()
-        yield BUSY_SECONDS if waiting else IDLE_SECONDS
+        yield from [BUSY_SECONDS] if waiting else self._await_jobs(worker)
+
+    def _await_jobs(self, worker: Worker) -> Steps[None]:
+        store = self._store
+        with closing(Changes(store, jobs.JOBS + jobs.system_id(self._system), worker.woken, store.log_name)):
+            if not any(jobs.waiting(store, self._system)):
+                yield from worker.rest()
 
     def _advance(self, waiting: list[Job]) -> None:
         """The jobs of one undo.  Those of one table keep their order."""

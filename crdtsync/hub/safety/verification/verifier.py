@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
+from contextlib import closing
 
 from msgspec.structs import replace
 
@@ -11,7 +12,8 @@ from crdtsync import errors
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
-from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.feeds import Changes
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.safety.identity.restores import why_writes_wait
 from crdtsync.hub.safety.verification.budget import Budget, Pace
@@ -67,6 +69,8 @@ class Verifier:
             if route.flow.name not in source.verified:
                 self._forget(route.flow.name)
         self._unusual: list[Schedule] = []  # those that are not routine, which changes only between passes
+        self._news = Signal()  # a gap or a request has changed since the last look
+        self._has_gap = False  # as of the last look
         self._epochs_due = 0.0
         self.has_flows = bool(self._schedules)
         self.worker = Worker(context, f"verify/{system}", self._run, system)
@@ -98,21 +102,54 @@ class Verifier:
     # -- which flow is next
 
     def _run(self, worker: Worker) -> Steps[None]:
-        self._watch_epochs(is_idle=True)
+        with (
+            closing(Changes(self._store, state.GAPS, self._news)) as gaps,
+            closing(Changes(self._store, state.VERIFY_REQUESTS, self._news)) as requests,
+        ):
+            self._news.set()  # nothing was watched until now
+            while not (worker.stopping or worker.is_in_doubt):
+                self._watch_epochs(is_idle=True)
+                if not self._is_calm:
+                    self._news.clear()
+                    gaps.take()
+                    requests.take()
+                    self._look()
+                yield from self._verify_next(worker)
+                worker.succeeded()
+                yield 0
+
+    def _look(self) -> None:
         for schedule, request in self._new_requests():
             schedule.take_request(request)
+        with_gap = {key.removeprefix(state.GAPS) for key in self._store.bucket.keys(state.GAPS)}
+        self._has_gap = any(each.flow.name in with_gap for each in self._schedules)
+
+    @property
+    def _is_calm(self) -> bool:
+        """Whether only regular passes can be due."""
+        return not (self._news.is_set or self._has_gap or self._unusual)
+
+    def _verify_next(self, worker: Worker) -> Steps[None]:
         now, began = self._clock.time(), self._clock.processor_time()
         self._unusual = [each for each in self._schedules if not each.is_routine]
         due = sorted((each for each in self._schedules if each.is_due(now)), key=lambda each: each.due)
-        urgent = self._most_urgent()
+        urgent = None if self._is_calm else self._most_urgent()
         if (chosen := urgent or next(filter(self._is_ready, due), None)) is None:
             worker.disconnect()
             yield max(WAKE, REST_FACTOR * (self._clock.processor_time() - began))
+            if self._is_calm and not worker.failures:
+                yield from worker.rest(self._news, seconds=self._seconds_until_due())
         else:
             yield from self._verify(chosen)
             if urgent is None and len(due) > MANY_DUE:
                 yield PAUSE_IF_MANY
-        worker.succeeded()
+
+    def _seconds_until_due(self) -> float:
+        """Until the next regular pass, or the next question to a target whether it has lost its data."""
+        seconds = min(each.due for each in self._schedules) - self._clock.time()
+        if all(each.flow.inbound for each in self._schedules):
+            return seconds
+        return min(seconds, self._epochs_due - self._clock.monotonic())
 
     def _new_requests(self) -> list[tuple[Schedule, str]]:
         requests = dict(self._store.rows.items(state.VERIFY_REQUESTS))
@@ -218,7 +255,7 @@ class Verifier:
                 raise Abandoned
             if verifications.open_gap(self._store, flow.name) != gap:
                 raise Abandoned
-            if not is_urgent and (self._most_urgent() or self._new_requests()):
+            if not (is_urgent or self._is_calm) and (self._most_urgent() or self._new_requests()):
                 raise Abandoned
 
         pace = None if is_urgent else Pace(self._budget, self._clock)

@@ -107,7 +107,8 @@ class TableKeeper:
                 rest = REST_FACTOR * (clock.monotonic() - started)
                 if now != seen or started >= look_at or any(each.is_retry_due for each in self._copiers.values()):
                     self._look(catalogue)
-                    seen, self.has_begun, spent = now, True, clock.monotonic() - started
+                    self._begin()
+                    seen, spent = now, clock.monotonic() - started
                     look_at, rest = clock.monotonic() + self._pause(spent, now), BUSY_REST_FACTOR * spent
                 for model, (due, flows) in list(self._second_retries.items()):
                     if due <= started:
@@ -118,6 +119,12 @@ class TableKeeper:
         finally:
             while self._model_systems:
                 self._model_systems.popitem()[1].close()
+
+    def _begin(self) -> None:
+        """Let the system's other tasks start."""
+        if not self.has_begun:
+            self.has_begun = True
+            self.worker.context.changed.set()
 
     def _rest(self, seconds: float) -> Steps[None]:
         """The end of the last first copy ends it, since indexes and foreign keys wait for that."""
@@ -161,7 +168,8 @@ class TableKeeper:
             declared.create_tables(self._pipeline.config, self._store, self._system, catalogue)
         tables = self._read_tables(catalogue, self._flows)
         # The tables that exist need no model, so they do not wait for one that is down.
-        self.has_begun |= any(self._known(flow).copied for flow in self._flows if flow.resource in tables)
+        if not self.has_begun and any(self._known(flow).copied for flow in self._flows if flow.resource in tables):
+            self._begin()
         wanted = [flow for flow in self._flows if flow.table_like and not self._store.is_paused(flow.name)]
         likenesses = [likeness for flow in wanted if (likeness := self._likeness(flow))]
         likenesses = [each for each in likenesses if each.flow.resource in tables or self._is_due(each.flow)]

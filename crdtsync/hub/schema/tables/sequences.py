@@ -109,9 +109,14 @@ class SequenceKeeper:
                         worker.warn(
                             [text for part in parts for text in part.keep(is_thorough=is_thorough)][:WARNINGS_MAX]
                         )
-                        self._has_looked = True
+                        self._note_look()
                 worker.succeeded()
                 yield LOOK_SECONDS
+
+    def _note_look(self) -> None:
+        if not self._has_looked:
+            self._has_looked = True
+            self.worker.context.changed.set()
 
     def _parts(self, stack: ExitStack, catalogue: Catalogue) -> list[Setter | Follower]:
         config, store = self._config, self._store

@@ -15,7 +15,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.kit.cycles import parents_first
 from crdtsync.hub.kit.page_sizes import events_at_once
-from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.stages.core.pages import Origin
@@ -54,6 +54,12 @@ class Backfills:
         self.blocked: dict[str, str] = {}  # see `Page.blocked`
         self._tried: dict[str, float] = {}  # by flow, when its scan last began.  One that fails must hold up no other
         self._unfinished = {route.flow.name: route for route in _parents_first(intake.routes)}  # as far as is known
+        self.restarted = Signal()  # is set by `restart`, and cleared by `advance`
+
+    @property
+    def are_finished(self) -> bool:
+        """Whether `advance` has nothing to do until the next `restart`."""
+        return not self._unfinished
 
     def _latest(self, route: Route) -> Backfill | None:
         row = self._rows.get(state.BACKFILLS + route.flow.name)
@@ -82,9 +88,11 @@ class Backfills:
             backfill = Backfill(self._clock.unique_id(), route.fingerprint, self._clock.time(), complete)
             self._rows.put(state.BACKFILLS + route.flow.name, msgspec.structs.asdict(backfill))
             self._unfinished[route.flow.name] = route
+        self.restarted.set()
 
     def advance(self, worker: Worker, has_read_until: Callable[[float], bool]) -> Steps[bool]:
         """Start or continue one backfill.  Returns False if none is due.  `has_read_until` is of the stream."""
+        self.restarted.clear()
         waiting = {*self.blocked, *self._intake.gaps.unread}
         routes = [route for name, route in list(self._unfinished.items()) if name not in waiting]
         routes.sort(key=lambda route: not route.traits.is_read_first)

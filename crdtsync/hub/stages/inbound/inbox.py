@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.connector_faults import check_events
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps
+from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.signals import Backpressure
 from crdtsync.hub.stages.inbound.backfills import Backfills
@@ -55,7 +55,7 @@ class InboxReader:
                     took = worker.clock.monotonic() - started
                     if took > BURST_PROBE / 4 and backpressure.receiving_cpu > receiving:
                         yield from yield_to_receiver(backpressure, worker, min(BURST_PAUSE * took, BURST_PAUSE_MAX))
-                yield 0 if entries else Wait(arrived, WAKE)
+                yield from [0] if entries else worker.rest(arrived)
 
     def _take(self, worker: Worker, entries: list[dict[str, Any]]) -> None:
         """Apply the inbox's entries, consecutive webhooks as one page."""

@@ -233,4 +233,7 @@ class Source:
             if self._backfills.blocked and worker.failures:  # the flow that failed now has a status of its own
                 worker.succeeded()
             worker.disconnect()
-            yield WAKE / 4 if waiting else WAKE
+            if self._backfills.are_finished and not waiting:
+                yield from worker.rest(self._backfills.restarted)
+            else:
+                yield WAKE / 4 if waiting else WAKE

@@ -112,7 +112,7 @@ class PageReader:
                 self.unstarted.discard(method)
                 if method == "stream" and not self._pipeline.layouts.standing.alone:
                     yield from self._await_standby(worker, page)
-                if worker.paused and not page.unfinished:
+                if not page.unfinished and _has_been_paused(worker, page):
                     return False
                 if page.events:
                     yield from worker.yield_to_critical()
@@ -220,6 +220,14 @@ class PageReader:
         worker.context.progress.streams.advance(self._system, self.read_until)
 
 
+def _has_been_paused(worker: Worker, page: Page) -> bool:
+    """An idle stream yields several empty pages a second.  After those, it asks the store only if it was woken."""
+    if not (page.events or worker.woken.is_set):
+        return False
+    worker.woken.clear()
+    return worker.paused
+
+
 class Poller:
     """Polls at an interval or by a schedule, and on demand."""
 
@@ -240,7 +248,8 @@ class Poller:
         now, is_wanted, is_run = worker.clock.monotonic(), self._wanted.is_set, self.is_run_due()
         due = min(self._due, self._began + POLL_SPACING) if is_wanted else self._due
         if now < due and not (is_run or worker.failures):
-            yield min(WAKE, due - now) if is_wanted else Wait(self._wanted, min(WAKE, due - now))
+            seconds = min(WAKE, due - now) if self._runs else due - now  # no signal announces a run
+            yield from worker.rest(seconds=seconds) if is_wanted else worker.rest(self._wanted, seconds=seconds)
             return
         self._wanted.clear()
         began_at, runs = worker.clock.time(), self._runs if is_run else ()

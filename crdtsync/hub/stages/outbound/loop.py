@@ -16,7 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 
-from crdtsync.hub.runtime.tasks.feeds import Changes, refresh_seconds
+from crdtsync.hub.runtime.tasks.feeds import Changes, idle_refresh_seconds, refresh_seconds
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.stages.outbound.batches import Batch, Batches, Dues, Piece
@@ -26,6 +26,7 @@ from crdtsync.hub.store.logs.boundaries import OPEN
 
 LINGER = 0.02  # s for which the normal tier lets changes gather
 WAITING_REVIEWS = 10  # times as many while a flow waits, or makes its first copy
+IDLE_SHARE = 0.25  # of the time since the last news, after which an idle loop has its next review
 
 
 class DeliveryLoop:
@@ -34,7 +35,8 @@ class DeliveryLoop:
         self._context, self._clock, self._worker, self._batches = worker.context, worker.clock, worker, batches
         self._tiers, self._every = {each.flow.tier for each in flows}, flows[0].flow.every
         self._review_seconds = refresh_seconds(worker.context.config)
-        self._news = Signal()
+        self._idle_review_seconds = idle_refresh_seconds(worker.context.config)
+        self._news, self._news_at = Signal(), 0.0
         self._next_review = self._next_batch = 0.0
         self.active: list[Delivery] = []  # the flows that may write, as of the last review.  They are open
         self._candidates: Sequence[Delivery] = ()
@@ -87,6 +89,9 @@ class DeliveryLoop:
     def _with_news(self) -> Sequence[Delivery]:
         """The flows of a turn between two reviews.  None, if one of them has to wait now: that calls for a review."""
         with_news = [each for each in self.active if each.news.is_set or each.is_unfinished]
+        if with_news:
+            self._news_at = self._clock.monotonic()
+            self._next_review = min(self._next_review, self._news_at + self._review_seconds)
         flows = self._batches.taking_part(self.active, with_news)
         if all(each.may_write() for each in flows):
             return flows
@@ -111,8 +116,15 @@ class DeliveryLoop:
             if each not in opened:
                 each.open(self._news)
         is_waiting = bool(held - paused) or not all(each.first_copy.is_done for each in active)
-        rest = max(self._review_seconds / WAITING_REVIEWS, WAKE / 4) if is_waiting else self._review_seconds
-        self._next_review = self._clock.monotonic() + (rest if all(surveys) else 0)
+        now = self._clock.monotonic()
+        if is_waiting or any(each.news.is_set or each.is_new or each.is_unfinished for each in active):
+            self._news_at = now
+        self._next_review = now + (self._seconds_to_review(now, is_waiting=is_waiting) if all(surveys) else 0)
+
+    def _seconds_to_review(self, now: float, *, is_waiting: bool) -> float:
+        if is_waiting:
+            return max(self._review_seconds / WAITING_REVIEWS, WAKE / 4)
+        return max(self._review_seconds, min(IDLE_SHARE * (now - self._news_at), self._idle_review_seconds))
 
     def _deliver_due(self, choose: Callable[[], Sequence[Delivery]]) -> Steps[bool]:
         if not (flows := choose()):

@@ -10,12 +10,31 @@ import math
 from typing import Any
 
 from crdtsync.hub.spec import System
-from crdtsync.hub.store import state
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.store.state import State
 
 AWAITED_SECONDS = 60  # for which a hub that has fallen silent makes the databases keep their logs
 TAKEOVER_TIMES = 4  # `failover_after`, within which a node that is cut off has given its roles up
 OLD_HUB_SECONDS = 24 * 3600  # after its last heartbeat, for which a hub of an earlier release is expected back
+IDLE_SHARE = 0.5  # of `failover_after`, after which a hub that is alone and idle repeats its heartbeat
+
+
+class Writer:
+    """Writes this node's heartbeat.  Each one costs a sync and a checkpoint, which a lone, idle hub mostly spares."""
+
+    def __init__(self, store: State, stats: Stats) -> None:
+        self._store, self._stats = store, stats
+        self._written, self._written_at = b"", -math.inf
+
+    def write(self, beat: dict[str, Any], *, is_alone: bool) -> None:
+        """`is_alone`: no other hub depends on the heartbeat."""
+        workers = {name: each | {"succeeded": bool(each["succeeded"])} for name, each in beat["workers"].items()}
+        news = codec.pack([self._stats.updates, beat | {"time": 0, "workers": workers}])
+        is_recent = 0 <= beat["time"] - self._written_at < IDLE_SHARE * beat["failover_after"]
+        if not (is_alone and is_recent and news == self._written):
+            self._store.rows.put(state.HEARTBEATS + self._store.node.name, beat)
+            self._written, self._written_at = news, beat["time"]
 
 
 def times_seen(store: State) -> dict[str, float]:
