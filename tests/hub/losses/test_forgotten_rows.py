@@ -115,7 +115,7 @@ def edit_all_but_the_name_unseen(site, erp, branch, *, ids, loss, is_answered):
     execute(erp, LAMP)
     site.until(lambda: branch.missed and not site.record("1"))
     branch.come_up()
-    site.until(lambda: branch.lineage.slots)
+    assert site.time.run_until(lambda: branch.lineage.slots, 30)  # the next edit has to precede the verification
     execute(branch, "UPDATE items SET price = 12 WHERE name = 'Lamp'")
     site.wait(10)
 
