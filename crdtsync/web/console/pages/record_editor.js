@@ -21,7 +21,7 @@ export async function editRecord(entity, key, bucket) {
     const changed = inputs.filter(({ element, before }) => element.value !== before);
     if (!changed.length) return;
     const fields = Object.fromEntries(changed.map(({ name, element }) => [name, element.value || null]));
-    await request("PATCH", `hub/store/records/${encodeURIComponent(record)}`, { fields }, { bucket });
+    await request("PATCH", `hub/records/${encodeURIComponent(record)}`, { fields }, { bucket });
     toast("good", `Saved ${record}.`);
     saved = true;
   };
