@@ -17,6 +17,7 @@ from typing import NamedTuple
 from crdtsync.cli.main import main
 
 PATIENCE = 60.0  # timeout in seconds for every wait in these tests
+LOG_LINES_SHOWN = 40
 READY = re.compile(r"(\S+) is ready: (.*?)\. Try: ")
 
 
@@ -135,6 +136,9 @@ def started(directory: Path, *arguments: str, **variables: str) -> Iterator[Proc
     try:
         process.wait_for(READY)
         yield process
+    except AssertionError as error:
+        error.add_note(f"The end of the log of {directory}:\n{''.join(process.lines[-LOG_LINES_SHOWN:])}")
+        raise
     finally:
         if process.process.poll() is None:
             process.process.kill()

@@ -10,7 +10,7 @@ from tests.daemon.workers.test_processes import hub_state, run, settled, shares,
 from tests.hub.derived.warehouse import QUERIES, Warehouse
 from tests.hub.repeating import repeating
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("workers")]
 AUDIT = """
 CREATE TABLE audit (operation text);
 CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit VALUES (TG_OP); RETURN NULL; END';

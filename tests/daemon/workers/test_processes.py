@@ -18,7 +18,8 @@ from tests.hub.repeating import repeating
 from tests.security.support import node_pair, write
 from tests.test_encryption import key_pair
 
-pytestmark = pytest.mark.long
+# Each test runs several hubs that fail over within seconds.  Two such tests at once would starve them.
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("workers")]
 ALL = "SELECT id, name FROM items ORDER BY id"
 SECONDS = 90
 ROWS = 200
