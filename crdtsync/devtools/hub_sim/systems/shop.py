@@ -7,7 +7,6 @@ dates changes in whole seconds and reformats what it is given.  This module adds
 from __future__ import annotations
 
 import time
-from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from email.utils import formatdate
@@ -75,7 +74,8 @@ class Site(WooCommerceStandIn):
 
     def __init__(self, server: Shop, random: Random, later: Later) -> None:
         super().__init__()
-        self.times_polled: Counter[int] = Counter()  # by the id of an order
+        self._clock = server.network.clock
+        self.polled_at: dict[int, list[float]] = {}  # by the id of an order, when polls have shown it
         self.webhooks = _Webhooks(server, random, later)
         self.webhook_secret, self._api.key = WEBHOOK_SECRET, Key(KEY, KEY_SECRET, "read_write")
         self.shop.now, self.shop.random = lambda: int(server.network.clock.time()), random
@@ -89,7 +89,8 @@ class Site(WooCommerceStandIn):
     def handle(self, request: Request) -> Response:
         response = super().handle(request)
         if request.path.endswith("/orders") and "modified_after" in request.query:
-            self.times_polled.update(order["id"] for order in response.body)
+            for order in response.body:
+                self.polled_at.setdefault(order["id"], []).append(self._clock.time())
         return response
 
 

@@ -167,15 +167,20 @@ class Stock(ShopScenario):
         if is_refund:
             self._site.refund(order.id, lines)
             return
-        # The hub has stored what one poll has read by the time of the next.
-        if self._site.times_polled[order.id] < 2 or self._has_lost_state(order.time, now):
+        if not self._has_stored(order):
             for sku in lines:
                 self._levels[sku].unread.add(order.id)
         self._site.cancel(order.id)
 
-    def _has_lost_state(self, since: float, until: float) -> bool:
-        """Whether the hub may have forgotten what it read in that time."""
-        return any(fault.start <= until + 1 and since <= fault.end for fault in self.world.node_faults)
+    def _has_stored(self, order: Order) -> bool:
+        """Whether the hub has read an order for good.  Otherwise it may be "cancelled when the hub first reads it".
+
+        The hub has stored what one poll has read by the time of the next, and replicated it a second later.
+        """
+        polls = self._site.polled_at.get(order.id, [])
+        return len(polls) > 1 and not any(
+            fault.start <= polls[1] + 1 and order.time <= fault.end for fault in self.world.node_faults
+        )
 
     def _type_level(self, system: str, sku: str, units: int) -> None:
         """A mistake, which the hub or the operator takes back."""

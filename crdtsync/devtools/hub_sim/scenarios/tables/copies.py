@@ -67,19 +67,23 @@ def last_messages(feed: Queue, table: str) -> dict[str, dict[str, Any]]:
 def check_every_change(source: Database, feed: Queue, count: Callable[[str], None]) -> None:
     """From a field's first message on, a flow of changes has each committed value once, and in order.
 
-    Raises Violation.
+    It may lack those that the source's log has lost.  Raises Violation.
     """
     committed: dict[tuple[str, str], list[Any]] = {}
-    for _, group in groupby(source.journal, key=lambda change: change.transaction):
+    lost: set[tuple[str, str, Any]] = set()
+    for transaction, group in groupby(source.journal, key=lambda change: change.transaction):
         for tag, row in {change.after["tag"]: change.after for change in group if change.after}.items():
             for column in EDITED:
-                _append_if_new(committed.setdefault((tag, column), []), row[column])
+                values = committed.setdefault((tag, column), [])
+                if transaction in source.missed and values[-1:] != [row[column]]:
+                    lost.add((tag, column, row[column]))
+                _append_if_new(values, row[column])
     sent: dict[tuple[str, str], list[Any]] = {}
     for write in {message.write.id: message.write for message in feed.messages}.values():
         for column in EDITED if not write.deleted else ():
             _append_if_new(sent.setdefault((write.data["tag"], column), []), write.data[column])
     for field, values in sent.items():
-        wanted = committed[field]
+        wanted = [value for value in committed[field] if (*field, value) not in lost]
         received = [value for value in values if value in wanted]
         if received != wanted[len(wanted) - len(received) :]:
             raise Violation(f"changes: the feed has {values} for {field}, whose values were {wanted}")

@@ -56,18 +56,19 @@ class OneWay(base.Tables):
     def check(self) -> None:
         super().check()
         source, warehouse = self.databases[SOURCE], self.databases[WAREHOUSE]
-        source_gaps = self._gaps_of_source()
+        restores = self._restores()
+        source_gaps = [*restores, *source.missed.values()]
         changed = [change.time for change in warehouse.journal if change.by == "accident" or self._is_tampering(change)]
         copies.check_whole_transactions(source, warehouse, self.layout, source_gaps + changed, self.world.count)
-        if self.layout.has_feed and all(time < self.feed.messages[0].time for time in source_gaps):
+        if self.layout.has_feed and all(time < self.feed.messages[0].time for time in restores):
             copies.check_every_change(source, self.feed, self.world.count)
 
-    def _gaps_of_source(self) -> list[float]:
-        """The times at which the hub may have lost a part of the source's log."""
+    def _restores(self) -> list[float]:
+        """The times at which the hub or the source has gone back to an earlier state."""
         source = self.databases[SOURCE]
         restores = [fault.end for fault in self.world.node_faults if fault.kind == "hub restore"]
         accidents = [change.time for change in source.journal if change.by == "accident"]
-        return [*restores, *accidents, *source.missed.values()]
+        return [*restores, *accidents]
 
     def _is_tampering(self, change: Change) -> bool:
         return change.by == "application" and (change.after is None or change.after["name"] == "tampered")

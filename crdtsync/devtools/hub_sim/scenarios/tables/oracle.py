@@ -189,6 +189,9 @@ class Oracle:
         has_spread = any(step.system != edit.system and _is_same(step, edit, column) for step in following)
         overwrites = [step for step in following if step.system == edit.system and step.by == "hub"]
         decided = max(decisions.values.get((tag, column, value), 0), decisions.rows.get(tag, 0))
+        # "A person answers a conflict before the hub has read a further edit of that field."
+        was_read = any(step.by == "hub" and step.time < decided and _is_same(step, edit, column) for step in following)
+        is_replaced = edit.time < decided + UNREAD_SECONDS and (tag in decisions.rows or not was_read)
         # "The hub overwrites an edit that it has not seen, and no log brings that afterwards."
         is_unseen = not has_spread and any(step.time < (edit.missed_at or 0) for step in overwrites)
         # "Or the hub is restored from before it read the edit, which it had not delivered yet."
@@ -201,7 +204,7 @@ class Oracle:
             or self._excuses("the hub overwrote an edit that the log lost", is_unseen)
             or self._excuses("the hub overwrote an edit, and was restored", is_forgotten)
             or self._excuses("a row returned without an edit of its deleted copy", is_deleted and self._deletions(tag))
-            or self._excuses("an answer replaced an edit", edit.time < decided + UNREAD_SECONDS)
+            or self._excuses("an answer replaced an edit", is_replaced)
         )
 
     # -- the columns that only a copy has
