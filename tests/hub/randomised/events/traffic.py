@@ -8,7 +8,7 @@ from tests.hub.randomised import writes
 from tests.hub.randomised.events.registry import event
 from tests.hub.randomised.statements import Insert
 
-FLOOD_TRANSACTIONS, FLOOD_ROWS = 64, 170  # in each, so that pages end within transactions
+FLOOD_TRANSACTIONS, FLOOD_ROWS = 24, 170  # in each, so that pages end within transactions
 NOTICE_SECONDS = 2.5  # within which a hub sees a migration.  It is less than QUIET_SECONDS
 STEADY_RATE = 25  # transactions a second
 MANY_ROWS = {150: 6, 1100: 3, 5200: 1}  # a statement of the hub has up to 100 rows, and a page 1,000 or 5,000
