@@ -120,6 +120,7 @@ nav:
           - reference/hub/safeguards.md
           - reference/hub/verification.md
           - reference/hub/operations.md
+          - reference/hub/life-cycle.md
           - reference/hub/history.md
           - reference/hub/failover.md
           - reference/hub/partitions.md

@@ -105,7 +105,7 @@ ARROWS = {
 # A module that is named by itself has that place, and not its folder's.
 HUB_LAYERS = [
     "_native default_extension spec kit store connector capabilities",
-    "runtime.tasks runtime.tracing.context safety.gate.effects safety.gate.policy",
+    "runtime.lifecycle runtime.tasks runtime.tracing.context safety.gate.effects safety.gate.policy",
     "connectors",
     "runtime.leases runtime.tracing.settings",
     "stages.core.pages",

@@ -6,7 +6,7 @@ import pytest
 
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.report import report
-from crdtsync.hub.stages.outbound.first_copy import COPIED
+from crdtsync.hub.runtime.lifecycle.copies import COPIED
 from crdtsync.hub.store.logs import metrics
 from crdtsync.hub.store.logs.stats import Histogram, Stats
 from crdtsync.web.metrics import MetricsServer

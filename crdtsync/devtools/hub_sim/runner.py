@@ -13,6 +13,7 @@ from crdtsync.devtools.hub_sim.hosts import FAILOVER_AFTER, NAMES, Hosts, draw_f
 from crdtsync.devtools.hub_sim.plan import FAULTS_MIN, WRITES_MIN, Action, Plan
 from crdtsync.devtools.hub_sim.scenario import HOST_FAULTS, Scenario, Violation
 from crdtsync.devtools.hub_sim.scenarios import ROTATION, SCENARIOS
+from crdtsync.devtools.hub_sim.waits import check_waits
 from crdtsync.devtools.hub_sim.watch import watching
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.devtools.sim.runner import Verdict, undisturbed
@@ -136,6 +137,8 @@ def _operate(world: World, scenario: Scenario) -> Steps[None]:
     """An answer that a fault has lost is given again, since its conflict is still open."""
     while True:
         yield OPERATOR_SECONDS
+        for hub in world.hubs():
+            check_waits(hub.workers())
         if (state := world.state()) is None:
             continue
         conflicts = list(views.conflict_log(state, status="open"))

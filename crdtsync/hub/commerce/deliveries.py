@@ -11,6 +11,8 @@ from crdtsync.hub.commerce.shops import is_action
 from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.commerce.stock.unexplained import Judge
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.outbound.delivery import FlowParts, Interrupted
@@ -29,20 +31,33 @@ def extend(parts: FlowParts) -> None:
         parts.planner = planner = ActionPlanner(pipeline, route)
         parts.dues.is_forced = lambda request: "replay" in request  # only that sends what the planner has held back
         sources = scanned_sources(config, routes, route.flow)
-        parts.holds.append(partial(_may_be_incomplete, store, sources))
+        parts.checks.append(partial(_incomplete_source, store, sources))
         # A restored hub, or a successor, can have a state that the shop has had already, and a later one in a log.
-        parts.holds.append(partial(LogWait(pipeline, parts.worker.context.progress, sources).lasts, store.clock.time()))
+        logs = LogWait(pipeline, parts.worker.context.progress, sources)
+        parts.checks.append(partial(logs.reason_to_wait, store.clock.time()))
         parts.chores.append(partial(_set_old_actions_aside, parts, planner))
     if isinstance(parts.planner, TwoWay) and route.offers and isinstance(parts.planner.levels, LevelWrites):
         parts.chores.append(partial(_judge_levels, parts, Judge(pipeline, route, parts.planner.levels, parts.source)))
     if parts.is_ordered and not parts.first_copy.is_done and (sources := sources_about(config, routes, route.flow)):
         # A shipment that a backfill finds counts as old, so no new order comes before that is complete.
-        parts.holds.append(lambda: not (parts.first_copy.is_done or all(map(partial(is_backfilled, store), sources))))
+        parts.checks.append(partial(_unread_before_first_copy, parts, sources))
 
 
-def _may_be_incomplete(store: State, sources: list[Route]) -> bool:
+def _incomplete_source(store: State, sources: list[Route]) -> Reason | None:
     """After a gap in a source's log, a shipment may lack lines, or a restore may have brought it back."""
-    return any(not is_backfilled(store, each) or verifications.open_gap(store, each.flow.name) for each in sources)
+    for each in sources:
+        if not is_backfilled(store, each):
+            return conditions.BACKFILL.about(each.flow.name)
+        if verifications.open_gap(store, each.flow.name):
+            return conditions.GAP.about(each.flow.name)
+    return None
+
+
+def _unread_before_first_copy(parts: FlowParts, sources: list[Route]) -> Reason | None:
+    for each in () if parts.first_copy.is_done else sources:
+        if not is_backfilled(parts.pipeline.state, each):
+            return conditions.BACKFILL.about(each.flow.name)
+    return None
 
 
 def _set_old_actions_aside(parts: FlowParts, planner: ActionPlanner) -> Steps[bool]:

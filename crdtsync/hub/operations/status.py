@@ -12,8 +12,11 @@ from crdtsync import errors
 from crdtsync.hub.operations import health, schedules, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
+from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import ListedBucket, Row, backlog, instant
+from crdtsync.hub.runtime.lifecycle.copies import COPIED
+from crdtsync.hub.runtime.lifecycle.waits import Waiting
 from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.safety.gate.claims import WITHHELD
 from crdtsync.hub.safety.identity.restores import OUTDATED
@@ -28,6 +31,7 @@ from crdtsync.hub.store.state import Rows, State
 REDELIVERIES = state.ROOT + "redeliveries/"  # + flow: the size of its latest outbound backfill
 OF_EACH_FLOW = (
     state.PAUSED, state.BACKFILLS, REDELIVERIES, state.CURSORS, state.SEGMENTS, state.GAPS, OUTDATED, WITHHELD, RUNS,
+    COPIED,
 )  # fmt: skip
 PROGRESS_SECONDS = 10  # for which the rate of a first copy is shown after it was measured
 CLOCK_SLACK = 5  # s by which the reader's clock may be ahead of a node's
@@ -165,7 +169,7 @@ def status(store: State) -> Row:
     found = {"problems": problems, "warnings": warnings, **found}
     if hub.partitions:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])
-        _add_shared_streams(found, hub, beats)
+        _add_shared_streams(found, hub, beats, now)
     overall = "failing" if found["problems"] else "degraded" if found["warnings"] else "healthy"
     return {"healthy": not found["problems"], "state": overall, **found}
 
@@ -190,7 +194,7 @@ def _partition_status(store: State, number: int) -> Row | str:
         return error.message
 
 
-def _add_shared_streams(found: Row, hub: Description, beats: dict[str, Row]) -> None:
+def _add_shared_streams(found: Row, hub: Description, beats: dict[str, Row], now: float) -> None:
     """The main hub reads for the partitions, which do not know when that fails or is paused."""
     for row in found["flows"]:
         if row["direction"] != "in" or row["entity"] not in hub.partitions or row["state"] == "paused":
@@ -199,6 +203,7 @@ def _add_shared_streams(found: Row, hub: Description, beats: dict[str, Row]) -> 
         stream = workers.get(f"stream/{row['system']}", {"state": "stopped", "error": ""})
         if STATES.index(stream["state"]) < STATES.index(row["state"]):
             row |= {"state": stream["state"], "error": stream["error"]}
+            row["waiting_for"] = (waiting := Waiting.of_task(stream)) and describe_wait(waiting, now, 0)
         if stream["state"] in FAILING:
             found["problems"].append(f"{row['name']} (in): {stream['error']}")
 
@@ -211,11 +216,16 @@ def _add_health(
     asked: dict[str, list[Row]],
     losses: list[Row],
 ) -> None:
-    """Give each flow's row its `verification` and `schedule`, and why it is `degraded`.  `losses` are dead letters."""
+    """Give each flow's row its `verification`, `schedule`, `phase` and `waiting_for`, and why it is `degraded`.
+
+    `losses` are dead letters.
+    """
     specs, latencies = {flow.name: flow for flow in hub.flows}, health.latencies(store)
     workers = {name for beat in beats.values() for name in beat["workers"]}
     polled = {name: each.get("poll_interval", 0) for name, each in hub.systems.items() if f"poll/{name}" in workers}
     polled |= {flow.system: math.inf for flow in hub.flows if flow.inbound and flow.schedule}
+    tasks = {name: beats.get(runner_of(beats, name), {}).get("workers", {}) for name in hub.systems}
+    life_cycles = LifeCycles(store, hub, tasks, asked.keys())
     for row in flows:
         flow = specs[row["name"]]
         sources = [each.system for each in hub.flows_about(flow.entity) if each.inbound]
@@ -225,6 +235,7 @@ def _add_health(
         row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every)
         row["degraded"] += schedules.degradations(row)
         health.add_questions(store, row, flow, asked.get(flow.name, []))
+        life_cycles.add_to(row, flow)
         if flow.deliver == "changes":
             row["degraded"] += _missed_changes(store, hub, beats, flow, losses)
 

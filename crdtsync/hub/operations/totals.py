@@ -11,6 +11,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations import schedules
 from crdtsync.hub.operations.health import STATES
 from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.runtime.lifecycle import phases
 
 VERIFICATION_STATES = ("decision", "failed", "gap", "drift", "pending", "off", "verified")  # the worst first
 ADVISED_COMMAND = re.compile(r"crdtsync hub (conflicts|reconcile) [^`]*")  # those that cover one partition
@@ -69,7 +70,10 @@ def _over(rows: Sequence[Row], name: str, combine: Callable[[Iterable[Any]], Any
 
 def _flow(rows: list[Row]) -> Row:
     worst = min(rows, key=lambda row: STATES.index(row["state"]))
+    waits = [row.get("waiting_for") for row in rows]  # a node of release 0.4 reports none
     return worst | {
+        "phase": phases.earliest([row.get("phase", "") for row in rows]),
+        "waiting_for": max(filter(None, waits), key=lambda each: each["age"], default=None),
         "lag": _over(rows, "lag", sum),
         "freshness": _over(rows, "freshness", max),
         "dead_letters": _over(rows, "dead_letters", sum),

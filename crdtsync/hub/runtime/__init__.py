@@ -13,10 +13,11 @@
 | `reconfiguration` | adapts the stored state to a changed hub file, or refuses the change        |
 | `upgrade`         | moves the stored state from format 1 to format 2                            |
 
-| folder    | job                                                             |
-|-----------|-----------------------------------------------------------------|
-| `tasks`   | gives every part of the hub its time to run                     |
-| `leases`  | talks to etcd and Kubernetes                                    |
-| `upkeep`  | the periodic work: metrics, retention, escalation and replays   |
-| `tracing` | OpenTelemetry traces from a source's event to each delivery     |
+| folder      | job                                                             |
+|-------------|-----------------------------------------------------------------|
+| `tasks`     | gives every part of the hub its time to run                     |
+| `lifecycle` | where each flow is in its life, and what it waits for           |
+| `leases`    | talks to etcd and Kubernetes                                    |
+| `upkeep`    | the periodic work: metrics, retention, escalation and replays   |
+| `tracing`   | OpenTelemetry traces from a source's event to each delivery     |
 """

@@ -17,10 +17,10 @@ from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy, was_ever_read
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.outbound.first_copy import has_had_first_copy
 from crdtsync.hub.store import state
 
 log = logging.getLogger("crdtsync.hub")
@@ -120,7 +120,7 @@ class CopyMeter:
         self._read = [
             routes[flow.name]
             for flow in scanned
-            if flow.system == system and (flow.name in estimates or not self._backfill(flow).get("complete"))
+            if flow.system == system and (flow.name in estimates or not was_ever_read(self._store, flow.name))
         ]
         self._estimates: dict[str, int | None] = {each.flow.name: estimates.get(each.flow.name) for each in self._read}
         can_estimate = self._read and connector_can(self._config, system, "estimate")
@@ -187,8 +187,8 @@ class CopyMeter:
         rows = self._store.rows
         for system in {source.system for _, sources in self._sources.values() for source in sources}:
             row = rows.get(state.PROGRESS + system, {})
-            backfills = (rows.get(state.BACKFILLS + name, {}) for name in row.get("estimates", ()))
-            if row.get("is_read") is False and all(each.get("complete") for each in backfills):
+            flows = row.get("estimates", ())
+            if row.get("is_read") is False and all(was_ever_read(self._store, name) for name in flows):
                 return True
         return False
 

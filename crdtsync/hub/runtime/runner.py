@@ -38,10 +38,10 @@ from crdtsync.hub.schema.ids.new_references import note_new_references
 from crdtsync.hub.schema.ids.origins import store_origins
 from crdtsync.hub.schema.new_tables.watcher import MigrationWatcher
 from crdtsync.hub.schema.tables.describer import describers, publish_names
-from crdtsync.hub.schema.tables.keeper import with_table_keeper
+from crdtsync.hub.schema.tables.keeper import table_keeper
 from crdtsync.hub.schema.tables.references import reference_watchers
-from crdtsync.hub.schema.tables.sequences import set_ranges, with_sequence_keeper
-from crdtsync.hub.schema.triggers.keeper import with_trigger_keeper
+from crdtsync.hub.schema.tables.sequences import sequence_keeper, set_ranges
+from crdtsync.hub.schema.triggers.keeper import trigger_keeper
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.layouts import Standing
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -374,13 +374,35 @@ class Hub:
             if self.partitions is not None:
                 found.append(Worker(context, "strays", partial(look_for_strays, self.config)))
             return found
+        return self._system_workers(role)
+
+    def _system_workers(self, role: str) -> list[Worker]:
+        """The ranges of ids come first, then the tables, and then all that reads or writes rows."""
+        pipeline = self.pipeline
+        sequences = sequence_keeper(self.context, role)
+        ranged = self.context.requiring(sequences.reason_to_wait) if sequences else self.context
+        tables = table_keeper(pipeline, ranged, role)
+        context = ranged.requiring(tables.reason_to_wait) if tables else ranged
         source = Source(pipeline, context, role, self._exchange)
+        workers = self._row_workers(context, role, source)
+        workers += [tables.worker] if tables else []
+        if role in pipeline.config.followed and pipeline.config.partition is None:
+            workers.append(MigrationWatcher(ranged, role).worker)
+        workers += reference_watchers(ranged, role)
+        workers += copy_meters(ranged, pipeline.routes, role)
+        workers += [sequences.worker] if sequences else []
+        return with_guard(pipeline, self.context, role, workers, source)
+
+    def _row_workers(self, context: WorkerContext, role: str, source: Source) -> list[Worker]:
+        pipeline = self.pipeline
+        triggers = trigger_keeper(pipeline, context, role)
+        before_write = triggers.before_write if triggers else None
         compounds = WholeDocuments(pipeline.config, pipeline.state)
-        outbound = OutboundFlows(pipeline, context, role, source, self._exchange, extend, compounds)
+        outbound = OutboundFlows(pipeline, context, role, source, self._exchange, extend, compounds, before_write)
         deliveries = {name: each for name, each in outbound.deliveries.items() if each.route.is_comparable}
         workers = [*describers(context, role), *source.workers.values(), *outbound.workers]
         if self.partitions is not None and (joint := layout.joint_flows(pipeline.config, role)):
-            writer = JointWriter(context, self.partitions.exchange, role, joint).worker
+            writer = JointWriter(context, self.partitions.exchange, role, joint, before_write).worker
             writer.has_record = self.partitions.has_record
             workers.append(writer)
         if self.partitions is not None and any(role in held_systems(self.config, name) for name in pipeline.mergers):
@@ -395,14 +417,7 @@ class Hub:
         workers += restorers(pipeline, context, role)
         verifier = Verifier(pipeline, context, role, source, deliveries, self._budget)
         workers += [verifier.worker] if verifier.has_flows else []
-        workers = with_trigger_keeper(pipeline, context, role, workers)
-        workers = with_table_keeper(pipeline, context, role, workers)
-        if role in pipeline.config.followed and pipeline.config.partition is None:
-            workers.append(MigrationWatcher(context, role).worker)
-        workers += reference_watchers(context, role)
-        workers += copy_meters(context, pipeline.routes, role)
-        workers = with_sequence_keeper(context, role, workers)
-        return with_guard(pipeline, context, role, workers, source)
+        return [*workers, triggers.worker] if triggers else workers
 
     def _write_heartbeat(self) -> None:
         beat = {

@@ -53,6 +53,17 @@ def _source_backlogs(found: dict[str, Any]) -> Iterator[tuple[tuple[str, ...], f
             yield (row["name"], row["direction"], backlog["unit"]), backlog["size"]
 
 
+def _phases(found: dict[str, Any]) -> Iterator[tuple[tuple[str, ...], float]]:
+    for row in found["flows"]:
+        yield (row["name"], row["direction"], row["phase"]), 1
+
+
+def _waits(found: dict[str, Any]) -> Iterator[tuple[tuple[str, ...], float]]:
+    for row in found["flows"]:
+        if (wait := row["waiting_for"]) is not None:
+            yield (row["name"], row["direction"], wait["condition"]), wait["age"]
+
+
 def _source_delay(row: dict[str, Any]) -> float | None:
     backlog = row["source_backlog"]
     return None if backlog is None else backlog["seconds"] if backlog["size"] else 0
@@ -138,6 +149,13 @@ METRICS = (
     definitions.Metric(
         "crdtsync_hub_flow_paused", GAUGE, "1 when a flow is paused.", _per_flow(lambda row: row["state"] == "paused"),
         FLOW,
+    ),
+    definitions.Metric(
+        "crdtsync_hub_flow_phase", GAUGE, "1 for the phase that a flow is in.", _phases, (*FLOW, "phase")
+    ),
+    definitions.Metric(
+        "crdtsync_hub_flow_waiting_seconds", GAUGE, "Time for which a flow has been waiting for a condition.", _waits,
+        (*FLOW, "waiting_for"),
     ),
     definitions.Metric(
         "crdtsync_hub_backfill_ratio", GAUGE, "The share of a flow's latest backfill that is done.",

@@ -7,8 +7,9 @@ import psycopg2
 import pytest
 
 from crdtsync.hub.operations import actions, status
-from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.stages.outbound import dues, first_copy, flows
+from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.stages.outbound.ordered import retries
 from crdtsync.hub.store.logs import cursors
@@ -21,6 +22,7 @@ both_ways = pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "t
 
 TARGETS = ["sqlite", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("postgres", "mariadb"))]
 all_targets = pytest.mark.parametrize("target", TARGETS, indirect=True)
+UNREAD = conditions.LOG.about("copy")
 
 
 @pytest.fixture
@@ -225,13 +227,16 @@ def test_a_flow_waits_while_a_related_one_has_to_read_first(source, database, hu
         each.run(ORDERS.format("") + "; CREATE TABLE notes (id integer PRIMARY KEY, note text)")
     running = hub(hub_file(source, target, tables, two_way=True))
     until(lambda: sum(bool(done) for _, done in running.pipeline.state.rows.items(first_copy.COPIED)) == 6)
-    may_write = Source.may_write
-    monkeypatch.setattr(Source, "may_write", lambda self, flow: flow.name != "copy.orders" and may_write(self, flow))
+    check = Delivery.reason_to_wait
+    monkeypatch.setattr(
+        Delivery, "reason_to_wait", lambda self: UNREAD if self.flow.name == "copy.orders" else check(self)
+    )
     until(lambda: running.workers()["out/copy.lines"]["state"] == "waiting")
+    assert running.workers()["out/copy.lines"]["waiting_for"]["subject"] == "copy.orders"
     source.run("INSERT INTO orders VALUES (1, 'new'); INSERT INTO lines VALUES (1, 1, 1)")
     source.run("INSERT INTO notes VALUES (1, 'unrelated')")
     await_equal(source, target, ["notes"])
-    monkeypatch.setattr(Source, "may_write", may_write)
+    monkeypatch.setattr(Delivery, "reason_to_wait", check)
     await_equal(source, target, tables)
 
 
@@ -243,7 +248,7 @@ def test_a_flow_whose_wait_ends_during_a_review_goes_on_with_its_relatives(
         each.run(ORDERS.format(""))
     running = hub(hub_file(source, target, TABLES, two_way=True))
     until(lambda: sum(bool(done) for _, done in running.pipeline.state.rows.items(first_copy.COPIED)) == 4)
-    review, may_write, waits, reviews = DeliveryLoop._review, Source.may_write, set(), []
+    review, check, waits, reviews = DeliveryLoop._review, Delivery.reason_to_wait, set(), []
 
     def review_with_a_short_wait(self, candidates):
         if any(each.flow.name == "copy.orders" for each in candidates):
@@ -251,13 +256,13 @@ def test_a_flow_whose_wait_ends_during_a_review_goes_on_with_its_relatives(
             reviews.append(self)
         review(self, candidates)
 
-    def may_write_when_asked_again(self, flow):
-        has_waited = flow.name in waits
-        waits.discard(flow.name)
-        return not has_waited and may_write(self, flow)
+    def wait_until_asked_again(self):
+        has_waited = self.flow.name in waits
+        waits.discard(self.flow.name)
+        return UNREAD if has_waited else check(self)
 
     monkeypatch.setattr(DeliveryLoop, "_review", review_with_a_short_wait)
-    monkeypatch.setattr(Source, "may_write", may_write_when_asked_again)
+    monkeypatch.setattr(Delivery, "reason_to_wait", wait_until_asked_again)
     until(lambda: reviews)
     source.run("INSERT INTO orders VALUES (1, 'new'); INSERT INTO lines VALUES (1, 1, 1)")
     await_equal(source, target, TABLES)
@@ -319,7 +324,7 @@ def test_a_first_copy_that_has_waited_begins_in_the_log_unless_that_has_many_cha
     holds, followers, backlog = ["copy.orders"], set(), dues.Backlog
     monkeypatch.setattr(dues, "EARLY_CHANGES_MAX", 10)
     monkeypatch.setattr(dues, "Backlog", lambda *given: followers.add(given[1].flow.name) or backlog(*given))
-    monkeypatch.setattr(flows, "why_writes_wait", lambda *given: given[-1].name in holds)
+    monkeypatch.setattr(flows, "why_writes_wait", lambda *given: UNREAD if given[-1].name in holds else None)
     pipeline = hub(hub_file(source, target, TABLES)).pipeline
     until(lambda: first_copy.is_backfilled(pipeline.state, pipeline.routes["erp.lines"]))
     source.run(f"UPDATE lines SET amount = 2 WHERE {updates}")

@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from tests.hub.clock import clock
 from tests.hub.whole_databases.copying import TWO_WAYS, become_equal
@@ -15,7 +16,7 @@ def test_a_row_from_before_the_column_gets_its_default(database, connect, monkey
     connect(source, target, options=TWO_WAYS)
     become_equal(source, target)
     with monkeypatch.context() as backlog:
-        backlog.setattr(Delivery, "may_write", lambda _: False)
+        backlog.setattr(Delivery, "reason_to_wait", lambda _: conditions.SURVEY.about("copy"))
         target.run("INSERT INTO item VALUES ('b', 'new')")
         source.run(f"ALTER TABLE item ADD colour text {rule} DEFAULT 'red'")
         has(target, "SELECT colour FROM item WHERE sku = 'b'", [(None,)])

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 SHORT_VIEW_ABOVE = 10  # flows, with each direction counted
 FLOW_COLUMNS = ("flow", "direction", "state", "lag", "freshness", "backfill", "dead_letters")
 HEALTH_COLUMNS = ("flow", "direction", "verification", "last_verified", "agreed", "source_backlog")
+WAIT_COLUMNS = ("flow", "direction", "waiting_for", "age", "reason")
 COPY_COLUMNS = ("first_copy", "rows", "per_second", "time_left")
 SCHEDULE_COLUMNS = ("flow", "direction", "schedule", "last_run", "result", "next_run")
 VERIFICATION_STATES = {"decision": "waits for a decision", "gap": "unverified gap"}
@@ -98,7 +99,10 @@ def _is_notable(flow: Row) -> bool:
 
 
 def _closing_lines(found: Row) -> Iterator[str]:
-    """The first copy's progress, what is wrong, and the verdict."""
+    """What flows wait for, the first copy's progress, what is wrong, and the verdict."""
+    if waiting := [row for row in found["flows"] if row["waiting_for"]]:
+        yield from lines_of(map(_wait_row, waiting), WAIT_COLUMNS)
+        yield ""
     if found["first_copy"]:
         yield from lines_of(map(_copy_row, found["first_copy"]), COPY_COLUMNS)
         yield ""
@@ -124,6 +128,14 @@ def _schedule_row(row: Row) -> Row:
     return {
         "flow": row["name"], "direction": row["direction"], "schedule": schedule["expression"], "result": result,
         "last_run": local(schedule["last_run"]), "next_run": local(schedule["next_run"]),
+    }  # fmt: skip
+
+
+def _wait_row(row: Row) -> Row:
+    wait = row["waiting_for"]
+    return {
+        "flow": row["name"], "direction": row["direction"], "waiting_for": wait["condition"],
+        "age": duration(wait["age"]), "reason": wait["reason"],
     }  # fmt: skip
 
 

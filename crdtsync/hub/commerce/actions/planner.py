@@ -22,10 +22,10 @@ from crdtsync.hub.commerce.shops import is_shop
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Write
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.stages.core.pages import Invalid, Item, Plan, chunks
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge.policies import RESOLUTION
-from crdtsync.hub.stages.outbound.delivery import Postponed
 from crdtsync.hub.stages.outbound.items import item_for
 from crdtsync.hub.stages.outbound.one_way import IN_DOUBT, OneWay, RowSource
 from crdtsync.hub.store import state
@@ -110,7 +110,7 @@ class ActionPlanner(OneWay):
     def plan(
         self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None, read: RowSource | None = None
     ) -> Plan:
-        """`force` is the replay of a dead letter.  Raises Postponed."""
+        """`force` is the replay of a dead letter."""
         pipeline, flow, work = self._pipeline, self._flow, Work(self._pipeline.state)
         with pipeline.lock:
             rows = self._rows.packed(state.merged_prefix(flow.entity), keys)
@@ -121,7 +121,7 @@ class ActionPlanner(OneWay):
         versions = [record.version for record in records.values()]
         versions += [line.version for some in lines.values() for line in some.values()]
         if spans and max(versions, default=0) / 1e6 >= min(spans.values()) - 0.001:  # versions are whole milliseconds
-            raise Postponed("A record has changed in a transaction of which the hub has read only a part.")
+            return Plan(waits_for=conditions.TRANSACTION.about(flow.entity))
         for key, record in records.items():
             if record.moved is not None and (sent := work.get(self._sent_key(key))) is not None:
                 # The shop knows an action by its record's key, and would take one under the new key for another.

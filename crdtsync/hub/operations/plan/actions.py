@@ -7,7 +7,9 @@ from itertools import chain
 from crdtsync.hub.commerce.actions.planner import HELD, ActionPlanner
 from crdtsync.hub.commerce.actions.starts import note_starts, scanned_sources
 from crdtsync.hub.commerce.shops import is_action
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.plan.targets import Writes
+from crdtsync.hub.stages.core.pages import Item, Plan
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.first_copy import is_backfilled
 from crdtsync.hub.store.records.stored import load_published
@@ -31,6 +33,13 @@ def prepare_actions(pipeline: Pipeline) -> set[str]:
     return begun
 
 
+def _items_of(plan: Plan) -> list[Item]:
+    """Raises Unavailable where a running hub would wait."""
+    if plan.waits_for is not None:
+        raise Unavailable(plan.waits_for.sentence)
+    return plan.items
+
+
 class Actions(Writes):
     def run(self) -> None:
         planner = ActionPlanner(self._pipeline, self._route)
@@ -38,8 +47,8 @@ class Actions(Writes):
             # The plan has found these by a scan, which would make them old.  A start reads them from the log.
             records = zip(keys, load_published(self._store, self._flow.entity, keys), strict=True)
             new = {key for key, record in records if self._previous.is_news(record) and planner.mark_of(key) != HELD}
-            items = planner.plan(sorted(new), force=True).items
-            for item in items + planner.plan([key for key in keys if key not in new]).items:
+            items = _items_of(planner.plan(sorted(new), force=True))
+            for item in items + _items_of(planner.plan([key for key in keys if key not in new])):
                 if item.error:
                     self._refuse(item.write.key, item.error)
                 else:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 import logging
 import threading
 import traceback
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from contextlib import ExitStack
 from random import Random
 from typing import Any
@@ -16,6 +17,9 @@ from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.connector_faults import ConnectorBug, describe
 from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.kit.waiting import is_stopping
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason, first_reason
+from crdtsync.hub.runtime.lifecycle.waits import WaitTracker
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.hub.safety.identity.guard import Guard
 from crdtsync.hub.safety.identity.witnesses import Witnesses
@@ -76,6 +80,13 @@ class WorkerContext:
         self.schema_changes: Counter[str] = Counter()  # by system, how often the hub has changed its schema
         # Wakes every worker that rests.  It is set for rare events, such as a pause or the end of a doubt.
         self.changed = Signal()
+        self.checks: tuple[Check, ...] = ()  # its workers start their jobs only while none of these gives a reason
+
+    def requiring(self, check: Check) -> WorkerContext:
+        """Return a context whose workers also wait for this check.  Set `changed` when the check's answer changes."""
+        context = copy.copy(self)
+        context.checks = (*self.checks, check)
+        return context
 
     def configure(self, config: HubConfig) -> None:
         """Take other entities and flows.  No worker of a role may be running."""
@@ -102,9 +113,8 @@ class Worker(Task):
         self.context, self.system, self.flows = context, system, flows or []
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, 0.0
         self.details: dict[str, Any] = {}  # what its job adds to its status
-        self.is_held: Callable[[], bool] = lambda: False  # its job waits, as for the tables that it needs
-        # Called with its connector and the resources before it writes them, outside a transaction.
-        self.before_write: Callable[[Connector, Collection[str]], None] = lambda connector, resources: None
+        self.waits = WaitTracker(self.clock)
+        self._checks = (self._doubt, *context.checks)
         self.lender: Worker | None = None  # that does its job for now
         self.term = current_term.get()  # of its role.  Set it before `start`; a thread that another makes inherits it
         self.guard: Guard | None = None  # of its system, if that can tell who it is.  Set it before `start`
@@ -148,6 +158,9 @@ class Worker(Task):
     def is_in_doubt(self) -> bool:
         return self.guard is not None and bool(self.guard.doubt)
 
+    def _doubt(self) -> Reason | None:
+        return conditions.IDENTITY.about(self.guard.system) if self.guard and self.guard.doubt else None
+
     @property
     def stopping(self) -> bool:
         return self._is_stopped or (self.term is not None and self.term.is_over)
@@ -182,11 +195,21 @@ class Worker(Task):
         if self.failures:
             log.info("%s works again", self.name, extra={"notice": True})
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, self.clock.time()
+        self.waits.note(None)
 
-    def show(self, state: str) -> None:
-        """For a job that finds by itself that it is `paused` or `waiting`.  An empty state ends both."""
-        if state or self.state in ("paused", "waiting"):
-            self.state = state or ("retrying" if self.failures else "running")
+    def wait_for(self, reason: Reason | None) -> None:
+        """Show it as `waiting` for this reason.  None ends a wait or a pause."""
+        if reason is not None:
+            self.waits.note(reason)
+            self.state = "waiting"
+            return
+        if self.state in ("paused", "waiting"):
+            self.state = "retrying" if self.failures else "running"
+        self.waits.note(None)
+
+    def show_paused(self) -> None:
+        self.state = "paused"
+        self.waits.note(None)
 
     def warn(self, warnings: list[str]) -> None:
         """Replace its warnings in the hub's status, and log the new ones."""
@@ -196,11 +219,11 @@ class Worker(Task):
         self.details["warnings"] = warnings
 
     def status(self) -> dict[str, Any]:
-        state = self.state
-        if (lender := self.lender) is not None and (lender.state == "waiting" or self.is_in_doubt):
-            state = "paused" if self.paused else "waiting"
+        state, waiting = self.state, self.waits.current
+        if (lender := self.lender) is not None and (of_lender := lender.waits.current) is not None:
+            state, waiting = ("paused", None) if self.paused else ("waiting", of_lender)
         status = {"state": state, "error": self.error, "failures": self.failures, "succeeded": self.succeeded_at}
-        return status | self.details
+        return status | ({} if waiting is None else {"waiting_for": waiting.as_row()}) | self.details
 
     def disconnect(self) -> None:
         connector, self._connector = self._connector, None
@@ -223,18 +246,15 @@ class Worker(Task):
                 if self.lender is not None:
                     yield from self._job(self) or ()
                 elif self.paused:
-                    self.state = "paused"
+                    self.show_paused()
                     self.disconnect()
                     yield from self.rest()
-                elif self.is_in_doubt:
-                    self.state = "waiting"
+                elif (reason := first_reason(self._checks)) is not None:
+                    self.wait_for(reason)
                     self.disconnect()
-                    yield from self.rest()
-                elif self.is_held():
-                    self.state = "waiting"
                     yield from self.rest()
                 else:
-                    self.show("")
+                    self.wait_for(None)
                     yield from self._job(self) or ()
                     yield 0
             except errors.Closed:
@@ -264,6 +284,7 @@ class Worker(Task):
             log.warning("%s failed (%s, next attempt in %.1f s): %s", self.name, state, delay, message)
             log.debug("%s failed at:\n%s", self.name, _frames(error))
         self.state, self.error = state, message
+        self.waits.note(None)
         return delay
 
 

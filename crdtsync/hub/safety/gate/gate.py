@@ -16,6 +16,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Result, Unavailable, Write
 from crdtsync.hub.kit.expressions import MISSING, getter
 from crdtsync.hub.kit.whole_rows import WholeRow
+from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.safety.gate.addresses import holds_records
 from crdtsync.hub.safety.gate.claims import FOREIGN, UNSURVEYED, Claim, Claims, Survey
 from crdtsync.hub.safety.gate.effects import change_example
@@ -75,12 +76,12 @@ class Gate:
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
         """One result for each item; `WITHHELD` itself for one that is withheld.  Raises Unavailable."""
         if reason := why_writes_wait(self._pipeline, self._witnesses, self._flow):
-            raise Unavailable(reason)
+            raise Unavailable(reason.sentence)  # the connection that was just made has shown it
         if not holds_records(self._flow):
             return send(items)
         survey = self._claims.survey() or Survey(is_done=True)
         if not survey.is_done:
-            raise Unavailable(f"The hub first notes which rows {self._flow.system} has.")
+            raise Unavailable(conditions.SURVEY.about(self._flow.system).sentence)
         decisions = _Decisions(survey)
         self._decide(connector, items, decisions)
         if not decisions.results:

@@ -52,7 +52,7 @@ class Guard:
         `note_restart` is called when its server has restarted, or another one has taken over.
         `note_doubt` is called when a doubt has begun or ended.
         """
-        self._pipeline, self._store, self._system, self._note_move = pipeline, pipeline.state, system, note_move
+        self._pipeline, self._store, self.system, self._note_move = pipeline, pipeline.state, system, note_move
         self._note_restart, self._note_doubt = note_restart, note_doubt
         self._witnesses, self._flows = witnesses, pipeline.config.flows_of(system)
         self._question = Question(self._store, pipeline.config, system)
@@ -90,28 +90,28 @@ class Guard:
 
     def _is_unchanged(self, connector: Connector) -> bool:
         """The usual case.  It takes no lock, so that the tasks do not wait for each other to connect."""
-        before, found = known.load(self._store, self._system), checks.identify(connector)
+        before, found = known.load(self._store, self.system), checks.identify(connector)
         return found is None or (before is not None and before.updated(found) == before)
 
     def _note_failure(self) -> None:
         """A standby that takes over from a server that has failed is no clone, whenever it was promoted."""
         if self._passed_at is not None and not self.doubt:
             with self._lock:
-                if (before := known.load(self._store, self._system)) is not None and before.busy:
-                    known.save(self._store, self._system, replace(before, busy=0))
+                if (before := known.load(self._store, self.system)) is not None and before.busy:
+                    known.save(self._store, self.system, replace(before, busy=0))
 
     # -- what the system is
 
     def _settle(self, connector: Connector) -> None:
-        before, found = known.load(self._store, self._system), checks.identify(connector)
+        before, found = known.load(self._store, self.system), checks.identify(connector)
         if found is None:
-            self._witnesses.heard(self._system, has_mark=False)
+            self._witnesses.heard(self.system, has_mark=False)
             return
         verdict = checks.verdict_on(self._store, connector, before, found)
         if before is None and verdict.kind != "doubt":
             verdict = self._judge_by_former_names(found) or self._judge_by_other_positions(found)
         if verdict.kind == "doubt" and not self._question.is_confirmed(found):
-            reason = self._pipeline.config.redact(checks.explain(self._system, verdict.reason))
+            reason = self._pipeline.config.redact(checks.explain(self.system, verdict.reason))
             conflict = self._question.ask(found, reason, is_renamed=verdict.is_renamed)
             self._set_doubt(f"{reason} See: crdtsync hub conflicts show {conflict}")
             raise InDoubt(self.doubt)
@@ -121,9 +121,9 @@ class Guard:
         if before is not None and (after.instance, after.history) != (before.instance, before.history):
             self._note_restart()
         if after != before:
-            known.save(self._store, self._system, after)
-        self._question.withdraw(f"The known {self._system} answers again.")
-        self._witnesses.heard(self._system, has_mark=bool(after.left))
+            known.save(self._store, self.system, after)
+        self._question.withdraw(f"The known {self.system} answers again.")
+        self._witnesses.heard(self.system, has_mark=bool(after.left))
         if verdict.kind in ("doubt", "successor"):
             self._no_mark_before = 0
         self._is_mark_due |= verdict.kind != "same" or after.counter != (before or after).counter
@@ -144,7 +144,7 @@ class Guard:
     def _judge_by_former_names(self, found: Identity) -> Verdict | None:
         """With local ids, the keys of a database's rows depend on its name."""
         config = self._pipeline.config
-        others = known.load_others(self._store, self._system) if id_columns(config, self._system) else {}
+        others = known.load_others(self._store, self.system) if id_columns(config, self.system) else {}
         for name, other in others.items():
             if name not in config.systems and (other.counter_in(found) or (found.ids and other.ids == found.ids)):
                 reason = f"It is the database that had the name {name}, and its local ids belong to that name."
@@ -155,7 +155,7 @@ class Guard:
         """A target has no position of its own.  It may be the very server that another system's log came from."""
         config = self._pipeline.config
         for name, system in config.systems.items():
-            if name == self._system or system.type != config.systems[self._system].type:
+            if name == self.system or system.type != config.systems[self.system].type:
                 continue
             if known.load(self._store, name) or self._store.rows.get(f"{state.POSITIONS}{name}/stream") is None:
                 continue
@@ -168,7 +168,7 @@ class Guard:
         return Verdict("same")
 
     def _note_consequences(self, before: Known, found: Identity, verdict: Verdict) -> None:
-        system, counter, pipeline = self._system, before.counter_in(found), self._pipeline
+        system, counter, pipeline = self.system, before.counter_in(found), self._pipeline
         # A standby's position may be behind what its predecessor had confirmed, and a running stream's is.
         is_at_rest = self._passed_at is None and pipeline.layouts.standing.alone and pipeline.config.partition is None
         if counter > before.counter or (found.is_past_position and is_at_rest):
@@ -200,15 +200,15 @@ class Guard:
         """`check`, and leave a higher mark.  The system has had changes after the time `busy`."""
         self.check(connector)
         with self._lock:
-            if (before := known.load(self._store, self._system)) is None:
+            if (before := known.load(self._store, self.system)) is None:
                 return
             if busy > before.busy:
-                known.save(self._store, self._system, replace(before, busy=busy))
+                known.save(self._store, self.system, replace(before, busy=busy))
             self._leave_mark(connector)
 
     def _leave_mark(self, connector: Connector) -> None:
         """A counter is on disk, and with the standbys, before it is used.  Otherwise a crash would be a restore."""
-        current = known.load(self._store, self._system)
+        current = known.load(self._store, self.system)
         if (
             current is None
             or not connector.can("leave_mark")
@@ -216,13 +216,13 @@ class Guard:
         ):
             return
         if self._reserved_at is None or current.counter <= current.left:
-            known.save(self._store, self._system, current := replace(current, counter=current.counter + 1))
+            known.save(self._store, self.system, current := replace(current, counter=current.counter + 1))
             self._store.node.sync()
             self._reserved_at = self._pipeline.clock.time()
         is_first = current.counter == 1  # a standby that lacks the counter lacks the hub's id too
         if is_first or heartbeats.replicated_until(self._store, connector.system) >= self._reserved_at:
             self._reserved_at = None
-            if connector.leave_mark(Mark(current.hub, self._system, current.counter)):
-                known.save(self._store, self._system, replace(current, left=current.counter))
+            if connector.leave_mark(Mark(current.hub, self.system, current.counter)):
+                known.save(self._store, self.system, replace(current, left=current.counter))
             elif not current.left and current.instance:  # the role may not, unless the database does not exist yet
                 self._no_mark_before = self._pipeline.clock.monotonic() + REFUSED_SECONDS

@@ -9,6 +9,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.safety.identity.witnesses import Witnesses
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -22,8 +24,8 @@ RESTORED = state.ROOT + "restored"  # when the hub last noticed its restore, or 
 OUTDATED = RESTORED + "/"  # + inbound flow: when the restore was noticed
 
 
-def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_repair: bool = False) -> str:
-    """Empty if an outbound flow may write now.  Ask before each batch, once the connector has been obtained.
+def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_repair: bool = False) -> Reason | None:
+    """None if an outbound flow may write now.  Ask before each batch, once the connector has been obtained.
 
     A repair rests on the stored records alone, so it waits for a source that is down for as long as that takes.
     """
@@ -31,13 +33,13 @@ def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_
     if witnesses.are_awaited(flow.system, is_patient=to_repair):
         systems = (source.system for source in _sources_of(pipeline.config, flow))
         if silent := witnesses.unheard(pipeline.layouts.standing.systems.intersection(systems)):
-            return f"The hub has not reached {silent[0]} since its start, so its records may be out of date."
+            return conditions.WITNESS.about(silent[0])
     if rows.get(RESTORED) is None:
-        return ""
+        return None
     for source in _sources_of(pipeline.config, flow):
         if rows.get(OUTDATED + source.name) is not None:
-            return f"The hub's state is from an earlier copy. Writes wait until {source.name} has been read again."
-    return ""
+            return conditions.RESTORE.about(source.name)
+    return None
 
 
 def _sources_of(config: HubConfig, flow: Flow) -> list[Flow]:

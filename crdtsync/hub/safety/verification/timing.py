@@ -58,7 +58,7 @@ class Timing:
         if self._flow.inbound and self._polled_at < moment:
             self._polled_at = self._worker.clock.time()
             yield from self._source.poll(self._worker)
-        while not self.has_caught_up(moment) or (with_rivals and self._rivals.lasts(moment)):
+        while not self.has_caught_up(moment) or (with_rivals and self._rivals.reason_to_wait(moment)):
             yield WAKE / 10
             self.go_on()
         self.go_on()

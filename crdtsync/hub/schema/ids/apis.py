@@ -11,6 +11,7 @@ from typing import Any
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.runtime.lifecycle.copies import was_ever_read
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.pages import chunks
 from crdtsync.hub.store import state
@@ -43,7 +44,7 @@ def records_after_first_copies(config: HubConfig, store: State, flow: Flow) -> R
     place = [each.name for each in flows].index(flow.name)
     for other in [*flows[:place], *(each for each in flows[place:] if not is_api(config, each))]:
         is_copied = other.inbound and other.backfill and other.link != flow.link
-        if is_copied and not _has_first_copy(store, other) and connector_can(config, other.system, "scan"):
+        if is_copied and not was_ever_read(store, other.name) and connector_can(config, other.system, "scan"):
             raise Unavailable(
                 f"The records of {flow.system} are compared with those of {other.system} once {other.name} has read "
                 "them all. If this lasts, see why that flow cannot read."
@@ -53,7 +54,7 @@ def records_after_first_copies(config: HubConfig, store: State, flow: Flow) -> R
 
 def why_table_is_late(config: HubConfig, store: State, flow: Flow) -> str:
     """For a table with rows that are compared with no other database's.  Empty unless an API has come first."""
-    if not (flow.inbound and flow.backfill) or _has_first_copy(store, flow):
+    if not (flow.inbound and flow.backfill) or was_ever_read(store, flow.name):
         return ""
     for other in config.flows_about(flow.entity):
         may_share = is_api(config, other) and getattr(other.options, "shares_records", False)
@@ -66,7 +67,3 @@ def why_table_is_late(config: HubConfig, store: State, flow: Flow) -> str:
                 f"they have none in common, set shares_records = false in {other.name}."
             )
     return ""
-
-
-def _has_first_copy(store: State, flow: Flow) -> bool:
-    return bool(store.rows.get(state.BACKFILLS + flow.name, {}).get("complete"))

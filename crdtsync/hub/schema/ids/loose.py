@@ -16,12 +16,12 @@ from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns
 from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.runtime.lifecycle.copies import was_ever_read
 from crdtsync.hub.schema.ids.keys import as_id
 from crdtsync.hub.schema.ids.pairs import ID_MAX, Pair, Pairs
 from crdtsync.hub.schema.ids.tables import Tables
 from crdtsync.hub.schema.ids.types import Parents
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
@@ -135,7 +135,7 @@ class LooseReferences:
     def _is_read(self, entity: str) -> bool:
         """Until then, a key without a record may yet get one."""
         flows = (flow for flow in self._config.flows_about(entity) if flow.inbound and flow.backfill)
-        return all(self._store.rows.get(state.BACKFILLS + flow.name, {}).get("complete") for flow in flows)
+        return all(was_ever_read(self._store, flow.name) for flow in flows)
 
     def _kept(self, pairs: Pairs, keys: set[str]) -> dict[str, int]:
         """Pair those keys with their own numbers, which the database will give to no row."""

@@ -18,6 +18,9 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, TableDefinition
 from crdtsync.hub.operations import actions
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
+from crdtsync.hub.runtime.lifecycle.copies import COPIED, has_had_first_copy
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
@@ -32,7 +35,6 @@ from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
 from crdtsync.hub.schema.tables.sequences import set_new_sequences
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.outbound.first_copy import COPIED, has_had_first_copy
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import verifications
 
@@ -50,18 +52,15 @@ SECOND_RETRY_SECONDS = 15.0  # for the refusals that were still under way when a
 WARNINGS_MAX = 50
 
 
-def with_table_keeper(pipeline: Pipeline, context: WorkerContext, system: str, workers: list[Worker]) -> list[Worker]:
-    """The tasks of a system, which have not started yet, and a keeper if its flows need one."""
+def table_keeper(pipeline: Pipeline, context: WorkerContext, system: str) -> TableKeeper | None:
+    """Return a keeper if the system's flows need one."""
     flows = [flow for flow in pipeline.config.flows_of(system) if flow.outbound and not flow.dry_run]
     flows = [flow for flow in flows if flow.table_like or flow.all_columns]
     if not (flows or declared.declaring_flows(pipeline.config, system)) or not new_connector(
         pipeline.config, system
     ).can("catalogue"):
-        return workers
-    keeper = TableKeeper(pipeline, context, system, flows)
-    for worker in workers:
-        worker.is_held = lambda: not keeper.has_begun
-    return [*workers, keeper.worker]
+        return None
+    return TableKeeper(pipeline, context, system, flows)
 
 
 class Glance(NamedTuple):
@@ -95,6 +94,10 @@ class TableKeeper:
         self._second_retries: dict[str, tuple[float, list[Flow]]] = {}  # likewise: when, and of which flows
         self._rules = Rules(self._store)
         self._unfilled = [flow for flow in flows if flow.schema == "whole"]  # before their first copy
+
+    def reason_to_wait(self) -> Reason | None:
+        """The check of the tasks that use the tables."""
+        return None if self.has_begun else conditions.TABLES.about(self._system)
 
     def _run(self, worker: Worker) -> Steps[None]:
         """A look reads every table.  Between two, a glance at what is cheap to read may call for one."""

@@ -13,6 +13,8 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sequences import Busy, HasSequences
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.checks import known_connector
@@ -73,29 +75,23 @@ def _connect(stack: ExitStack, config: HubConfig, store: State, system: str) -> 
     return stack.enter_context(closing(known_connector(config, system, store))).catalogue()
 
 
-def with_sequence_keeper(context: WorkerContext, system: str, workers: list[Worker]) -> list[Worker]:
-    """The tasks of a system, which have not started yet, and a keeper if it needs one.  They wait for its ranges."""
+def sequence_keeper(context: WorkerContext, system: str) -> SequenceKeeper | None:
+    """Return a keeper if the system needs one."""
     config = context.config.whole
-    has_ranges = bool(ranged_flows(config, system))
-    if context.config.partition is not None or not (has_ranges or copied_flows(config, system)):
-        return workers
-    if not _has_sequences(config, system):
-        return workers
-    keeper = SequenceKeeper(context, system)
-    for worker in workers if has_ranges else ():
-        keeper.hold(worker)
-    return [*workers, keeper.worker]
+    if context.config.partition is not None or not (ranged_flows(config, system) or copied_flows(config, system)):
+        return None
+    return SequenceKeeper(context, system) if _has_sequences(config, system) else None
 
 
 class SequenceKeeper:
     def __init__(self, context: WorkerContext, system: str) -> None:
         self._config, self._store, self._system = context.config.whole, context.store, system
         self.worker = Worker(context, f"sequences/{system}", self._run, system, lane=f"guards/{system}")
-        self._has_looked = False
+        self._lacks_ranges = bool(ranged_flows(self._config, system))  # until its first look
 
-    def hold(self, worker: Worker) -> None:
-        is_held = worker.is_held
-        worker.is_held = lambda: not self._has_looked or is_held()
+    def reason_to_wait(self) -> Reason | None:
+        """The check of the system's other tasks."""
+        return conditions.ID_RANGES.about(self._system) if self._lacks_ranges else None
 
     def _run(self, worker: Worker) -> Steps[None]:
         with ExitStack() as stack:
@@ -114,8 +110,8 @@ class SequenceKeeper:
                 yield LOOK_SECONDS
 
     def _note_look(self) -> None:
-        if not self._has_looked:
-            self._has_looked = True
+        if self._lacks_ranges:
+            self._lacks_ranges = False
             self.worker.context.changed.set()
 
     def _parts(self, stack: ExitStack, catalogue: Catalogue) -> list[Setter | Follower]:

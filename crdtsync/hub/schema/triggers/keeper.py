@@ -38,14 +38,9 @@ WARNINGS_MAX = 50
 JUDGED = "triggers judged"  # a note
 
 
-def with_trigger_keeper(pipeline: Pipeline, context: WorkerContext, system: str, workers: list[Worker]) -> list[Worker]:
-    """The tasks of a system, which have not started yet, and a keeper if it is a database that the hub writes."""
-    if not is_written_database(pipeline.config, system):
-        return workers
-    keeper = TriggerKeeper(pipeline, context, system)
-    for worker in workers:
-        worker.before_write = keeper.before_write
-    return [*workers, keeper.worker]
+def trigger_keeper(pipeline: Pipeline, context: WorkerContext, system: str) -> TriggerKeeper | None:
+    """Return a keeper if the system is a database that the hub writes."""
+    return TriggerKeeper(pipeline, context, system) if is_written_database(pipeline.config, system) else None
 
 
 class TriggerKeeper:

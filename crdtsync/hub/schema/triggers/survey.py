@@ -12,11 +12,11 @@ from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.triggers import Trigger
+from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
 from crdtsync.hub.safety.identity.checks import known_connector
 from crdtsync.hub.schema.triggers.sides import Side
 from crdtsync.hub.schema.triggers.verdicts import Judge, Verdict
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.stages.outbound.first_copy import has_had_first_copy
 from crdtsync.hub.store.state import State
 
 UNREAD = object()  # in place of a version

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from crdtsync.hub.connector import Event, Write
 from crdtsync.hub.kit.batching import chunks as chunks
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.links.edit import Snapshot, Version
 from crdtsync.hub.store.links.intent import Intent
@@ -118,3 +119,4 @@ class Plan(Struct):
     catch_up: bool = False  # a stock level differs without a known cause: read the orders, and plan again
     doubts: dict[str, Snapshot] = {}  # by key, the `History.alternatives` behind `refs`
     placed: list[str] = []  # keys that take part in a rename.  Those whose rows have yet to move have no item
+    waits_for: Reason | None = None  # nothing can be planned yet: plan again in a moment

@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterator
 from crdtsync.hub.config import described
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.derived import sources_of
+from crdtsync.hub.runtime.lifecycle.copies import is_read
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
-from crdtsync.hub.store import state
 
 Condition = tuple[str, Callable[[], bool]]  # what is awaited, and whether it has come
 
@@ -60,5 +60,4 @@ def _is_described(pipeline: Pipeline, entity: str, columns: list[str]) -> bool:
 
 
 def _is_complete(pipeline: Pipeline, flow: str) -> bool:
-    backfill = pipeline.state.rows.get(state.BACKFILLS + flow, {})
-    return bool(backfill.get("complete") == pipeline.routes[flow].fingerprint)
+    return is_read(pipeline.state, flow, pipeline.routes[flow].fingerprint)

@@ -15,6 +15,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.kit.cycles import parents_first
 from crdtsync.hub.kit.page_sizes import events_at_once
+from crdtsync.hub.runtime.lifecycle.copies import is_read
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.stages.core.lock import FairLock
@@ -49,7 +50,7 @@ class Backfills:
     """Of the inbound flows of one system."""
 
     def __init__(self, store: State, lock: FairLock, intake: Intake, *, can_scan: bool) -> None:
-        self._rows, self._clock, self._lock = store.rows, store.clock, lock
+        self._state, self._rows, self._clock, self._lock = store, store.rows, store.clock, lock
         self._intake, self.can_scan = intake, can_scan
         self.blocked: dict[str, str] = {}  # see `Page.blocked`
         self._tried: dict[str, float] = {}  # by flow, when its scan last began.  One that fails must hold up no other
@@ -69,8 +70,7 @@ class Backfills:
         """Whether the flow, as it is now, has had its backfill or gets none."""
         if not (self.can_scan and route.flow.backfill):
             return True
-        latest = self._latest(route)
-        return latest is not None and latest.complete == route.fingerprint
+        return is_read(self._state, route.flow.name, route.fingerprint)
 
     def is_running(self, route: Route) -> bool:
         latest = self._latest(route)

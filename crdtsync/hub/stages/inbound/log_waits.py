@@ -6,6 +6,8 @@ import math
 from collections.abc import Iterable
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
 from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
@@ -18,13 +20,13 @@ class LogWait:
         self._pipeline, self._progress, self._deadline = pipeline, progress, math.inf
         self._flows = [each.flow for each in sources if each.exact and each.flow.inbound and not each.flow.dry_run]
 
-    def lasts(self, moment: float) -> bool:
-        """Whether one of the logs may still bring a change from before a time."""
+    def reason_to_wait(self, moment: float) -> Reason | None:
+        """Name a log that may still bring a change from before a time."""
         pipeline = self._pipeline
         here = (flow for flow in self._flows if flow.system in pipeline.layouts.standing.systems)
         behind = (flow for flow in here if not self._progress.streams.has_reached(flow.system, moment))
-        if all(pipeline.state.is_paused(flow.name) for flow in behind):
-            return False
+        if (flow := next((flow for flow in behind if not pipeline.state.is_paused(flow.name)), None)) is None:
+            return None
         now = pipeline.clock.monotonic()
         self._deadline = min(self._deadline, now + FAILING_SECONDS_MAX)
-        return now < self._deadline
+        return conditions.LOG.about(flow.system) if now < self._deadline else None

@@ -11,6 +11,8 @@ from functools import partial
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.spec import Flow
@@ -95,27 +97,32 @@ class Source:
 
     # -- for deliveries
 
-    def has_baseline(self, flow: Flow) -> bool:
-        """Whether the hub has seen what the system had when the flow began."""
-        reader = self._reader_of(flow)
-        complete = self._backfills.is_complete(reader) and reader.flow.name not in self.gaps.unread
-        return self._ready and complete and "stream" not in self._pages.unstarted
+    def _lack_of_baseline(self, reader: Route) -> Reason | None:
+        """None once the hub has seen what the system had when the flow began."""
+        flow = reader.flow
+        if not self._ready:
+            return conditions.READERS.about(flow.system)
+        if "stream" in self._pages.unstarted:
+            return conditions.STREAM.about(flow.system)
+        if flow.name in self.gaps.unread:
+            return conditions.PREVIEW.about(flow.name)
+        return None if self._backfills.is_complete(reader) else conditions.BACKFILL.about(flow.name)
 
-    def may_write(self, flow: Flow) -> bool:
-        """Whether a two-way flow may write now.  Ask before each batch.
+    def reason_to_wait(self, flow: Flow) -> Reason | None:
+        """None if a two-way flow may write now.  Ask before each batch.
 
         A write can overwrite an edit that the hub has not read yet.  That is harmless as long as the log brings the
         edit afterwards.  If the log has a gap, the row is the only trace of the edit, so verification comes first.
         """
-        if not self.has_baseline(flow):
-            return False
         reader = self._reader_of(flow)
-        if not self._can_find_missed_edits(reader):
-            return True
-        return not (self._may_have_unseen_gap(reader) or self.gaps.holds_writes(reader))
+        if (reason := self._lack_of_baseline(reader)) or not self._can_find_missed_edits(reader):
+            return reason
+        if reason := self._risk_of_unseen_gap(reader):
+            return reason
+        return conditions.GAP.about(reader.flow.name) if self.gaps.holds_writes(reader) else None
 
     def require_no_unread_restart(self, flow: Flow) -> None:
-        """Call it for a two-way write once that has its connection, which may be newer than `may_write`'s answer.
+        """Call it for a two-way write once that has its connection, which may be newer than the last check.
 
         Raises Unavailable, as a connection from before the restart would.
         """
@@ -126,17 +133,19 @@ class Source:
     def _can_find_missed_edits(self, reader: Route) -> bool:
         return reader.exact and reader.flow.name in self.verified
 
-    def _may_have_unseen_gap(self, reader: Route) -> bool:
+    def _risk_of_unseen_gap(self, reader: Route) -> Reason | None:
         """A write that was applied before a crash or a failure is repeated, although somebody may have edited it."""
-        stream = self.workers.get("stream")
+        stream, system = self.workers.get("stream"), reader.flow.system
         if stream and self._pages.is_failing(stream) and self._clock.time() < stream.succeeded_at + FAILING_SECONDS_MAX:
-            return True
+            return conditions.FAILING_LOG.about(system)
         interrupted = self._pipeline.in_flight.unanswered_at(reader.link_prefix)
-        return self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted))
+        if self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted)):
+            return conditions.LOG.about(system)
+        return None
 
-    def is_poll_due(self) -> bool:
-        """Whether a scheduled poll is due or under way."""
-        return self._poller.is_run_due()
+    def due_poll(self, flow: Flow) -> Reason | None:
+        """The check of a two-way flow with a schedule: whether its run has yet to poll the system."""
+        return conditions.SCHEDULED_POLL.about(flow.system) if self._poller.is_run_due() else None
 
     def take_fetched(self, flow: Flow, events: list[Event]) -> None:
         for event in events:
@@ -170,7 +179,7 @@ class Source:
         """Whether the hub has read all of a flow's records, and now only follows their changes."""
         if flow.name in self._backfills.blocked or self._backfills.is_running(self._reader_of(flow)):
             return False
-        return self.has_baseline(flow) and not self._pages.unstarted
+        return self._lack_of_baseline(self._reader_of(flow)) is None and not self._pages.unstarted
 
     def has_read_until(self, moment: float) -> bool:
         """Whether the stream, if there is one, has brought every change from before a time."""

@@ -6,17 +6,21 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass, field
 
-from crdtsync.hub.connector import Connector, Result
+from crdtsync.hub.connector import Connector, Result, Unavailable
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.stages.core.pages import Item
-from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.delivery import Delivery, Postponement
 from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.one_way import RowSource
 
 Dues = dict[Delivery, Due]
+Reasons = dict[Delivery, Reason]
+# Called with a connector and the resources before those are written, outside a transaction.  Raises Unavailable.
+BeforeWrite = Callable[[Connector, Collection[str]], None]
 Attempts = Mapping[str, Counter[str]]  # by flow and key
 
 
@@ -42,17 +46,31 @@ class Part:
     items: list[Item] = field(default_factory=list)
     results: dict[str, Result] = field(default_factory=dict)
 
-    def add(self, keys: Sequence[str], *, force: bool = False, is_repeat: bool = False) -> None:
-        """Raises Postponed, and can be called again then."""
-        self.plan(keys, self.due.rewinder.rows if self.due.rewinder else None, force=force)
+    def add(self, keys: Sequence[str], *, force: bool = False, is_repeat: bool = False) -> Postponement | None:
+        """Plan records that are due.  After a postponement, call it again."""
+        planned = self._plan(keys, self.due.rewinder.rows if self.due.rewinder else None, force=force)
+        if isinstance(planned, Postponement):
+            return planned
         if force or is_repeat:
             self.repeated.update(keys)
+        return None
 
     def plan(self, keys: Sequence[str], rows: RowSource | None, *, force: bool) -> list[Item]:
-        """Returns the new items."""
+        """Plan records that a batch turns out to need, and return the new items.
+
+        Raises Unavailable if they cannot be planned yet, since a batch that is being written cannot wait.
+        """
+        planned = self._plan(keys, rows, force=force)
+        if isinstance(planned, Postponement):
+            raise Unavailable(planned.reason.sentence)
+        return planned
+
+    def _plan(self, keys: Sequence[str], rows: RowSource | None, *, force: bool) -> list[Item] | Postponement:
         if self.keys:
             keys = [key for key in keys if key not in self.keys]
         items = self.delivery.plan(keys, rows, self.items, force=force) if keys else []
+        if isinstance(items, Postponement):
+            return items
         if created := self.due.created:
             for item in items:
                 item.write.only_new = item.write.is_new = item.write.key in created
@@ -101,9 +119,9 @@ class Batches:
     def __init__(self) -> None:
         self.lock: AbstractContextManager[None] = nullcontext()  # under which the loop finds what is due
 
-    def waiting(self, flows: Sequence[Delivery], held: Set[Delivery], paused: Set[Delivery]) -> set[Delivery]:
-        """Those of the `held` flows that still have to wait, and the flows that have to wait with them."""
-        return set(held)
+    def reasons_to_wait(self, flows: Sequence[Delivery], own: Reasons, paused: Set[Delivery]) -> Reasons:
+        """Return the flows that still have to wait for their `own` reasons, and those that have to wait with them."""
+        return own
 
     def taking_part(self, active: Sequence[Delivery], with_news: Sequence[Delivery]) -> Sequence[Delivery]:
         """The flows of a turn, in the order in which they are written."""

@@ -7,11 +7,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Unavailable
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason, first_reason
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, backoff
 from crdtsync.hub.safety.gate.gate import WITHHELD, Gate
@@ -49,12 +51,11 @@ class Interrupted(Exception):
     """The worker was stopped or paused in the middle of a batch."""
 
 
-class Postponed(Unavailable):
-    """A plan needs something that has yet to come.  The loop plans again after `wait`, or else after a moment."""
+class Postponement(NamedTuple):
+    """A plan needs something that has yet to come.  The loop plans again after `steps`, or else after a moment."""
 
-    def __init__(self, message: str, wait: Steps[None] | None = None) -> None:
-        super().__init__(message)
-        self.wait = wait
+    reason: Reason
+    steps: Steps[None] | None = None
 
 
 class FlowUnavailable(Unavailable):
@@ -91,7 +92,7 @@ class FlowParts:
     planner: Planner
     dues: DueSource
     is_ordered: bool  # it is written in transactions
-    holds: list[Callable[[], object]]  # it writes nothing while one of these returns a true value
+    checks: list[Check]  # it writes nothing while one of these gives a reason
     chores: list[Callable[[], Steps[bool]]]  # they run before each of its turns, and return whether they have more
 
 
@@ -128,12 +129,18 @@ class Delivery:
 
     def survey(self) -> bool:
         """Go on noting the rows that the target has, if it is new to the hub.  Returns whether that is done."""
+        if self._surveyor.is_done:
+            return True
         with self._blamed():
             self._surveyor.advance(lambda: self.worker.connector)
+        self.worker.waits.note_progress()
         return self._surveyor.is_done
 
-    def may_write(self) -> bool:
-        return self._surveyor.is_done and not any(holds() for holds in self._parts.holds)
+    def reason_to_wait(self) -> Reason | None:
+        """None if it may write now."""
+        if not self._surveyor.is_done:
+            return conditions.SURVEY.about(self.flow.system)
+        return first_reason(self._parts.checks)
 
     def open(self, on_news: Signal) -> None:
         self.news, self.is_new = Signal(on_news), True
@@ -217,7 +224,9 @@ class Delivery:
         deadline = clock.monotonic() + MOVING_SECONDS
         with self._blamed():
             self._is_moving = yield from self._mover.advance(due.carried)
-            while self._is_moving and clock.monotonic() < deadline and self.may_write() and not self.worker.stopping:
+            while self._is_moving and clock.monotonic() < deadline:
+                if self.reason_to_wait() or self.worker.stopping:
+                    break
                 self._is_moving = yield from self._mover.advance(due.carried)
         due.created = due.created - self._mover.inherited
         if self._mover.freed:
@@ -225,16 +234,19 @@ class Delivery:
 
     # -- plan
 
-    def plan(self, keys: Sequence[str], rows: RowSource | None, planned: list[Item], *, force: bool) -> list[Item]:
-        """`rows` reads the records of a one-way flow.  `planned` are items still under way.  Raises Postponed."""
+    def plan(
+        self, keys: Sequence[str], rows: RowSource | None, planned: list[Item], *, force: bool
+    ) -> list[Item] | Postponement:
+        """`rows` reads the records of a one-way flow.  `planned` are items still under way."""
         if not (planned and self.route.two_way):
             return self._plan(keys, rows, force)
         with self._pipeline.lock if self.plans_at_once else nullcontext():
             items = self._plan(keys, rows, force)
-            self._pipeline.in_flight.items[self.route.link_prefix] = [*planned, *items]
+            if not isinstance(items, Postponement):
+                self._pipeline.in_flight.items[self.route.link_prefix] = [*planned, *items]
         return items
 
-    def _plan(self, keys: Sequence[str], rows: RowSource | None, force: bool) -> list[Item]:
+    def _plan(self, keys: Sequence[str], rows: RowSource | None, force: bool) -> list[Item] | Postponement:
         postponed, self._postponed = self._postponed, None
         if postponed is not None and postponed[0] == list(keys):
             plan = self._planner.plan(keys, force=force, earlier=postponed[1])
@@ -242,12 +254,15 @@ class Delivery:
             plan = self._planner.plan(keys, force=force, read=rows)
         else:
             plan = self._planner.plan(keys, force=force)
+        if plan.waits_for is not None:
+            return Postponement(plan.waits_for)
         if self._mover is not None and plan.placed:
             self._mover.notice(plan.placed, force=force)
             self._has_places = True
             self.news.set()
         if plan.refs or plan.catch_up:
-            self._read_first(keys, plan)
+            if postponement := self._read_first(keys, plan):
+                return postponement
             plan = self._planner.plan(keys, force=force, earlier=plan)
         if self.flow.dry_run:
             self._log_dry_run(plan.items)
@@ -256,8 +271,8 @@ class Delivery:
             self._planner.sending([item for item in plan.items if not item.error])
         return plan.items
 
-    def _read_first(self, keys: Sequence[str], plan: Plan) -> None:
-        """Make the reads that a plan asks for.  Raises Postponed for those that another task makes."""
+    def _read_first(self, keys: Sequence[str], plan: Plan) -> Postponement | None:
+        """Make the reads that a plan asks for.  The plan is postponed for those that another task makes."""
         source = self._parts.source
         with self._blamed():
             if plan.refs and self.worker.connector.can("fetch"):
@@ -265,7 +280,8 @@ class Delivery:
         if plan.catch_up and source.polls_orders(self.flow):
             self._postponed = list(keys), plan
             poll = source.poll(self.worker, "Stock is corrected only after reading the orders")
-            raise Postponed("The system has to be polled first.", poll)
+            return Postponement(conditions.ORDERS.about(self.flow.system), poll)
+        return None
 
     def _log_dry_run(self, items: list[Item]) -> None:
         flow = self.flow

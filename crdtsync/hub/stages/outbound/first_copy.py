@@ -9,12 +9,9 @@ from collections.abc import Sequence
 
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.runtime.lifecycle.copies import BEGUN, COPIED, is_read
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
-
-COPIED = state.ROOT + "copied/"  # + flow: its fingerprint, once it has delivered what its sources had at first
-BEGUN = ""  # in its place until then
 
 
 class FirstCopy:
@@ -50,13 +47,8 @@ class FirstCopy:
             self.is_done = self.has_ever_ended = True
 
 
-def has_had_first_copy(store: State, flow: Flow) -> bool:
-    """As it is now, or as it was before."""
-    return bool(store.rows.get(COPIED + flow.name))
-
-
 def is_backfilled(store: State, source: Route) -> bool:
-    return bool(store.rows.get(state.BACKFILLS + source.flow.name, {}).get("complete") == source.fingerprint)
+    return is_read(store, source.flow.name, source.fingerprint)
 
 
 def _is_scanned(config: HubConfig, flow: Flow) -> bool:

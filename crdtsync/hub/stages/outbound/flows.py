@@ -19,6 +19,8 @@ from functools import partial
 from crdtsync import errors
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.safety.identity.restores import why_writes_wait
@@ -29,7 +31,7 @@ from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.backlog import flows_with_position
-from crdtsync.hub.stages.outbound.batches import Batches
+from crdtsync.hub.stages.outbound.batches import Batches, BeforeWrite
 from crdtsync.hub.stages.outbound.changes.dues import DueChanges
 from crdtsync.hub.stages.outbound.delivery import Delivery, FlowParts, FlowUnavailable, Planner
 from crdtsync.hub.stages.outbound.dues import DueRecords, DueSource
@@ -65,10 +67,11 @@ class OutboundFlows:
         exchange: Exchange | None,
         extend: Callable[[FlowParts], None],
         compounds: Compounds,
+        before_write: BeforeWrite | None,
     ) -> None:
         """It needs the `exchange` if the file has partitions.  `extend` lets features change the parts of a flow."""
         self._pipeline, self._context, self._system = pipeline, context, system
-        self._exchange, self._compounds = exchange, compounds
+        self._exchange, self._compounds, self._before_write = exchange, compounds, before_write
         self._jobs: dict[str, Callable[[], Steps[None]]] = {}  # by flow
         self._lanes = Counter[str]()  # by tier, the loops so far
         self._have_run = flows_with_position(pipeline)
@@ -97,22 +100,22 @@ class OutboundFlows:
         first_copy = FirstCopy(pipeline.config, pipeline.state, route, sources, has_run=flow.name in self._have_run)
         planner: Planner
         dues: DueSource
-        holds: list[Callable[[], object]]
+        checks: list[Check]
         dependents, has_run = Dependents.of(pipeline.state, route), flow.name in self._have_run
         if flow.deliver == "changes":
             arguments = route, worker, pipeline.change_log, pipeline.lock
             planner = dues = ScreenedChanges(*arguments, dependents) if dependents else DueChanges(*arguments)
-            holds = [lambda: pipeline.layouts.standing.format < 2]  # until then the log has no values
+            checks = [partial(_log_without_values, pipeline)]
         else:
             planner = TwoWay(pipeline, route, source.slow_reads) if route.two_way else OneWay(pipeline, route)
             if dependents is not None and dependents.followed:
                 dues = ScreenedRecords(pipeline, route, dependents, takes_windows=is_ordered, has_run=has_run)
             else:
                 dues = DueRecords(pipeline, route, takes_windows=is_ordered, has_run=has_run)
-            holds = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
-            holds += [lambda: not source.may_write(flow)] if route.two_way else []
-            holds += [source.is_poll_due] if route.two_way and flow.schedule else []  # a run reads before it writes
-        return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, holds, chores=[])
+            checks = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
+            checks += [partial(source.reason_to_wait, flow)] if route.two_way else []
+            checks += [partial(source.due_poll, flow)] if route.two_way and flow.schedule else []
+        return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, checks, chores=[])
 
     def _add_group(self, flows: list[Delivery], *, is_joint: bool) -> None:
         first = flows[0]
@@ -134,11 +137,15 @@ class OutboundFlows:
         pipeline = self._pipeline
         loop = ScheduledLoop if flows[0].flow.schedule else DeliveryLoop
         if not flows[0].is_ordered:
-            return loop(worker, flows, Batches())
+            return loop(worker, flows, Batches(), self._before_write)
         grouping = Grouping(pipeline, worker, self._ordered, self._compounds)
         if is_joint and self._exchange is not None and pipeline.config.partition is not None:
-            return RoundLoop(worker, flows, grouping, self._exchange)
-        return loop(worker, flows, grouping)
+            return RoundLoop(worker, flows, grouping, self._exchange, self._before_write)
+        return loop(worker, flows, grouping, self._before_write)
+
+
+def _log_without_values(pipeline: Pipeline) -> Reason | None:
+    return conditions.FORMAT.about("") if pipeline.layouts.standing.format < 2 else None
 
 
 def _pace(flow: Flow) -> object:

@@ -14,13 +14,13 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 
 from crdtsync.hub.runtime.tasks.feeds import Changes, idle_refresh_seconds, refresh_seconds
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.stages.outbound.batches import Batch, Batches, Dues, Piece
-from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted, Postponed
+from crdtsync.hub.stages.outbound.batches import Batch, Batches, BeforeWrite, Dues, Piece
+from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted, Postponement
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.boundaries import OPEN
 
@@ -30,9 +30,12 @@ IDLE_SHARE = 0.25  # of the time since the last news, after which an idle loop h
 
 
 class DeliveryLoop:
-    def __init__(self, worker: Worker, flows: Sequence[Delivery], batches: Batches) -> None:
+    def __init__(
+        self, worker: Worker, flows: Sequence[Delivery], batches: Batches, before_write: BeforeWrite | None = None
+    ) -> None:
         """The `flows` have the same pace.  `worker` runs the loop, and has its connector."""
         self._context, self._clock, self._worker, self._batches = worker.context, worker.clock, worker, batches
+        self._before_write = before_write
         self._tiers, self._every = {each.flow.tier for each in flows}, flows[0].flow.every
         self._review_seconds = refresh_seconds(worker.context.config)
         self._idle_review_seconds = idle_refresh_seconds(worker.context.config)
@@ -50,8 +53,9 @@ class DeliveryLoop:
                 suppress(Interrupted),
                 closing(Changes(store, state.PAUSED, self._news)) as pauses,
                 closing(Changes(store, OPEN, self._news)) as spans,
+                self._worker.woken.passed_on_to(self._news),
             ):
-                while not self._worker.stopping and (flows := candidates()):
+                while not (self._worker.stopping or self._worker.is_in_doubt) and (flows := candidates()):
                     yield from self._give_way()
                     self._news.clear()
                     spans.take()
@@ -93,7 +97,7 @@ class DeliveryLoop:
             self._news_at = self._clock.monotonic()
             self._next_review = min(self._next_review, self._news_at + self._review_seconds)
         flows = self._batches.taking_part(self.active, with_news)
-        if all(each.may_write() for each in flows):
+        if not any(each.reason_to_wait() for each in flows):
             return flows
         self._next_review = 0
         return []
@@ -104,18 +108,22 @@ class DeliveryLoop:
         pauses = self._context.store.rows.packed(state.PAUSED, [each.flow.name for each in candidates])
         paused = {each for each, pause in zip(candidates, pauses, strict=True) if pause is not None}
         surveys = [each.survey() for each in candidates if each not in paused]
-        held = self._batches.waiting(candidates, {each for each in candidates if not each.may_write()}, paused)
+        own = {each: reason for each in candidates if (reason := each.reason_to_wait())}
+        held = self._batches.reasons_to_wait(candidates, own, paused)
         opened, active = set(self.active), [each for each in candidates if each not in held and each not in paused]
         for each in opened.difference(active):
             each.close()
         self.active = active
         for each in candidates:
             each.was_left_out |= each in paused
-            each.worker.show("paused" if each in paused else "waiting" if each in held else "")
+            if each in paused:
+                each.worker.show_paused()
+            else:
+                each.worker.wait_for(held.get(each))
         for each in active:
             if each not in opened:
                 each.open(self._news)
-        is_waiting = bool(held - paused) or not all(each.first_copy.is_done for each in active)
+        is_waiting = bool(held.keys() - paused) or not all(each.first_copy.is_done for each in active)
         now = self._clock.monotonic()
         if is_waiting or any(each.news.is_set or each.is_new or each.is_unfinished for each in active):
             self._news_at = now
@@ -213,25 +221,21 @@ class DeliveryLoop:
         return again, delay
 
     def _plan(self, dues: Dues, piece: Piece, batch: Batch) -> Steps[None]:
-        while True:
-            try:
-                for flow, keys in piece.forced.items():
-                    batch.parts[flow].add(keys, force=True)
-                for flow, keys in piece.repeats.items():
-                    batch.parts[flow].add(keys, is_repeat=True)
-                for flow, keys in piece.keys.items():
-                    batch.parts[flow].add(keys)
-                return
-            except Postponed as postponed:
-                wait = postponed.wait
-            self._stand_by(dues)
-            yield from wait or [LINGER]
-            self._go_on(dues)
+        """A flow whose plan is postponed names its reason, but stays `running`: most such waits last only a moment."""
+        with ExitStack() as waits:
+            while (postponed := _add_keys(piece, batch)) is not None:
+                delivery, postponement = postponed
+                if delivery.worker.waits.current is None:
+                    waits.callback(delivery.worker.waits.note, None)
+                delivery.worker.waits.note(postponement.reason)
+                self._stand_by(dues)
+                yield from postponement.steps or [LINGER]
+                self._go_on(dues)
 
     def _write(self, batch: Batch) -> None:
         resources = [part.delivery.flow.resource for part in batch.parts.values() if part.items]
-        if resources and self._worker.stand_in is None:  # which leaves it to the joint writer
-            self._worker.before_write(self._worker.connector, resources)
+        if resources and self._before_write and self._worker.stand_in is None:  # which leaves it to the joint writer
+            self._before_write(self._worker.connector, resources)
         batch.write(lambda: self._worker.connector)
 
     def _stand_by(self, dues: Dues) -> None:
@@ -239,8 +243,18 @@ class DeliveryLoop:
         self._context.backpressure.note_idle(each.flow.name for each in dues)
 
     def _go_on(self, flows: Iterable[Delivery]) -> None:
-        if self._worker.stopping or any(each.worker.paused or not each.may_write() for each in flows):
+        if self._worker.stopping or any(each.worker.paused or each.reason_to_wait() for each in flows):
             raise Interrupted
+
+
+def _add_keys(piece: Piece, batch: Batch) -> tuple[Delivery, Postponement] | None:
+    """Plan the piece's records in the batch, up to the first flow whose plan is postponed."""
+    for by_flow in piece.forced, piece.repeats, piece.keys:
+        for flow, keys in by_flow.items():
+            part = batch.parts[flow]
+            if postponement := part.add(keys, force=by_flow is piece.forced, is_repeat=by_flow is piece.repeats):
+                return part.delivery, postponement
+    return None
 
 
 def _has_backlog(dues: Dues) -> bool:

@@ -14,7 +14,7 @@ from contextlib import closing
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import Worker
-from crdtsync.hub.stages.outbound.batches import Batches, Dues
+from crdtsync.hub.stages.outbound.batches import Batches, BeforeWrite, Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.store import state
@@ -26,9 +26,11 @@ REST_MAX = 30.0  # s.  A rest is measured by the monotonic clock, and the time o
 
 
 class ScheduledLoop(DeliveryLoop):
-    def __init__(self, worker: Worker, flows: Sequence[Delivery], batches: Batches) -> None:
+    def __init__(
+        self, worker: Worker, flows: Sequence[Delivery], batches: Batches, before_write: BeforeWrite | None = None
+    ) -> None:
         """The `flows` have the same schedule."""
-        super().__init__(worker, flows, batches)
+        super().__init__(worker, flows, batches, before_write)
         self._runs = {each: each.runs for each in flows if each.runs is not None}
         self._in_run: dict[Delivery, Runs] = {}
         self._runs_on_request = all(each.is_ordered and not each.route.two_way for each in flows)
@@ -36,7 +38,7 @@ class ScheduledLoop(DeliveryLoop):
     def run(self, candidates: Callable[[], Sequence[Delivery]]) -> Steps[None]:
         self._in_run = {}
         yield from super().run(lambda: self._awake(candidates()))
-        if not self._worker.stopping:
+        if not (self._worker.stopping or self._worker.is_in_doubt):
             yield from self._rest_between_runs(candidates())
 
     def _awake(self, flows: Sequence[Delivery]) -> Sequence[Delivery]:
@@ -65,7 +67,7 @@ class ScheduledLoop(DeliveryLoop):
     def _rest_between_runs(self, flows: Sequence[Delivery]) -> Steps[None]:
         store, woken = self._context.store, Signal()
         requests = Changes(store, state.QUEUES + queues.outbox(""), woken, store.log_name)
-        with closing(requests), closing(Changes(store, state.PAUSED, woken)):
+        with closing(requests), closing(Changes(store, state.PAUSED, woken)), self._worker.woken.passed_on_to(woken):
             if not flows or self._due(flows) or self._has_requests(flows):
                 return
             self._worker.disconnect()

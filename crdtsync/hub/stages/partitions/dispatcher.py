@@ -19,6 +19,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, Literal
 
 from crdtsync.hub.connector import Gap, Page, Unavailable
+from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.partitions.divider import Divider
@@ -77,7 +78,8 @@ class Dispatcher:
                 if time.monotonic() > deadline:  # it does not back off, since that would delay a failover
                     worker.failed(_about(number, error))
                     deadline = time.monotonic() + PATIENCE_SECONDS
-                worker.state = worker.state if worker.failures else "waiting"
+                if not worker.failures:
+                    worker.wait_for(conditions.PARTITIONS.about(self._system))
                 worker.sleep(WAKE / 4)
             else:
                 expected = safe[number] if number < len(safe) else 0

@@ -2,7 +2,7 @@
 
 import { post } from "../api.js";
 import { h } from "../dom.js";
-import { number } from "../format.js";
+import { duration, number } from "../format.js";
 import { flowEnd, flowNamed, flowTitle, otherName, tableName, withFlowTitles } from "../names.js";
 import { href } from "../router.js";
 import { action, badge, confirm, toast } from "../ui.js";
@@ -29,7 +29,12 @@ export function flowStatus(flow) {
     badge(...flowState(flow)), flow.schedule && badge("scheduled"), flow.dry_run && badge("dry run"),
     flow.backfill?.state === "running" && badge(`backfill: ${number(flow.backfill.done)}`, "warn"),
     flow.error && h("p.error", withFlowTitles(flow.error)),
+    flow.waiting_for && waitingFor(flow.waiting_for),
   ];
+}
+
+function waitingFor({ age, reason, overdue }) {
+  return h(overdue ? "p.error" : "p.muted", `Waiting for ${duration(age)}. `, withFlowTitles(reason));
 }
 
 export function lettersLink(flow, bucket) {

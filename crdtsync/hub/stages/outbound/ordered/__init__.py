@@ -2,7 +2,8 @@
 
 | module           | job                                                                   |
 |------------------|-----------------------------------------------------------------------|
-| `grouping`       | which flows take part in a turn of the loop, and which have to wait   |
+| `grouping`       | which flows take part in a turn of the loop                           |
+| `dependencies`   | which flows wait for another, and under which condition               |
 | `finder`         | what is due in a turn, and how much of it fits into a transaction     |
 | `window`         | the next whole transactions in the change log                         |
 | `rewinding`      | the records as they were at the end of a window                       |

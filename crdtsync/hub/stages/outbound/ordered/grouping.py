@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence, Set
 
@@ -10,20 +9,19 @@ from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Batches, Dues, Piece
+from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Batches, Dues, Piece, Reasons
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
+from crdtsync.hub.stages.outbound.ordered.dependencies import Dependencies
 from crdtsync.hub.stages.outbound.ordered.finder import Finder, pieces_of
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.retries import Retries
-from crdtsync.hub.stages.outbound.ordered.tables import Tables, first_copy_awaited_by
+from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
 from crdtsync.hub.store import state
 from crdtsync.hub.store.records.places import Places
 from crdtsync.hub.store.records.stored import read_published
 from crdtsync.hub.store.records.work import Work
-
-log = logging.getLogger("crdtsync.hub")
 
 CATALOGUE_SECONDS = 60.0  # after which a write has the catalogue read again
 DOUBTED_SECONDS = 2.0  # the same for a write that is refused
@@ -38,7 +36,7 @@ class Grouping(Batches):
         self.finder, self._retries = Finder(pipeline), Retries(pipeline.clock)
         self._tables: Tables | None = None
         self._tables_read_at, self._schema_changes = 0.0, 0
-        self._awaited: dict[Delivery, str] = {}  # the flow whose first copy each waits for
+        self._dependencies = Dependencies(system, compounds, self._read_tables)
 
     def _read_tables(self) -> Tables:
         changes = self._worker.context.schema_changes[self._worker.system]
@@ -52,52 +50,8 @@ class Grouping(Batches):
 
     # -- who takes part
 
-    def waiting(self, flows: Sequence[Delivery], held: Set[Delivery], paused: Set[Delivery]) -> set[Delivery]:
-        waiting = set(held) if len(held) == len(flows) else self._with_relatives(flows, held, paused)
-        active = [each for each in flows if each not in waiting and each not in paused]
-        waiting |= self._waiting_for_parents(active, waiting | paused)
-        return waiting | self._waiting_for_their_wholes(waiting - paused).intersection(active)
-
-    def _with_relatives(self, flows: Sequence[Delivery], held: Set[Delivery], paused: Set[Delivery]) -> set[Delivery]:
-        """The flows that have to read first, and those whose rows would be refused without theirs."""
-        still = {each for each in held if not each.may_write()}  # the reason may have ended between two of them
-        briefly = [each.flow.name for each in still if each.first_copy.is_done and each not in paused]
-        relatives = self._read_tables().relatives(briefly) if briefly else set()
-        return still | {each for each in flows if each.flow.name in relatives}
-
-    def _waiting_for_parents(self, active: list[Delivery], resting: Set[Delivery]) -> set[Delivery]:
-        uncopied = {each.flow.name: each for each in self._system if not each.first_copy.is_done}
-        ready = {flow for flow, each in uncopied.items() if each.first_copy.is_read() and each not in resting}
-        before, self._awaited = self._awaited, {}
-        for each in (each for each in active if each.flow.name in uncopied):
-            flow, tables = each.flow.name, self._read_tables()
-            # The first copies of a whole and of its parts go together.
-            others = {name for name in tables[flow].ancestors if name in uncopied}
-            others -= {name for name in others if self._is_part_of(each, uncopied[name])}
-            if awaited := first_copy_awaited_by(flow, tables, others, ready):
-                self._awaited[each] = awaited
-                if each not in before:
-                    log.info("%s waits for the first copy of %s, whose table it refers to", flow, awaited)
-        return set(self._awaited)
-
-    def _is_part_of(self, part: Delivery, whole: Delivery) -> bool:
-        return part.flow.entity in self._compounds.parts_of(whole.flow.entity)
-
-    def _waiting_for_their_wholes(self, held: Set[Delivery]) -> set[Delivery]:
-        """An order's first copy waits with that of its lines, and the other way round."""
-        uncopied = [each for each in self._system if not each.first_copy.is_done]
-        wholes = {
-            whole
-            for whole in uncopied
-            if self._compounds.parts_of(whole.flow.entity)
-            for part in held
-            if whole is part or (self._is_part_of(part, whole) and not self._waits_on(part, whole))
-        }
-        return wholes | {part for part in uncopied if any(self._is_part_of(part, whole) for whole in wholes)}
-
-    def _waits_on(self, delivery: Delivery, other: Delivery) -> bool:
-        """Whether the first copy that it waits for waits for the other's in turn."""
-        return delivery in self._awaited and other.flow.name in self._read_tables()[self._awaited[delivery]].ancestors
+    def reasons_to_wait(self, flows: Sequence[Delivery], own: Reasons, paused: Set[Delivery]) -> Reasons:
+        return self._dependencies.reasons_to_wait(flows, own, paused)
 
     def taking_part(self, active: Sequence[Delivery], with_news: Sequence[Delivery]) -> Sequence[Delivery]:
         """A transaction may need rows of the tables that it refers to, and has to mind those that it cascades to."""

@@ -14,6 +14,7 @@ from crdtsync import errors
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.outbound.batches import BeforeWrite
 from crdtsync.hub.stages.outbound.writer import ITEM_ERRORS
 from crdtsync.hub.stages.partitions.dispatcher import PATIENCE_SECONDS
 from crdtsync.hub.stages.partitions.exchange import Exchange
@@ -27,7 +28,15 @@ ANOTHER_FAILED = "A partition could not do its part of the transaction."
 class JointWriter:
     """The database's failures are the partitions' to report and to back off from, as if they had written."""
 
-    def __init__(self, context: WorkerContext, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
+    def __init__(
+        self,
+        context: WorkerContext,
+        exchange: Exchange,
+        system: str,
+        flows: Sequence[Flow],
+        before_write: BeforeWrite | None,
+    ) -> None:
+        self._before_write = before_write
         file = context.config.whole
         self._store, self._clock, self._exchange, self._system = context.store, context.store.clock, exchange, system
         self._flows = {flow.name: flow for flow in flows}
@@ -137,7 +146,8 @@ class JointWriter:
                 if request.kind == "write":
                     if not has_begun:
                         resources = [flow.resource for flow in self._flows.values()]
-                        self.worker.before_write(self.worker.connector, resources)
+                        if self._before_write is not None:
+                            self._before_write(self.worker.connector, resources)
                         transaction.enter_context(self.worker.connector.transaction())
                         has_begun = True
                     pending[ask(seat, self.worker.connector.write(self._flows[request.flow], request.writes))] = seat

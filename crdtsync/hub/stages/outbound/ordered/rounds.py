@@ -7,7 +7,7 @@ from functools import partial
 
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.stages.outbound.batches import Batch, Dues
+from crdtsync.hub.stages.outbound.batches import Batch, BeforeWrite, Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.stages.outbound.ordered.grouping import Grouping
@@ -16,8 +16,15 @@ from crdtsync.hub.stages.partitions.seat import JointConnector, Round, Seat
 
 
 class RoundLoop(DeliveryLoop):
-    def __init__(self, worker: Worker, flows: Sequence[Delivery], grouping: Grouping, exchange: Exchange) -> None:
-        super().__init__(worker, flows, grouping)
+    def __init__(
+        self,
+        worker: Worker,
+        flows: Sequence[Delivery],
+        grouping: Grouping,
+        exchange: Exchange,
+        before_write: BeforeWrite | None,
+    ) -> None:
+        super().__init__(worker, flows, grouping, before_write)
         grouping.finder.takes_all = True
         self._exchange, self._seat = exchange, Seat(lambda: worker.stopping)
         self._round: Round | None = None
@@ -47,7 +54,7 @@ class RoundLoop(DeliveryLoop):
         return True
 
     def _readiness(self, candidates: Sequence[Delivery]) -> dict[str, bool]:
-        return {each.flow.name: each in self.active and each.may_write() for each in candidates}
+        return {each.flow.name: each in self.active and not each.reason_to_wait() for each in candidates}
 
     def _give_way(self) -> Steps[None]:
         """The other partitions would have to wait too."""

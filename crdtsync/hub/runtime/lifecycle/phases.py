@@ -1,0 +1,55 @@
+"""The phases of a flow's life.  No phase is stored: each follows from rows that the hub keeps anyway."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import NamedTuple
+
+
+class Phase(StrEnum):
+    """A flow is in the first of these that applies."""
+
+    NEEDS_PERSON = "needs_person"
+    RECOVERING = "recovering"
+    PREPARING = "preparing"
+    COPYING = "copying"
+    CATCHING_UP = "catching_up"
+    FOLLOWING = "following"
+
+
+MEANINGS = {
+    Phase.NEEDS_PERSON: "a question about the flow or its system is open; see `crdtsync hub conflicts list`",
+    Phase.RECOVERING: "a gap in a log, or a restore, has not been verified yet",
+    Phase.PREPARING: "it has not begun its first copy, or the hub is still getting its system ready",
+    Phase.COPYING: "its first copy or a later backfill is under way",
+    Phase.CATCHING_UP: "it has a backlog that is more than 10 s old, or waits for a log to be read",
+    Phase.FOLLOWING: "it passes changes on as they come",
+}
+BEHIND_SECONDS = 10  # the age of a backlog from which a flow is catching up
+
+
+class Facts(NamedTuple):
+    """What is stored about one direction of a flow."""
+
+    has_question: bool
+    has_gap: bool
+    has_begun: bool  # its first copy, if it gets one
+    is_copying: bool
+    seconds_behind: float
+
+
+def phase_of(facts: Facts, of_wait: Phase | None) -> Phase:
+    """Return the flow's phase.  `of_wait` is that of the condition for which it waits, if it does."""
+    applies = {
+        Phase.NEEDS_PERSON: facts.has_question,
+        Phase.RECOVERING: facts.has_gap,
+        Phase.PREPARING: not facts.has_begun,
+        Phase.COPYING: facts.is_copying,
+        Phase.CATCHING_UP: facts.seconds_behind > BEHIND_SECONDS,
+    }
+    return next((phase for phase, holds in applies.items() if holds or phase is of_wait), Phase.FOLLOWING)
+
+
+def earliest(phases: list[str]) -> str:
+    """Return the phase of a flow whose partitions are in these."""
+    return next((phase.value for phase in Phase if phase in phases), Phase.FOLLOWING.value)
