@@ -7,6 +7,7 @@ from itertools import pairwise
 
 import pytest
 
+from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable
 from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
@@ -511,6 +512,19 @@ def test_a_pass_rests_for_nineteen_times_its_work(monkeypatch):
     monkeypatch.undo()
     shared = budget.Budget()
     assert (shared.spend(100, 0.1), shared.spend(101, 0.1), shared.spend(200, 0.1)) == (102, 104, 202)
+
+
+def test_short_steps_take_their_rests_together(monkeypatch):
+    monkeypatch.undo()
+    time = VirtualTime()
+    pace, began = budget.Pace(budget.Budget(), time.clock()), time.now
+    rests = []
+    for _ in range(6):
+        pace.begin_step()
+        time.now += 0.01
+        rests.append(pace.end_step(used_quota=False) - time.now)
+    assert rests[:5] == [0] * 5
+    assert time.now + rests[5] - began == pytest.approx(6 * 0.01 / budget.SHARE, abs=0.01)
 
 
 @pytest.mark.parametrize("side", ["erp", "hub"])

@@ -7,27 +7,31 @@ import threading
 from crdtsync.support.clock import Clock
 
 SHARE = 0.05  # of one core for all systems of a node together, and of each system's own time
+BURST_SECONDS = (
+    1.0  # of rest that short steps may owe.  Waking up for each step would cost more than the step
+)
 PAGE_PAUSE = 10.0  # s between the pages of a system that has a quota: a twentieth of two requests a second
 
 
 class Budget:
-    """The processor time that the verifiers of one node share."""
+    """A time of which passes may use `SHARE`: the processor time of one node, or the time of one system."""
 
     def __init__(self) -> None:
         self._lock, self._free_at = threading.Lock(), 0.0
 
-    def spend(self, began: float, cpu_seconds: float) -> float:
+    def spend(self, began: float, seconds: float) -> float:
         """Returns the time of `Clock.monotonic` by which a step is paid for."""
         with self._lock:
-            self._free_at = max(self._free_at, began) + cpu_seconds / SHARE
+            self._free_at = max(self._free_at, began) + seconds / SHARE
             return self._free_at
 
 
 class Pace:
     """Measures the steps of one pass."""
 
-    def __init__(self, budget: Budget, clock: Clock) -> None:
-        self._budget, self._clock = budget, clock
+    def __init__(self, budget: Budget, clock: Clock, of_system: Budget | None = None) -> None:
+        """`budget` is the node's.  Passes that follow each other over one system share `of_system`."""
+        self._budget, self._clock, self._of_system = budget, clock, of_system or Budget()
         self.begin_step()
 
     def begin_step(self) -> None:
@@ -43,4 +47,5 @@ class Pace:
         paid_at = self._budget.spend(self._began, self._clock.processor_time() - self._cpu)
         if used_quota:
             return max(paid_at, now + (PAGE_PAUSE if page_pause is None else page_pause))
-        return max(paid_at, self._began + (now - self._began) / SHARE)
+        paid_at = max(paid_at, self._of_system.spend(self._began, now - self._began))
+        return paid_at if paid_at > now + BURST_SECONDS else now

@@ -57,7 +57,7 @@ class Verifier:
         budget: Budget,
     ) -> None:
         self._pipeline, self._store, self._source, self._budget = pipeline, pipeline.state, source, budget
-        self._clock = pipeline.clock
+        self._clock, self._system_time = pipeline.clock, Budget()
         routes = [route for route in pipeline.routes.values() if route.flow.system == system]
         is_cheap = connector_class(pipeline.config.systems[system].type).scans_cheaply
         self._schedules = [
@@ -258,7 +258,7 @@ class Verifier:
             if not (is_urgent or self._is_calm) and (self._most_urgent() or self._new_requests()):
                 raise Abandoned
 
-        pace = None if is_urgent else Pace(self._budget, self._clock)
+        pace = None if is_urgent else Pace(self._budget, self._clock, self._system_time)
         others = (each for each in self._pipeline.config.flows_about(flow.entity) if each.system != flow.system)
         rivals = LogWait(self._pipeline, self.worker.context.progress, (self._pipeline.routes[f.name] for f in others))
         timing = Timing(self.worker, flow, self._source, schedule.delivery, rivals, go_on, pace)
