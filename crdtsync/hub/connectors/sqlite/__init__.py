@@ -15,6 +15,7 @@
 | `installation.py` | renews the triggers after a migration, and notes what they missed   |
 | `user_triggers.py`, `guards.py` | read the application's triggers, and guard them       |
 | `follower.py`     | the stream                                                          |
+| `file_watch.py`   | whether the file may have changed, for the stream                   |
 | `scanning.py`     | scans, and checksums of ranges                                      |
 | `writer.py`       | upserts                                                             |
 | `new_rows.py`     | inserts in bulk                                                     |

@@ -156,12 +156,3 @@ class Database:
         except sqlite3.Error as error:
             is_busy = getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
             raise (Busy if is_busy else Unavailable)(f"SQLite cannot use {self.file_name}: {error}.") from None
-
-    def file_state(self) -> list[tuple[int, int, int]]:
-        """Changes when the file or its write-ahead log is written or replaced.  It takes no lock."""
-        path, found = self.path.resolve(), []
-        for name in (path, path.with_name(path.name + "-wal")):
-            with suppress(OSError):
-                if (status := name.stat()).st_size:
-                    found.append((status.st_ino, status.st_size, status.st_mtime_ns))
-        return found

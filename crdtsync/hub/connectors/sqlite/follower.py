@@ -10,12 +10,12 @@ from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.sqlite.change_table import GAP, NO_GAP, ROW_OPS, ChangeTable, Position, event_of, gap_of
 from crdtsync.hub.connectors.sqlite.database import Busy, Database, Row
+from crdtsync.hub.connectors.sqlite.file_watch import FileWatch
 from crdtsync.hub.connectors.sqlite.installation import Installation
 from crdtsync.hub.spec import Flow
 from crdtsync.support.clock import Clock
 
 PRUNE_SECONDS = 1.0
-READ_SECONDS_MAX = 5.0  # between two reads of a file that looks unchanged
 
 
 class Follower:
@@ -31,8 +31,7 @@ class Follower:
         # The latest change of an earlier snapshot.  Nothing else tells where a transaction ends.
         self._boundary = 0
         self._is_behind = True
-        self._file_state: object = None
-        self._changed_at = self._read_at = 0.0
+        self._file = FileWatch(database.path)
 
     def pages(self, stored: Any, acknowledgements: Acknowledgements[Position]) -> Iterator[Page]:
         yield self._start(None if stored is None else Position.of(stored))
@@ -94,23 +93,16 @@ class Follower:
         return self._look() or Page(backlog=Backlog(0))
 
     def _look(self) -> Page | None:
-        if not self._may_have_changed():
+        if not (self._file.may_have_changed(self._clock.monotonic()) or self._is_behind):
             return None
         if (page := self._read()) is None:
             return self._start_again()
         return None if page.position is None else page
 
-    def _may_have_changed(self) -> bool:
-        """A commit becomes visible some time after its last write, so reads go on at growing intervals."""
-        now, state = self._clock.monotonic(), self._database.file_state()
-        if state != self._file_state:
-            self._file_state, self._changed_at = state, now
-        pause = min(self._read_at - self._changed_at, READ_SECONDS_MAX)
-        return self._is_behind or now - self._read_at >= pause
-
     def _read(self) -> Page | None:
         """None if the catalogue or the history has changed."""
-        self._read_at, start = self._clock.monotonic(), self._position
+        self._file.note_read(self._clock.monotonic())
+        start = self._position
         with self._database.reading() as db:
             changes = ChangeTable(db, self._system)
             if db.one("PRAGMA schema_version") != self._schema or changes.relation_to(start) != "continues":

@@ -1,0 +1,38 @@
+"""Tells without a connection whether a database file is worth reading again.  A connection parses the whole schema."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+READ_SECONDS_MAX = 5.0  # between two reads of a file that looks unchanged
+
+
+class FileWatch:
+    """Serves one reader.  The times are those of a monotonic clock."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = str(path)
+        self._files = [self._path]
+        self._state: list[tuple[int, int, int]] = []
+        self._changed_at = self._read_at = 0.0
+
+    def may_have_changed(self, now: float) -> bool:
+        """A commit becomes visible some time after its last write, so reads go on at growing intervals."""
+        if (state := self._file_state()) != self._state:
+            self._state, self._changed_at = state, now
+        return now - self._read_at >= min(self._read_at - self._changed_at, READ_SECONDS_MAX)
+
+    def note_read(self, now: float) -> None:
+        """The log is beside the file that a link points to.  Finding that costs too much for every look."""
+        self._read_at, self._files = now, [self._path, os.path.realpath(self._path) + "-wal"]
+
+    def _file_state(self) -> list[tuple[int, int, int]]:
+        """Changes when the file or its write-ahead log is written or replaced.  It takes no lock."""
+        found = []
+        for name in self._files:
+            with suppress(OSError):
+                if (status := os.stat(name)).st_size:
+                    found.append((status.st_ino, status.st_size, status.st_mtime_ns))
+        return found
