@@ -190,6 +190,7 @@ def test_install(tmp_path, source):
     variables = environment(
         HOME=str(tmp_path), URL=f"file://localhost{tmp_path}/clone", CRDTSYNC_PURE="1", PYTHONPATH="", PIP_NO_INDEX="1",
         PIP_NO_BUILD_ISOLATION="0", PATH=f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+        CRDTSYNC_KERNELS="",
     )  # fmt: skip
     done = subprocess.run(
         ["bash", "-ec", "\n".join(lines)], cwd=tmp_path / "clone", env=variables, capture_output=True, text=True

@@ -18,6 +18,7 @@ from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.records.settled import Creation, Settled
 from crdtsync.hub.store.records.stored import is_settled, read_version
+from tests.archives import unpack
 from tests.hub.helpers import flow, ready, settle, system, until
 from tests.hub.stored_state import FILE
 from tests.hub.test_format import GOLDEN
@@ -32,7 +33,7 @@ def restore(systems, tmp_path):
 
     def restored(format):
         with tarfile.open(GOLDEN / f"hub-directory-v{format}.tar.xz") as archive:
-            archive.extractall(tmp_path / "node", filter="data")
+            unpack(archive, tmp_path / "node")
         nodes.append(crdtsync.open(tmp_path / "node"))
         store = state.State(nodes[0])
         assert store.rows.get(state.FORMAT_KEY) == format

@@ -26,6 +26,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.records.stored import is_settled
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
+from tests.archives import unpack
 from tests.hub import test_kills as kills
 from tests.hub.servers.postgres import execute
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite
@@ -89,7 +90,7 @@ def unpacked(version, folders):
         pytest.skip(f"this clone lacks the commit {commit}")
     folder = folders.mktemp("release")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(folder, filter="data")
+        unpack(files, folder)
     return folder
 
 

@@ -31,6 +31,7 @@ from crdtsync.storage.table import lmdb_copy
 from crdtsync.storage.table.kv import Changes, MemoryMap
 from crdtsync.storage.table.lmdb_copy import TableCopy
 from crdtsync.storage.table.lmdb_kv import LmdbMap
+from tests.archives import unpack
 from tests.storage.helpers import batch, check_invariants, open_store, set_register, state_of
 from tests.storage.test_full_disk import small_disk  # noqa: F401
 from tests.system.integration.waiting import until
@@ -350,7 +351,7 @@ def test_a_stopped_store(store: Store, file: Path, end: Callable[[Store], None])
 @pytest.mark.parametrize("name", ["storage-v1.4", "storage-v1.5"])
 def test_a_stopped_store_keeps_its_earlier_format(tmp_path: Path, name: str) -> None:
     with tarfile.open(GOLDEN / name / "store.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        unpack(archive, tmp_path)
     (marker,) = tmp_path.rglob("CRDTSYNC")
     text, figures = marker.read_text(), check(marker.parent).figures
     compact_directory(marker.parent)

@@ -10,6 +10,7 @@ import pytest
 
 from crdtsync.errors import TokenTooOld
 from crdtsync.storage.integrity.check import check
+from tests.archives import unpack
 from tests.storage.golden import GOLDEN, SETTINGS, describe, make
 from tests.storage.helpers import add, check_invariants, open_store
 from tests.storage.test_deletion_log import changed_heads
@@ -20,8 +21,7 @@ STORES = sorted(path for path in GOLDEN.parent.glob("storage-v*") if path.is_dir
 
 def unpacked(source: Path, target: Path) -> Path:
     with tarfile.open(source / "store.tar.gz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since 3.11.4
-        archive.extractall(target)
+        unpack(archive, target)
     return target / "store"
 
 

@@ -5,6 +5,7 @@ from contextlib import suppress
 import pytest
 
 from crdtsync.hub.stages.outbound.moves import Mover
+from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until
@@ -79,6 +80,29 @@ def test_a_new_child_waits_until_a_slow_swap_has_freed_its_parents_key(play, mon
 
     monkeypatch.setattr(Mover, "advance", slowly)
     play(STORIES["the keys are swapped"], WAYS[way])
+
+
+def test_a_child_that_is_carried_while_its_write_is_refused_is_sent_again(database, connect, monkeypatch, caplog):
+    source, target = database("sqlite", "main"), database("sqlite")
+    source.run(
+        "CREATE TABLE shelf (id text PRIMARY KEY)",
+        "CREATE TABLE slot (shelf text REFERENCES shelf ON UPDATE CASCADE, place int, name text, "
+        "PRIMARY KEY (shelf, place))",
+        "INSERT INTO shelf VALUES ('a')",
+    )
+    running, held = connect(source, target, options=WAYS["two ways"]), MovingParents.held
+    become_equal(source, target)
+
+    def move_the_parent_first(parents, flow, items):
+        if [item.write.key for item in items] == ["a/1"]:
+            source.run("UPDATE shelf SET id = 'b'")
+            until(lambda: running.node.get("slot:b/1") is not None)
+        return held(parents, flow, items)
+
+    monkeypatch.setattr(MovingParents, "held", move_the_parent_first)
+    source.run("INSERT INTO slot VALUES ('a', 1, 'top')")
+    until(lambda: target.run("SELECT * FROM slot") == [("b", 1, "top")] and not rows(running, state.DEAD_LETTERS), 60)
+    assert "verification repairs" not in caplog.text
 
 
 def test_binary_keys_are_swapped(play):

@@ -7,9 +7,7 @@ import threading
 from crdtsync.support.clock import Clock
 
 SHARE = 0.05  # of one core for all systems of a node together, and of each system's own time
-BURST_SECONDS = (
-    1.0  # of rest that short steps may owe.  Waking up for each step would cost more than the step
-)
+BURST_SECONDS = 1.0  # of rest that short steps may owe.  Waking up for each step would cost more than the step
 PAGE_PAUSE = 10.0  # s between the pages of a system that has a quota: a twentieth of two requests a second
 
 

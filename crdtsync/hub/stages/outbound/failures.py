@@ -52,20 +52,21 @@ class Failures:
         return [letter["key"] for _, letter in letters if letter["flow"] == self._flow.name]
 
     def note(self, work: Work, item: Item, result: Result, attempts: int) -> None:
-        """Keep a record's dead letter in step with its last result."""
+        """Keep a record's dead letter in step with its last result.  The record may have got a new key meanwhile."""
+        key = item.renamed_to or item.write.key
         if result is WITHHELD:
-            self.remove(work, item.write.key)
+            self.remove(work, key)
         elif result.status == "rejected":
-            self._add(work, item, result, attempts)
+            self._add(work, key, item, result, attempts)
         elif result.status == "ok" and self.any:
-            self.remove(work, item.write.key)
+            self.remove(work, key)
 
     def remove(self, work: Work, key: str) -> None:
         work.late[state.DEAD_LETTERS + dead_letters.delivery_id(self._flow, key)] = None
 
-    def _add(self, work: Work, item: Item, result: Result, attempts: int) -> None:
+    def _add(self, work: Work, key: str, item: Item, result: Result, attempts: int) -> None:
         flow, write, reason = self._flow, item.write, self.scrub(result.reason, item)
-        letter = dead_letters.delivery(work.clock.time(), flow, write.key, key=write.key, correlation=write.correlation)
+        letter = dead_letters.delivery(work.clock.time(), flow, key, key=key, correlation=write.correlation)
         id, payload = letter["id"], None if write.deleted else item.values
         curable = result.curable and self._keeps_trying
         if curable:
@@ -74,7 +75,7 @@ class Failures:
             known = work.get(state.DEAD_LETTERS + id)
             if known is not None and (known["reason"], known["payload"]) == (reason, payload):
                 return
-        log.warning("%s: %s:%s is dead letter %s: %s", flow.name, flow.entity, write.key, id, reason)
+        log.warning("%s: %s:%s is dead letter %s: %s", flow.name, flow.entity, key, id, reason)
         self.any = True
         letter |= {"reason": reason, "attempts": attempts or 1, "payload": payload, "curable": curable}
         work.early[state.DEAD_LETTERS + id] = letter
@@ -82,7 +83,9 @@ class Failures:
     def scrub(self, message: str, *items: Item) -> str:
         """A system's message without secrets, and without the personal data of the items, which it may quote."""
         if self._flow.pii and self._fields.personal:
-            records = load_published(self._store, self._flow.entity, [item.write.key for item in items])
+            records = load_published(
+                self._store, self._flow.entity, [item.renamed_to or item.write.key for item in items]
+            )
             for item, record in zip(items, records, strict=True):
                 for values in (item.values, record.values):
                     for text in _personal_texts(self._fields, values):
