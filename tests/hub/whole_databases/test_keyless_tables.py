@@ -215,6 +215,19 @@ def test_a_row_with_a_date_bc_is_found(databases, connect, first, second, option
     has(target, "SELECT day::text FROM log", [])
 
 
+@cases("mariadb mariadb one way")
+def test_a_row_with_a_uuid_and_addresses_is_deleted(databases, connect, first, second, options):  # noqa: F811
+    source, target = databases
+    source.run(
+        "CREATE TABLE log (id uuid, old inet4, new inet6)",
+        "INSERT INTO log VALUES ('5d1745d1-745d-4745-9174-5d1745d1745c', '192.0.2.1', '2001:db8::1')",
+    )
+    connect(source, target, options=options)
+    has(target, "SELECT old FROM log", [("192.0.2.1",)])
+    source.run("DELETE FROM log")
+    has(target, "SELECT old FROM log", [])
+
+
 @cases(quick=["sqlite sqlite two ways"])
 def test_a_row_that_the_target_would_change_is_refused(databases, connect, first, second, options):  # noqa: F811
     source, target = databases

@@ -184,7 +184,10 @@ class MySQLRows(SqlRows[Relation]):
         return f"_{column.charset} X'{value.hex()}'" if column.charset else f"X'{value.hex()}'"
 
     def has_value(self, table: Relation, name: str, value: Any) -> str:
-        return f"CAST({self.selection(table, name)} AS BINARY) = X'{value.hex()}'"
+        selected = self.selection(table, name)
+        if table.columns[name].type in ("uuid", "inet4", "inet6"):  # a query shows text, but their bytes are packed
+            selected = f"CAST({selected} AS CHAR)"
+        return f"CAST({selected} AS BINARY) = X'{value.hex()}'"
 
     def has_default(self, table: Relation, name: str) -> str:
         """MariaDB prints a default as SQL.  MySQL prints a constant bare, and marks the others."""
