@@ -60,7 +60,7 @@ def is_stored_form(found: Any, written: Any) -> bool:
         return found.rstrip(" ") == written.rstrip(" ")
     try:
         if isinstance(found, datetime):
-            return bool(abs(TYPES["datetime"](found) - TYPES["datetime"](written)) <= timedelta(seconds=1))
+            return bool(abs(TYPES["datetime"](found) - TYPES["datetime"](written)) <= _precision_of(found))
         if isinstance(found, date):
             return bool(found == TYPES["datetime"](written).date())
         if isinstance(found, int | float | Decimal) and not isinstance(found, bool) and written is not None:
@@ -71,6 +71,12 @@ def is_stored_form(found: Any, written: Any) -> bool:
     except (ValueError, TypeError, ArithmeticError):
         return False
     return False
+
+
+def _precision_of(moment: datetime) -> timedelta:
+    """Return the coarsest unit, of a second at most, to which a time can have been rounded."""
+    units = (10**digits for digits in range(6, -1, -1))
+    return timedelta(microseconds=next(unit for unit in units if moment.microsecond % unit == 0))
 
 
 def is_stamp(found: Any, written: Any, changed_at: float, now: float) -> bool:
