@@ -95,7 +95,7 @@ def test_the_default_of_a_column_that_the_hub_has_not_seen_replaces_no_value(dat
     source, target, running = filled(database, connect, ("sqlite", kind), ["--two-way"])
     with monkeypatch.context() as patch:
         looks = []
-        patch.setattr(TableKeeper, "_look_if_needed", lambda keeper, _: looks.append(keeper))
+        patch.setattr(TableKeeper, "_look", lambda keeper, _: looks.append(keeper))
         until(lambda: len(set(looks)) == 2)
         for each in (source, target):
             each.run("ALTER TABLE item ADD size int DEFAULT 7")

@@ -88,7 +88,6 @@ class TableKeeper:
         lane = "" if any(flow.schema == "whole" for flow in flows) else f"care/{system}"  # an index is one step
         self.worker = InterruptingWorker(context, f"tables/{system}", self._run, system, lane=lane)
         self.has_begun = False
-        self._looked_at_version = ""
         self._model_systems: dict[str, Connector] = {}
         self._missing_since: dict[str, float] = {}  # by flow
         self._copiers: dict[str, Copier] = {}  # by the model's system, once a table is copied exactly
@@ -110,7 +109,7 @@ class TableKeeper:
                 now = self._glance(catalogue) if self.has_begun else None
                 rest = REST_FACTOR * (clock.monotonic() - started)
                 if now != seen or started >= look_at or any(each.is_retry_due for each in self._copiers.values()):
-                    self._look_if_needed(catalogue)
+                    self._look(catalogue)
                     self._begin()
                     seen, spent = now, clock.monotonic() - started
                     look_at, rest = clock.monotonic() + self._pause(spent, now), BUSY_REST_FACTOR * spent
@@ -166,13 +165,6 @@ class TableKeeper:
             catalogue.schema_version(),
             *(each.catalogue().schema_version() for each in self._model_systems.values()),
         ]
-
-    def _look_if_needed(self, catalogue: Catalogue) -> None:
-        """Without a model to follow, only a change of the system's own schema can give the keeper work."""
-        version = "" if any(flow.table_like for flow in self._flows) else catalogue.schema_version()
-        if not version or version != self._looked_at_version:
-            self._look(catalogue)
-            self._looked_at_version = version
 
     def _look(self, catalogue: Catalogue) -> None:
         if not self.has_begun:
