@@ -283,7 +283,8 @@ The command's text and the console show the wait.
 
 ## Phases
 
-A flow is in the first phase that applies. Pausing it, or stopping the hub, changes its `state` and not its phase.
+A flow is in the first phase that applies.
+While it is paused or the hub is stopped, only its stored progress counts, so it may not show as `preparing`.
 """
 
 WAITS_INTRO = """\

@@ -85,7 +85,7 @@ TABLES = _define(
     "tables", "The hub is checking or creating the tables of {subject}.", Awaited.SYSTEM, HOUR, Phase.PREPARING
 )
 PARTITIONS = _define(
-    "partitions", "Not every partition takes the stream of {subject} yet.", Awaited.HUB, 15 * MINUTE, Phase.PREPARING
+    "partitions", "Not every partition takes the stream of {subject} yet.", Awaited.HUB, None, Phase.PREPARING
 )
 
 # -- before a flow writes
@@ -98,9 +98,9 @@ FORMAT = _define(
 )
 WITNESS = _define(
     "witness",
-    "The hub has not reached {subject} since its start, so its records may be out of date.",
+    "The hub has not reached {subject} since its start. Its records may be outdated, so writes wait a minute.",
     Awaited.SYSTEM,
-    15 * MINUTE,
+    None,
 )
 RESTORE = _define(
     "restore",
@@ -121,7 +121,10 @@ PREVIEW = _define(
 STREAM = _define("stream", "The stream of {subject} has not started yet.", Awaited.SYSTEM, 15 * MINUTE, Phase.PREPARING)
 BACKFILL = _define("backfill", "The backfill of {subject} is not complete.", Awaited.COPY, HOUR)
 FAILING_LOG = _define(
-    "failing_log", "The stream of {subject} fails, and its log may have a gap.", Awaited.SYSTEM, 15 * MINUTE
+    "failing_log",
+    "The stream of {subject} fails, and its log may have a gap. Writes wait up to a minute.",
+    Awaited.SYSTEM,
+    None,
 )
 LOG = _define(
     "log",

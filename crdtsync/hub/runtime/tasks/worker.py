@@ -83,7 +83,10 @@ class WorkerContext:
         self.checks: tuple[Check, ...] = ()  # its workers start their jobs only while none of these gives a reason
 
     def requiring(self, check: Check) -> WorkerContext:
-        """Return a context whose workers also wait for this check.  Set `changed` when the check's answer changes."""
+        """Return a context whose workers also wait for this check.  Set `changed` when the check's answer changes.
+
+        It does not follow a later `configure`, after which all workers are built again.
+        """
         context = copy.copy(self)
         context.checks = (*self.checks, check)
         return context

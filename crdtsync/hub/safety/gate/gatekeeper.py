@@ -56,7 +56,10 @@ class Gatekeeper:
                     return
             worker.succeeded()
             worker.disconnect()
-            yield from [WAKE] if reviews or self._previews else worker.rest()
+            if reviews or self._previews:
+                yield WAKE
+            else:
+                yield from worker.rest()
 
     def _go_on(self, _asked_system: bool) -> None:
         if self.worker.stopping:

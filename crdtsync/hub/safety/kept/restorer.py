@@ -51,7 +51,10 @@ class Restorer:
             worker.disconnect()
             self._waiting_since, self._put_off = {}, set()
         worker.succeeded()
-        yield from [BUSY_SECONDS] if waiting else self._await_jobs(worker)
+        if waiting:
+            yield BUSY_SECONDS
+        else:
+            yield from self._await_jobs(worker)
 
     def _await_jobs(self, worker: Worker) -> Steps[None]:
         store = self._store

@@ -55,7 +55,10 @@ class InboxReader:
                     took = worker.clock.monotonic() - started
                     if took > BURST_PROBE / 4 and backpressure.receiving_cpu > receiving:
                         yield from yield_to_receiver(backpressure, worker, min(BURST_PAUSE * took, BURST_PAUSE_MAX))
-                yield from [0] if entries else worker.rest(arrived)
+                if entries:
+                    yield 0
+                else:
+                    yield from worker.rest(arrived)
 
     def _take(self, worker: Worker, entries: list[dict[str, Any]]) -> None:
         """Apply the inbox's entries, consecutive webhooks as one page."""

@@ -112,7 +112,7 @@ class PageReader:
                 self.unstarted.discard(method)
                 if method == "stream" and not self._pipeline.layouts.standing.alone:
                     yield from self._await_standby(worker, page)
-                if not page.unfinished and _has_been_paused(worker, page):
+                if not page.unfinished and _check_for_pause(worker, page):
                     return False
                 if page.events:
                     yield from worker.yield_to_critical()
@@ -220,7 +220,7 @@ class PageReader:
         worker.context.progress.streams.advance(self._system, self.read_until)
 
 
-def _has_been_paused(worker: Worker, page: Page) -> bool:
+def _check_for_pause(worker: Worker, page: Page) -> bool:
     """An idle stream yields several empty pages a second.  After those, it asks the store only if it was woken."""
     if not (page.events or worker.woken.is_set):
         return False

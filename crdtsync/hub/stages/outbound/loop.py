@@ -40,7 +40,7 @@ class DeliveryLoop:
         self._review_seconds = refresh_seconds(worker.context.config)
         self._idle_review_seconds = idle_refresh_seconds(worker.context.config)
         self._news, self._news_at = Signal(), 0.0
-        self._next_review = self._next_batch = 0.0
+        self._reviewed_at = self._next_review = self._next_batch = 0.0
         self.active: list[Delivery] = []  # the flows that may write, as of the last review.  They are open
         self._candidates: Sequence[Delivery] = ()
         self.turn_began = 0.0
@@ -65,7 +65,10 @@ class DeliveryLoop:
                     is_busy = yield from self.turn(flows)
                     if self._worker.state == "paused":
                         return
-                    yield from [0] if is_busy else self._rest()
+                    if is_busy:
+                        yield 0
+                    else:
+                        yield from self._rest()
         finally:
             for delivery in self.active:
                 delivery.close()
@@ -95,7 +98,10 @@ class DeliveryLoop:
         with_news = [each for each in self.active if each.news.is_set or each.is_unfinished]
         if with_news:
             self._news_at = self._clock.monotonic()
-            self._next_review = min(self._next_review, self._news_at + self._review_seconds)
+            # Reviews get rare in a quiet hub, and the order of writes relies on what the last one has found.
+            self._next_review = min(self._next_review, self._reviewed_at + self._review_seconds)
+            if self._news_at >= self._next_review:
+                return []
         flows = self._batches.taking_part(self.active, with_news)
         if not any(each.reason_to_wait() for each in flows):
             return flows
@@ -124,7 +130,7 @@ class DeliveryLoop:
             if each not in opened:
                 each.open(self._news)
         is_waiting = bool(held.keys() - paused) or not all(each.first_copy.is_done for each in active)
-        now = self._clock.monotonic()
+        now = self._reviewed_at = self._clock.monotonic()
         if is_waiting or any(each.news.is_set or each.is_new or each.is_unfinished for each in active):
             self._news_at = now
         self._next_review = now + (self._seconds_to_review(now, is_waiting=is_waiting) if all(surveys) else 0)
