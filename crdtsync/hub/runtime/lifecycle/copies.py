@@ -8,6 +8,7 @@ from crdtsync.hub.store.state import State
 
 COPIED = state.ROOT + "copied/"  # + flow: its fingerprint, once it has delivered what its sources had at first
 BEGUN = ""  # in its place until then
+COMPUTED = state.ROOT + "computed/"  # + derived entity: true, once its query has been computed for all records
 
 
 def is_read(store: State, flow: str, fingerprint: str) -> bool:
@@ -23,6 +24,11 @@ def was_ever_read(store: State, flow: str) -> bool:
 def _last_read_as(store: State, flow: str) -> str | None:
     fingerprint: str | None = store.rows.get(state.BACKFILLS + flow, {}).get("complete")
     return fingerprint
+
+
+def was_computed(store: State, entity: str) -> bool:
+    """Whether the derived entity has ever had all its records."""
+    return bool(store.rows.get(COMPUTED + entity))
 
 
 def has_had_first_copy(store: State, flow: Flow) -> bool:

@@ -8,6 +8,7 @@ from typing import Any
 
 from crdtsync.errors import QueryError
 from crdtsync.hub.config.derived import fingerprint
+from crdtsync.hub.runtime.lifecycle.copies import COMPUTED, was_computed
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
@@ -119,6 +120,8 @@ class Deriver:
                     self._store_query(derivation)
                 if erasures and not derivation.problems:
                     self._note_recomputed(erasures)
+                if not was_computed(self._pipeline.state, self._entity):
+                    self._pipeline.state.rows.put(COMPUTED + self._entity, True)
                 self._current_at = derivation.read_at
                 self._worker.context.progress.derived.advance(self._entity, self._current_at)
                 is_busy = self._verification.advance(derivation)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.runtime.lifecycle.copies import BEGUN, COPIED, is_read
+from crdtsync.hub.runtime.lifecycle.copies import BEGUN, COPIED, is_read, was_computed
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
 
@@ -27,6 +27,8 @@ class FirstCopy:
         self.has_ever_ended = stored != BEGUN  # as the flow is now, or as it was before
         self._unread = [] if self.is_done else [source for source in sources if _is_scanned(config, source.flow)]
         self._has_backfills = bool(self._unread)
+        # A run that ended before the query's first result would deliver nothing until the next one.
+        self._awaits_query = bool(route.flow.schedule and config.entities[route.flow.entity].sql) and not self.is_done
         self._read_at = 0.0  # when the last of those backfills was seen to be complete
 
     @property
@@ -38,7 +40,8 @@ class FirstCopy:
         """Whether the hub has all the records that the entity's sources had."""
         if not self._read_at:
             self._unread = [source for source in self._unread if not is_backfilled(self._store, source)]
-            self._read_at = 0 if self._unread else self._store.clock.time()
+            self._awaits_query = self._awaits_query and not was_computed(self._store, self._route.flow.entity)
+            self._read_at = 0 if self._unread or self._awaits_query else self._store.clock.time()
         return bool(self._read_at)
 
     def note(self, delivered_until: float) -> None:
