@@ -22,8 +22,10 @@ from tests.lengths import cases
 
 pytest.register_assert_rewrite("crdtsync.testing.connectors")
 
-# No Hypothesis deadlines, because test machines are often under other load.
-hypothesis.settings.register_profile("crdtsync", deadline=None, max_examples=cases(100))
+# No time limits in Hypothesis, because test machines are often under other load.
+hypothesis.settings.register_profile(
+    "crdtsync", deadline=None, max_examples=cases(100), suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
 hypothesis.settings.load_profile("crdtsync")
 
 # Hypothesis draws constants from the source of every imported module, and each process would parse a thousand for that.

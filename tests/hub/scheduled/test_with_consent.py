@@ -97,7 +97,7 @@ def test_a_withdrawal_leaves_a_lake_with_the_next_run_and_an_erasure_at_once(lak
     assert lake.crm.rows("sales", "country", "total") == [("DE", 2), ("US", 3)]
 
     lake.change("UPDATE customer SET note = 'again'")
-    assert lake.forget("3") == ["erased"]
+    assert lake.forget("3") == ["erased", actions.PURGE_WAITS]  # the latter is about `sales`
     assert lake.crm.mentions("customer", "c3@") == []
     lake.change(
         "DELETE FROM line WHERE id = 300", "DELETE FROM invoice WHERE id = 30", "DELETE FROM customer WHERE id = 3"
