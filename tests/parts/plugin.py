@@ -47,13 +47,14 @@ class Stopwatch:
     """Runs beside the tests, and adds a test's id and processor time to the report of its teardown."""
 
     def pytest_runtest_logstart(self):
-        self._began = processor_seconds()
+        self._began, self._queued_before = processor_seconds(), queued_seconds()
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item, call):
         report = yield
         if call.when == "teardown":
             report.test, report.processor = id_of(item), max(processor_seconds() - self._began, 0)
+            report.queued = queued_seconds() - self._queued_before
         return report
 
 
@@ -66,13 +67,20 @@ class Recorder:
     def pytest_runtest_logreport(self, report):
         elapsed = self._elapsed.pop(report.nodeid, 0) + report.duration
         if report.when == "teardown":
-            self._durations.append(durations.Duration(report.test, report.processor, elapsed))
+            self._durations.append(durations.Duration(report.test, report.processor, max(elapsed - report.queued, 0)))
         else:
             self._elapsed[report.nodeid] = elapsed
 
     def pytest_sessionfinish(self, exitstatus):
         if exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):  # otherwise the run is incomplete
             durations.store(self._path, self._durations)
+
+
+def queued_seconds():
+    """Return for how long this thread has waited for a processor.  That is no cost of its test."""
+    with suppress(FileNotFoundError):
+        return int(Path("/proc/thread-self/schedstat").read_text().split()[1]) / 1e9
+    return 0
 
 
 def processor_seconds(process="self"):
