@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 import pytest
 
+from crdtsync import hub
+
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "crdtsync"
 GENERATED = PACKAGE / "transport" / "pb"
@@ -269,9 +271,12 @@ def hub_imports() -> dict[str, set[str]]:
     `hub/__init__.py` is left out, since it only lists the public names, which it loads on first use.
     """
     paths = {dotted(path): path for path in modules() if dotted(path).startswith("hub.")}
+    public = {f"hub.{name}": module for module, names in hub._MODULES.items() for name in names}
 
     def module_of(name: str) -> str:
         """A name in a package that is no module comes from that package's `__init__.py`."""
+        if name in public:
+            return public[name]
         package = name.rpartition(".")[0]
         return (package if name not in paths and package in paths else name).removeprefix("hub.")
 
@@ -287,7 +292,7 @@ def hub_imports() -> dict[str, set[str]]:
 def hub_layer(name: str) -> int:
     entries = [(entry, number) for number, layer in enumerate(HUB_LAYERS) for entry in layer.split()]
     places = [(len(entry), number) for entry, number in entries if covered(name, {entry})]
-    assert places, f"crdtsync.hub.{name} needs a place in HUB_LAYERS. Import a public name from its own module."
+    assert places, f"crdtsync.hub.{name} needs a place in HUB_LAYERS."
     return max(places)[1]
 
 

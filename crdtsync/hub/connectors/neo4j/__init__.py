@@ -24,14 +24,25 @@ from functools import cached_property
 from typing import Any, ClassVar
 from urllib.parse import urlsplit
 
-from crdtsync.hub.capabilities import CanIdentify, CanLookUp, CanScan, CanWrite
-from crdtsync.hub.connector import Connector, Page, Problem, Result, Write
+from crdtsync.hub import (
+    CanIdentify,
+    CanLookUp,
+    CanScan,
+    CanWrite,
+    CascadedRows,
+    Connector,
+    Flow,
+    Identity,
+    Mark,
+    Page,
+    Problem,
+    Result,
+    WholeRow,
+    Write,
+)
 from crdtsync.hub.connectors.neo4j import cypher, model, scanning, whole_rows, writer
 from crdtsync.hub.connectors.neo4j.server import Denied, Server, Statement
 from crdtsync.hub.connectors.neo4j.settings import Neo4jOptions, Neo4jSettings
-from crdtsync.hub.kit.identities import Identity, Mark
-from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
-from crdtsync.hub.spec import Flow
 
 DEFAULT_PORT = 7687
 

@@ -7,8 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from crdtsync.hub.connector import Problem
-from crdtsync.hub.spec import Flow
+from crdtsync.hub import Flow, Problem
 
 KEY = "_key"  # the property by which the hub finds a node: its record's key
 REFERS = "_ref_"  # + a reference: the key that it names, by which a parent that comes later finds its children

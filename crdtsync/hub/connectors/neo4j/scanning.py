@@ -9,11 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from crdtsync.hub.connector import Event, Page
+from crdtsync.hub import Event, Flow, Page
 from crdtsync.hub.connectors.neo4j import cypher, values
 from crdtsync.hub.connectors.neo4j.model import KEY, REFERS, Kind
 from crdtsync.hub.connectors.neo4j.server import Server
-from crdtsync.hub.spec import Flow
 
 PAGE_MIN, PAGE_MAX = 8, 1000  # nodes
 PAGE_BYTES = 8 << 20

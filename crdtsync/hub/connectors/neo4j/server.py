@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import neo4j
 from neo4j.exceptions import DriverError, Neo4jError
 
-from crdtsync.hub.connector import Unavailable
+from crdtsync.hub import Unavailable
 from crdtsync.hub.connectors.neo4j.settings import Neo4jSettings
 
 Rows = list[list[Any]]

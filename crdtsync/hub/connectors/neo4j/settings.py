@@ -9,8 +9,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta
 
-from crdtsync.hub.kit.units import Seconds
-from crdtsync.hub.spec import Table
+from crdtsync.hub import Seconds, Table
 
 SCHEMES = [protocol + security for protocol in ("neo4j", "bolt") for security in ("", "+s", "+ssc")]
 

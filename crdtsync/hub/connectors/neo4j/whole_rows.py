@@ -12,11 +12,10 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Any, TypedDict
 
-from crdtsync.hub.connector import Result, Write
+from crdtsync.hub import CascadedRows, Result, WholeRow, Write
 from crdtsync.hub.connectors.neo4j import cypher, scanning, values, writer
 from crdtsync.hub.connectors.neo4j.model import KEY, Graph, Kind, is_name
 from crdtsync.hub.connectors.neo4j.server import Refused, Server, Statement
-from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 
 TABLE = "relationships"
 PAGE = 500

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from crdtsync.hub.connector import Result, Write
+from crdtsync.hub import Result, Write
 from crdtsync.hub.connectors.neo4j import cypher, values
 from crdtsync.hub.connectors.neo4j.model import KEY, MANY, REFERS, Graph, Kind
 from crdtsync.hub.connectors.neo4j.server import Refused, Server, Statement
