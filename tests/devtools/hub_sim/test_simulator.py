@@ -19,8 +19,9 @@ from crdtsync.devtools.hub_sim.shrink import shrink
 from crdtsync.devtools.sim.campaign import FAULT
 from crdtsync.devtools.sim.shrink import kind_of
 from crdtsync.hub.stages.inbound.source import Source
+from tests.lengths import long_cases
 
-PLANS, ORDERS, PLANS_IN_A_TEST = 300, 3, 5
+PLANS, ORDERS, PLANS_IN_A_TEST = long_cases(300, at_least=100), 3, 5
 SEEDS = 1000  # among which the plans for a bug are sought
 TRIES = 40  # of those plans
 

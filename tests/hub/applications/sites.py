@@ -99,9 +99,9 @@ class Databases(ExitStack):
         kept = installed(application) / f"migrated-{digest}.sql"
         if kept.exists():
             return self.restore(name, kept.read_bytes())
-        database = self.migrate(name, application)
+        dump = self.dump(self.migrate(f"{name}_fresh", application))
         if os.access(kept.parent, os.W_OK):
             unfinished = kept.with_suffix(f".{os.getpid()}")
-            unfinished.write_bytes(self.dump(database))
+            unfinished.write_bytes(dump)
             unfinished.replace(kept)
-        return database
+        return self.restore(name, dump)  # which spells some checks differently, as in the later runs

@@ -163,8 +163,9 @@ def test_corrupt_files_are_detected_and_repaired(
     baseline: Baseline, state: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     outcomes: Counter[str] = Counter()
-    count = long_cases(500, at_least=10)
-    for number in range(count):
+    for number in range(500):
+        if number >= long_cases(500, at_least=10) and outcomes["refused"] + outcomes["unsalvageable"]:
+            break  # a short run goes on until it has met one of these, which are rare
         rng = random.Random(100_000_000 + number)
         store = tmp_path / "store"
         shutil.copytree(baseline.stores[state], store)
@@ -176,5 +177,6 @@ def test_corrupt_files_are_detected_and_repaired(
             raise
         shutil.rmtree(store)
     with capsys.disabled():
-        print(f"\n{state}: {count} stores corrupted:", ", ".join(f"{n} {what}" for what, n in sorted(outcomes.items())))
+        counts = ", ".join(f"{n} {what}" for what, n in sorted(outcomes.items()))
+        print(f"\n{state}: {outcomes.total()} stores corrupted: {counts}")
     assert outcomes["refused"] + outcomes["unsalvageable"], "no corruption was severe enough to prevent opening"
