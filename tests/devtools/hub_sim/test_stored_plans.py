@@ -29,6 +29,20 @@ def test_a_deleted_row_that_a_restore_brings_back_stays_deleted(seed):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("order", range(3))
+@pytest.mark.parametrize("name", ["move-is-lost-in-a-restore", "move-waits-in-a-conflict"])
+def test_a_parents_deletion_waits_for_the_move_of_its_child(name, order):
+    assert_passes(replace(load(name), order=order))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", range(3))
+def test_a_row_that_the_hubs_update_has_inserted_again_loses_to_another_deletion(order):
+    """A failover has taken the log of that update."""
+    assert_passes(replace(load("row-returns-in-a-gap"), order=order))
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("order", range(2))
 def test_a_restored_hub_that_is_killed_at_once_loses_no_edit(order):
     """Its heartbeat from before the kill dates the edits of its lost time after one that a log still has."""

@@ -102,7 +102,7 @@ class SourcePass(Pass):
             elif _has_later_state(each, suspects.asked) and not _has_unheard_field(each):
                 continue
             elif not self._is_missed(each):
-                undelivered += [] if may_be_under_way(each, suspects.delivered_until) else [each]
+                undelivered += [each] if self._is_undelivered(each, suspects) else []
             elif self._side.leaves_out(each.event):
                 self._outside[each.key] = each
                 self._outside_rows[each.key] += 1
@@ -112,6 +112,12 @@ class SourcePass(Pass):
         if len(self._missed) > DEFERRED_MAX:
             self._take(self._missed)
             self._missed = []
+
+    def _is_undelivered(self, mismatch: Mismatch, suspects: _Suspects) -> bool:
+        """A write from before the read that the row lacks was lost in the gap, even if later changes are under way."""
+        link = mismatch.link
+        is_lost = self._job.gap is not None and bool(link.pending) and link.synced < suspects.asked
+        return is_lost or not may_be_under_way(mismatch, suspects.delivered_until)
 
     def _compare_again(self, mismatches: list[Mismatch]) -> list[Mismatch]:
         """A record that was renamed meanwhile is left to the next pass."""

@@ -136,10 +136,15 @@ def backdate_forgotten_creation(link: Link, record: Record) -> None:
 
 
 def backdate_missed_creation(link: Link, gap: OpenGap) -> None:
-    """An update has shown a restored hub the row before verification could.  Its insert was in the lost time."""
+    """An update has shown the row before verification could.  Its insert was in the lost time, and gets its start.
+
+    So the return of a deleted row, which may be the hub's own doing, loses to a deletion that another system has made.
+    """
     existence = link.edits[EXISTS]
-    if existence.value and existence.old is None:
+    if existence.value and existence.old is None and gap.state_time:
         existence.time = min(existence.time, gap.state_time)
+    elif existence.value and existence.old is False and gap.hides_edits and not gap.is_log_whole:
+        existence.time = min(existence.time, existence.after + TICK)
 
 
 def backdate_forgotten_insert(route: Route, link: Link, record: Record, names: list[str]) -> None:

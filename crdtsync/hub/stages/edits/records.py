@@ -289,7 +289,7 @@ class RecordReader:
         route, event = self._route, arrival.event
         if event.own and EXISTS in edited and route.two_way and not route.rules.history:
             echoes.backdate_forgotten_creation(link, record)
-        elif gap and gap.state_time and event.type == "update" and not event.previous and EXISTS in edited:
+        elif gap and event.type == "update" and not event.previous and EXISTS in edited:
             echoes.backdate_missed_creation(link, gap)
         if event.own and event.type == "insert" and self._has_coarse_rival and not link.written:
             echoes.backdate_forgotten_insert(route, link, record, edited)

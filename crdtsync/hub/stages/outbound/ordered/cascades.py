@@ -3,8 +3,8 @@
 A source has moved a row to another parent, and has deleted the old one.  Until the target has that move, its
 `ON DELETE CASCADE` would take the row and all below it, and a two-way flow would carry the loss back to the source.
 
-The move may be unwritten, because its flow is behind or the target has refused it.  Or a gap or a restore hides it
-from the hub until the child's table has been verified.
+The move may be unwritten, because its flow is behind, the target has refused it, or a conflict holds it.  Or a gap or a
+restore hides it from the hub until the child's table has been verified.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered.tables import Reference, Tables, texts_of
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import fields_of
 from crdtsync.hub.store.logs import verifications
 
@@ -48,7 +49,8 @@ class Cascades:
                 return {write.key: refusal for write in deletions}
             going = {write.key for write in deletions} if name == flow else set()
             results = parts[name].results if name in parts else {}
-            if unwritten := [key for key in _unwritten(child, results) if key not in going]:
+            waiting = [*_unwritten(child, results), *self._disputed(child, reference)]
+            if unwritten := [key for key in waiting if key not in going]:
                 held |= self._referred_to(flow, deletions, child, reference, unwritten)
         if deletions:
             held |= self._in_doubt(flow, deletions, parts)
@@ -59,6 +61,14 @@ class Cascades:
                 found |= self._referred_to(flow, deletions, self._deliveries[flow], reference, newly_held)
             held, newly_held = held | found, list(found)
         return held
+
+    def _disputed(self, child: Delivery, reference: Reference) -> Iterator[str]:
+        """The records whose reference is not written until a person has answered its conflict."""
+        flow = child.flow
+        for _, conflict in self._pipeline.state.rows.items(state.OPEN_CONFLICTS):
+            field = conflict.get("field")
+            if conflict["entity"] == flow.entity and flow.map.get(field, field) in reference.columns:
+                yield conflict["key"]
 
     def _in_doubt(self, flow: str, deletions: list[Write], parts: Parts) -> dict[str, Result]:
         """The deletions that would still reach rows, although the target may lack moves of those."""
@@ -107,7 +117,10 @@ class Cascades:
         parent, deleted = self._deliveries[flow], [write.key for write in deletions]
         for row in deletions if is_by_key else _known_rows(self._pipeline, parent, deleted):
             if (key := referrers.get(texts_of(row, reference.referenced))) is not None:
-                yield row.key, _refusal(f"{child.flow.entity}:{key}, which has a dead letter. Correct that first")
+                yield (
+                    row.key,
+                    _refusal(f"{child.flow.entity}:{key}, which has a dead letter or a conflict. Correct that first"),
+                )
 
 
 def _is_behind(child: Delivery, parent: Delivery, *, takes_part: bool) -> bool:

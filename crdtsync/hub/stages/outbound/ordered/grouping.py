@@ -162,12 +162,23 @@ class Grouping(Batches):
     def _forget_letters(self, delivery: Delivery, keys: list[str]) -> None:
         """Remove the dead letters of records that need no write any more.
 
-        One that awaits a rename keeps its letter.  So does a two-way record that another node may have yet to merge.
+        One that awaits a rename or an answer keeps its letter.  So does a two-way record that another node may have yet
+        to merge.
         """
         if delivery.route.two_way and not self._pipeline.merging:
             rows = self._rows.packed(state.merged_prefix(delivery.flow.entity), keys)
             keys = [key for key, row in zip(keys, rows, strict=True) if not read_published(row).exists]
         work = Work(self._pipeline.state)
+        keys = [key for key in keys if not _awaits_answer(work, delivery, key)]
         for key in Places(work, delivery.route).writable(keys)[0]:
             delivery.failures.remove(work, key)
         self._pipeline.committer.commit(work)
+
+
+def _awaits_answer(work: Work, delivery: Delivery, key: str) -> bool:
+    """Whether a conflict holds a value that was refused.  Without its letter, that value would never be sent again."""
+    if not delivery.route.two_way:
+        return False
+    record = work.record(delivery.flow.entity, key)
+    refused = work.link(record, delivery.route.link_prefix).refused
+    return any(record.merged.held_in(delivery.flow.link, name) for name in refused)
