@@ -18,7 +18,7 @@ pytestmark = pytest.mark.long
 
 ACCOUNTS = 30
 ALL = "SELECT id, balance FROM accounts ORDER BY id"
-SECONDS = 60
+SECONDS = 240
 
 
 def bank(database, kind="postgres", constraint=""):
