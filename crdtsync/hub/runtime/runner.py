@@ -431,7 +431,7 @@ class Hub:
             "roles": [*self._held, *self._released],
             "workers": {name: each for name, each in self.workers().items() if _is_reported(name, each)},
             "format": state.FORMAT_MAX,
-            "id_blocks": True,  # it can read them; see ids/blocks.py
+            "id_blocks": True,  # it can read them; see schema/ids/blocks.py
             "awaited": self._awaited,
         }
         self._heartbeat.write(beat | self._coordination.heartbeat(), is_alone=self._coordination.roles.alone)

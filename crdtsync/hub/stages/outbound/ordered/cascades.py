@@ -117,10 +117,8 @@ class Cascades:
         parent, deleted = self._deliveries[flow], [write.key for write in deletions]
         for row in deletions if is_by_key else _known_rows(self._pipeline, parent, deleted):
             if (key := referrers.get(texts_of(row, reference.referenced))) is not None:
-                yield (
-                    row.key,
-                    _refusal(f"{child.flow.entity}:{key}, which has a dead letter or a conflict. Correct that first"),
-                )
+                reached = f"{child.flow.entity}:{key}, which has a dead letter or a conflict. Correct that first"
+                yield row.key, _refusal(reached)
 
 
 def _is_behind(child: Delivery, parent: Delivery, *, takes_part: bool) -> bool:
