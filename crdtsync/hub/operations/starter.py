@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 from crdtsync.errors import FileThere
+from crdtsync.hub.config.editor import write_file
 
 TEXT = """\
 # A crdtsync hub file.  As it is, it keeps the products of two example SQLite databases in step, in both directions.
@@ -98,7 +99,7 @@ def write_starter(path: Path, *, force: bool = False) -> list[Path]:
     """
     refuse_to_replace(path, force=force)
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(TEXT, encoding="utf-8")
+    write_file(path, TEXT)
     missing = [path.with_name(name) for name in DATABASES if not path.with_name(name).exists()]
     for database in missing:
         with closing(sqlite3.connect(database)) as db:

@@ -1,0 +1,183 @@
+"""Edits a hub file in place.  Comments and all other keys stay, and a file that would not load is never written."""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import stat
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from crdtsync.errors import ConfigError
+from crdtsync.hub.config.file import load, parse
+from crdtsync.hub.config.toml_text import TomlText
+from crdtsync.hub.spec import HubConfig, Keys
+from crdtsync.support.portable import sync_directory, sync_file
+
+BYTE_ORDER_MARK = "\ufeff"
+
+
+class FileEditor:
+    """The changes to one hub file, which `save` writes.  Raises ConfigError if the file does not load as it is.
+
+    `config` is the file before any change, and `toml` its text, for changes that have no method here.
+    """
+
+    def __init__(self, path: Path, environment: Mapping[str, str] | None = None) -> None:
+        self.path, self.environment = path, dict(os.environ if environment is None else environment)
+        self.config = load(path, self.environment)
+        self._stored = path.read_bytes().decode()
+        assert self.config.written is not None
+        self.toml = TomlText(self.config.written.text)
+        self._before = str(self.toml)
+
+    @property
+    def has_changed(self) -> bool:
+        return str(self.toml) != self._before
+
+    def check(self) -> HubConfig:
+        """Return the file as it would be saved.  Raises ConfigError, which names the table that would be wrong."""
+        text = str(self.toml)
+        try:
+            return parse(text, self.path, self.environment)
+        except ConfigError as error:
+            found = re.match(rf"(?:{re.escape(str(self.path))}(?::(\d+))?: )?(.*)", error.message)
+            assert found is not None
+            above = "\n".join(text.split("\n")[: int(found[1] or 0)])
+            headers = re.findall(r"(?m)^\s*(\[.*\])", above)
+            place = f" In {headers[-1]}:" if headers else ""
+            message = f"{self.path} would not load after this change.{place} {found[2]}"
+            raise ConfigError(message, hint="The file is unchanged. Edit it by hand.", changed="") from None
+
+    def save(self) -> bool:
+        """Write the file if it has changed, and return whether it has.  Raises ConfigError and OSError."""
+        if not self.has_changed:
+            return False
+        self.check()
+        if self.path.read_bytes().decode() != self._stored:
+            raise ConfigError(f"{self.path} was edited meanwhile.", hint="Run the command again.", changed="")
+        self._before = text = str(self.toml)
+        text = text.replace("\n", "\r\n") if "\r\n" in self._stored else text
+        self._stored = BYTE_ORDER_MARK + text if self._stored.startswith(BYTE_ORDER_MARK) else text
+        write_file(self.path, self._stored)
+        return True
+
+    def remove_entity(self, name: str) -> None:
+        """Remove an entity, its flows and the references to it.  `new_tables` does not bring its tables back."""
+        for flow in self.config.flows_about(name):
+            self.note_known_tables(flow.system, [flow.resource])
+        self._remove_entity(name)
+
+    def _remove_entity(self, name: str) -> None:
+        self.toml.delete(("entities", name))
+        self._remove_from_flows("entity", name)
+        document = self.toml.read()
+        for index, flow in enumerate(document.get("flows", ())):
+            if name in flow.get("except", ()):
+                self._remove_name(("flows", index, "except"), flow["except"], name)
+        for entity, keys in document.get("entities", {}).items():
+            self._remove_references(("entities", entity, "foreign_keys"), keys.get("foreign_keys", {}), name)
+        for place, field in _fields(document):
+            if field.get("references") == name:
+                self.toml.delete((*place, "references"))
+
+    def _remove_references(self, place: Keys, foreign_keys: Mapping[str, Any], parent: str) -> None:
+        gone = [column for column, key in foreign_keys.items() if key in (parent, {"entity": parent})]
+        for keys in [place] if gone and len(gone) == len(foreign_keys) else [(*place, column) for column in gone]:
+            self.toml.delete(keys)
+        for column, key in foreign_keys.items():
+            for type_name, entity in key.get("entities", {}).items() if isinstance(key, dict) else ():
+                if entity == parent:
+                    self.toml.set((*place, column, "entities", type_name), False)
+
+    def remove_system(self, name: str) -> None:
+        """Remove a system, its flows and what names it.  Entities stay, except those of a section that needs it."""
+        self.toml.delete(("systems", name))
+        self._remove_from_flows("system", name)
+        document = self.toml.read()
+        for index, flow in enumerate(document.get("flows", ())):
+            if flow.get("table_like") == name:
+                self.toml.delete(("flows", index, "table_like"))
+                self.toml.delete(("flows", index, "schema"))
+        for place, field in _fields(document):
+            if name in field.get("order", ()) and not self._remove_name((*place, "order"), field["order"], name):
+                self.toml.set((*place, "merge"), "lww")
+        for section, spelled_out in self.config.spelled_out.items():
+            keys = document.get(section, {})
+            named = {key: keys[key] for key in ("system", "database") if name in as_list(keys.get(key, []))}
+            if not all(self._remove_name((section, key), names, name) for key, names in named.items()):
+                self.toml.delete((section,))
+                for entity in spelled_out["entities"]:
+                    self._remove_entity(entity)
+
+    def note_known_tables(self, system: str, tables: Sequence[str]) -> None:
+        """List tables in a system's `known_tables`, if it has that key.  They then follow only with an entity."""
+        for index, flow in enumerate(self.toml.read().get("flows", ())):
+            if flow["system"] == system and "known_tables" in flow:
+                listed = set(flow["known_tables"])
+                missing = [name for name in map(literal, tables) if name not in listed]
+                self.toml.extend(("flows", index, "known_tables"), missing)
+
+    def _remove_from_flows(self, key: str, name: str) -> None:
+        for index, flow in reversed(list(enumerate(self.toml.read().get("flows", ())))):
+            if name in as_list(flow[key]) and not self._remove_name(("flows", index, key), flow[key], name):
+                self.toml.delete(("flows", index))
+
+    def _remove_name(self, keys: Keys, names: str | list[str], name: str) -> bool:
+        """Take a name out of a key's value, and return whether others are left.  If not, the key goes too."""
+        if set(as_list(names)) == {name}:
+            self.toml.delete(keys)
+            return False
+        for index in reversed([index for index, each in enumerate(names) if each == name]):
+            self.toml.delete((*keys, index))
+        return True
+
+
+def _fields(document: Mapping[str, Any]) -> Iterator[tuple[Keys, dict[str, Any]]]:
+    """Yield the fields that are written as tables, each with its path."""
+    for entity, keys in document.get("entities", {}).items():
+        for name, field in keys.get("fields", {}).items():
+            if isinstance(field, dict):
+                yield ("entities", entity, "fields", name), field
+
+
+def as_list(names: str | list[str]) -> list[str]:
+    return [names] if isinstance(names, str) else names
+
+
+def literal(text: str) -> str:
+    """Return a text as a hub file has to spell it, so that the reader sees no variable in it."""
+    return re.sub(r"\$(?=\{\w+(:-[^}]*)?\})", "$$", text)
+
+
+def write_file(path: Path, text: str) -> None:
+    """Write a hub file.  One that exists is replaced in one step, and keeps its permissions, its owner and any symlink.
+
+    Raises OSError.
+    """
+    if not path.is_file():
+        path.write_bytes(text.encode())
+        return
+    target = path.resolve()
+    if not os.access(target, os.W_OK):  # the rename would not ask
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
+    before = target.stat()
+    descriptor, partial = tempfile.mkstemp(".partial", f"{target.name}.", target.parent)
+    try:
+        with open(descriptor, "wb") as file:
+            for owner, group in ((-1, before.st_gid), (before.st_uid, -1)):
+                with suppress(PermissionError):  # only root may give a file away
+                    os.fchown(descriptor, owner, group)
+            os.fchmod(descriptor, stat.S_IMODE(before.st_mode))
+            file.write(text.encode())
+            file.flush()
+            sync_file(descriptor)
+        os.replace(partial, target)
+    finally:
+        with suppress(FileNotFoundError):
+            os.unlink(partial)
+    sync_directory(target.parent)
