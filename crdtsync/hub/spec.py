@@ -30,6 +30,7 @@ LATER_KEYS = (
     *("existing", "explicit_deletes_share", "reload_wait", "schema"),
     *("create_table", "opening_count", "all_amounts"),
     *("purpose", "region"),  # the second of `[systems.NAME]`
+    "ids",  # of `[systems.NAME]`
 )
 
 Keys = tuple[str | int, ...]  # the path to a key of the file, such as ("flows", 2, "map")
@@ -372,6 +373,8 @@ class System(Table):
     region: str = ""  # for the entities' `regions`
     guard_triggers: bool | None = None  # the hub may alter a database's triggers.  False: it takes its guards out
     triggers: dict[str, Literal["guard", "run"]] = {}  # by `table.trigger`, in place of the hub's own judgement
+    # `ranges`: it counts in a range of its own also where an entity has local ids.  All such systems have equal ids
+    ids: Literal["", "ranges"] = ""
 
 
 class Group(Table):

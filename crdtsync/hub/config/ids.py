@@ -64,6 +64,12 @@ def counts_in_ranges(config: HubConfig, system: str) -> bool:
     return config.systems[system].type not in ("mysql", "sqlite")
 
 
+def ranged_tables(config: HubConfig, entity: str) -> list[Flow]:
+    """The entity's flows in the systems that have `ids = "ranges"`."""
+    flows = (flow for flow in config.flows_about(entity) if config.systems[flow.system].ids == "ranges")
+    return [flow for flow in flows if holds_rows(config, flow) and not flow.dry_run]
+
+
 def holds_rows(config: HubConfig, flow: Flow) -> bool:
     """Whether a flow is about a table with a row for each record.  A history or an outbox is not."""
     is_log = flow.deliver == "changes" or getattr(flow.options, "mode", "") in ("history", "outbox")
@@ -142,6 +148,7 @@ def listed_entities(key: LooseKey) -> list[str]:
 
 def problems(config: HubConfig) -> Findings:
     """(keys, message) for every mistake.  The flows have no other."""
+    yield from _ranged_systems(config)
     for entity in config.entities.values():
         yield from _foreign_keys(config, entity)
         yield from _typed_keys(config, entity)
@@ -153,6 +160,16 @@ def problems(config: HubConfig) -> Findings:
         if is_database(config, flow.system) and not flow.each:
             found = _flow(config, flow, by_table[flow.system, flow.resource])
             yield from ((("flows", index, key), message) for key, message in found)
+
+
+def _ranged_systems(config: HubConfig) -> Findings:
+    ranged = [system for system in config.systems.values() if system.ids == "ranges"]
+    for system in ranged:
+        keys = ("systems", system.name, "ids")
+        if not (is_database(config, system.name) and counts_in_ranges(config, system.name)):
+            yield keys, f"{system.name} cannot keep to a range of ids. Remove `ids`, which is for PostgreSQL."
+        elif set(system.nodes) != set(ranged[0].nodes):
+            yield keys, f"One node chooses the ids of {ranged[0].name} and {system.name}. Give them the same `nodes`."
 
 
 def field_names(config: HubConfig, entity: Entity) -> set[str] | None:
@@ -248,7 +265,8 @@ def _flow(config: HubConfig, flow: Flow, of_its_table: list[Flow]) -> Iterator[t
     entity = config.entities[flow.entity]
     if entity.ids == "ranges" and flow.inbound and not counts_in_ranges(config, flow.system):
         reason = f'{flow.system} counts on from its highest id, so it cannot keep to the range of ids = "ranges".'
-        yield "system", f'{reason} Give {entity.name} ids = "local", or remove `ids` if its keys are not generated.'
+        advice = f'Give {entity.name} ids = "local", or remove `ids` if its keys are not generated.'
+        yield "system", f'{reason} {advice} The PostgreSQL systems keep equal ids if each of them gets ids = "ranges".'
     references = {name: parent for name, parent in entity.foreign_keys.items() if is_local(config, parent)}
     if not holds_rows(config, flow):
         if flow.inbound and (entity.ids == "local" or references):

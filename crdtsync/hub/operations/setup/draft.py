@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from crdtsync.errors import ConfigError, FileThere
+from crdtsync.hub.config import load as load_file
 from crdtsync.hub.config import parse
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.ids import is_database
@@ -25,6 +26,7 @@ from crdtsync.hub.operations.setup.selection import select
 from crdtsync.hub.operations.setup.targets import target_of
 from crdtsync.hub.operations.setup.text import hub_text, systems_text
 from crdtsync.hub.operations.starter import refuse_to_replace
+from crdtsync.hub.schema.ids.pairs import PairTable
 from crdtsync.hub.spec import HubConfig
 
 
@@ -68,10 +70,10 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
         raise Rejected(" ".join([f"{source.name} has no table that the hub can follow.", *notes]))
     has_ranges = all(address.type == "postgres" for address in everything)
     subjects, targets = entities.subjects(usable, two_way=request.two_way, has_ranges=has_ranges), []
-    if request.two_way:
-        with _connector(source, path, request) as connector:
-            assert isinstance(connector, NumbersRows)
-            references.declare(subjects, connector.catalogue().tables(), connector.numbering())
+    passwords = {name: value for each in everything for name, value in each.environment.items()}
+    earlier = _earlier_file(path, passwords)
+    with _connector(source, path, request) as connector:
+        _keep_ids(subjects, connector, earlier, two_way=request.two_way)
     for address in everything[1:]:
         with _connector(address, path, request) as connector:
             targets.append(target_of(address, connector.catalogue().tables(), source, subjects))
@@ -82,8 +84,8 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     subjects = [subject for subject in subjects if subject.name in placed or not subject.is_one_way]
     entities.link(subjects)
     written = everything if request.two_way else [each for each in everything[1:] if not each.is_lake]
-    systems = systems_text(everything, insecure=request.insecure, written=written)
-    passwords = {name: value for each in everything for name, value in each.environment.items()}
+    ranged = entities.ranged_systems(everything, earlier, two_way=request.two_way)
+    systems = systems_text(everything, insecure=request.insecure, written=written, ranged=ranged)
 
     def text() -> str:
         return hub_text(systems, source, selection, subjects, targets, two_way=request.two_way)
@@ -104,6 +106,25 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     notes += about_rows
     notes += [GUARDS.format(", ".join(each.name for each in written))] if written else []
     return Outcome(notes, passwords)
+
+
+def _earlier_file(path: Path, passwords: Mapping[str, str]) -> HubConfig | None:
+    """None if there is none, or it has a mistake."""
+    with suppress(ConfigError):
+        return load_file(path, {**os.environ, **passwords})
+    return None
+
+
+def _keep_ids(
+    subjects: Sequence[entities.Subject], source: Connector, earlier: HubConfig | None, *, two_way: bool
+) -> None:
+    """Keep the local ids that tables have had, and find the references that local ids need."""
+    assert isinstance(source, NumbersRows)
+    name, db = source.system.name, source.numbering()
+    paired = PairTable(db, name, takes_blocks=lambda: False).resources()
+    entities.keep_local_ids(subjects, name, earlier, paired)
+    if two_way or any(subject.has_local_ids for subject in subjects):
+        references.declare(subjects, source.catalogue().tables(), db)
 
 
 def add_shop(config: HubConfig, request: Request) -> Outcome:

@@ -1,13 +1,14 @@
-"""Makes an entity of each table of the source."""
+"""Makes an entity of each table of the source, and chooses how its ids are kept."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, field
 
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
+from crdtsync.hub.operations.setup.addresses import Address
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, plain_name
-from crdtsync.hub.spec import Ids, LooseKey
+from crdtsync.hub.spec import Entity, HubConfig, Ids, LooseKey
 
 
 @dataclass
@@ -59,6 +60,39 @@ def subjects(tables: Sequence[TableDefinition], *, two_way: bool, has_ranges: bo
             subject.ids = "local"
     link(list(found.values()))
     return list(found.values())
+
+
+def keep_local_ids(subjects: Sequence[Subject], source: str, earlier: HubConfig | None, paired: Container[str]) -> None:
+    """A table that has had local ids keeps them and its references, whatever the direction and the systems are now.
+
+    `earlier` is the file that is being replaced.  `paired` are the tables whose ids a hub has recorded in the source.
+    """
+    before = {flow.resource: earlier.entities[flow.entity] for flow in earlier.flows_of(source)} if earlier else {}
+    for subject in subjects:
+        entity = before.get(subject.table.name, Entity())
+        if subject.is_numbered and (entity.ids == "local" or subject.table.name in paired):
+            subject.ids = "local"
+    link(subjects)
+    local = {subject.name for subject in subjects if subject.has_local_ids}
+    for subject in subjects:
+        entity = before.get(subject.table.name, Entity())
+        declared = {column: LooseKey(entity=parent) for column, parent in entity.foreign_keys.items()}
+        for column, key in (declared | entity.loose_keys).items():
+            parents = {each for each in (key.entity, *key.entities.values()) if each}
+            if subject.table.column(column) and column not in subject.foreign_keys and parents <= local:
+                subject.loose_keys[column] = key
+    link(subjects)
+
+
+def ranged_systems(addresses: Sequence[Address], earlier: HubConfig | None, *, two_way: bool) -> list[str]:
+    """The systems that need `ids = "ranges"`, so that their ids are equal beside a database with local ids.
+
+    The first address is the source's.
+    """
+    names = [address.name for address in addresses if address.type == "postgres"]
+    had_ranges = earlier is not None and any(system.ids == "ranges" for system in earlier.systems.values())
+    is_mixed = two_way and addresses[0].name in names and 1 < len(names) < len(addresses)
+    return names if had_ranges or is_mixed else []
 
 
 def link(subjects: Sequence[Subject]) -> None:

@@ -36,6 +36,7 @@ HEADER = """\
 # Paths are relative to this file.  In any text, ${NAME} is replaced by that environment variable.
 """
 GUARD_TRIGGERS = "guard_triggers = true  # the hub may alter a trigger, so that its effect happens once"
+RANGES = 'ids = "ranges"  # a row has the same id in all such databases, even if its entity has local ids'
 FLOWS = """\
 # entity = "*" stands for every entity that has no flow of its own in the system.
 # all_columns reads and writes every column, new ones too, and not only the listed fields.
@@ -58,9 +59,17 @@ TWO_WAY = """\
 
 
 def systems_text(
-    addresses: Sequence[Address], *, insecure: bool, written: Sequence[Address] = (), replica_identity: bool = True
+    addresses: Sequence[Address],
+    *,
+    insecure: bool,
+    written: Sequence[Address] = (),
+    ranged: Sequence[str] = (),
+    replica_identity: bool = True,
 ) -> str:
-    """`written` are those of the addresses that the hub writes to.  `replica_identity`: some may lack a key."""
+    """`written` are those of the addresses that the hub writes to.  `replica_identity`: some may lack a key.
+
+    `ranged` are the names from `entities.ranged_systems`.
+    """
     tables = []
     for address in addresses:
         settings = address.settings(insecure=insecure)
@@ -69,6 +78,7 @@ def systems_text(
             settings["set_replica_identity"] = True
         lines = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in settings.items()]
         lines += [GUARD_TRIGGERS] if address in written else []
+        lines += [RANGES] if address.name in ranged else []
         tables.append("\n".join([f"[systems.{address.name}]", *lines]))
     return "\n\n".join(tables)
 

@@ -139,6 +139,10 @@ class LooseReferences:
 
     def _kept(self, pairs: Pairs, keys: set[str]) -> dict[str, int]:
         """Pair those keys with their own numbers, which the database will give to no row."""
+        if pairs.table is not None and (equal := self._tables.equal_ids(pairs)) is not None:
+            pairs.table.lock()
+            pairs.add_first(ids := equal.spelled_ids(keys))
+            return ids
         kept = self._tables.kept(pairs.flow.entity)
         wanted = {id for key in keys if (id := as_id(key)) is not None and (id in kept or -ID_MAX <= id <= 0)}
         if not wanted or pairs.table is None:

@@ -84,6 +84,11 @@ class PairTable:
     def mark(self, resource: str, kind: int) -> str | None:
         return next((text for _, since, text in self.select(resource, "id", ["0"]) if since == kind), None)
 
+    def resources(self) -> set[str]:
+        """The tables whose ids it has."""
+        query = f"SELECT resource FROM {self.sql} WHERE id = 0 AND since = {SET_UP}"
+        return {_text(resource) for (resource,) in self.db.query(query)} if self.exists() else set()
+
     def set_mark(self, resource: str, kind: int, text: str) -> None:
         self.insert(resource, [(0, kind, text)])
 

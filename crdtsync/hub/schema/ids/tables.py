@@ -17,6 +17,7 @@ from crdtsync.hub.safety.identity.checks import known_connector
 from crdtsync.hub.schema.ids import apis, origins
 from crdtsync.hub.schema.ids.checks import obstacle
 from crdtsync.hub.schema.ids.doubts import Doubts, Undecided
+from crdtsync.hub.schema.ids.equal_ids import EqualIds, gets_equal_ids
 from crdtsync.hub.schema.ids.existing import Database, Pairing, Result, Task, ancestors_of, groups_of, possible_parents
 from crdtsync.hub.schema.ids.keys import Spelling
 from crdtsync.hub.schema.ids.pairs import HAS_BLOCKS, KEPT, SET_UP, Pair, Pairs, PairTable, lost
@@ -300,7 +301,14 @@ class Tables:
             for entity in trial:
                 del self._pairs[entity]
 
-    # -- the first copy
+    # -- the ids of new rows
+
+    def equal_ids(self, pairs: Pairs) -> EqualIds | None:
+        """None unless the table is to have the ids of the databases that count in ranges."""
+        entity = pairs.flow.entity
+        if not gets_equal_ids(self._config, self.local[entity]):
+            return None
+        return EqualIds(self._config, self._store, pairs, self._origins(entity).first)
 
     def note_highest_id(self, entity: str) -> None:
         pairs = self.pairs(entity)
@@ -311,6 +319,8 @@ class Tables:
         """Have an empty table keep the first system's ids free.  Call it outside a transaction."""
         pairs = self.pairs(entity)
         if pairs is None or entity in self._kept or not (highest := origins.highest_id(self._store, entity)):
+            return
+        if gets_equal_ids(self._config, self.local[entity]):  # a sequence would leave its range
             return
         with _setting_up[self._system, entity]:
             if (mark := self.pair_table.mark(pairs.flow.resource, KEPT)) is None:

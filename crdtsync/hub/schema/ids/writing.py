@@ -51,6 +51,7 @@ class Writer:
         self._connector, self._tables, self._flow, self._matcher = connector, tables, flow, matcher
         self._table, self._loose = table, loose
         self._own = tables.pairs(flow.entity) if self._table.id else None
+        self._equal_ids = tables.equal_ids(self._own) if self._own else None
         self._references = {
             column: entity for column, entity in self._table.references.items() if tables.pairs(entity) is not None
         }
@@ -347,6 +348,13 @@ class Writer:
         return ids
 
     def _kept_ids(self, pairs: Pairs, places: Places) -> Ids:
+        """The ids that these rows have in another database, as far as this one can take them."""
+        if self._equal_ids is None:
+            return self._reserved_ids(pairs, places)
+        by_key = {self._own_keys[place]: place for place in self._in_order_of_keys(places)}
+        return {by_key[key]: id for key, id in self._equal_ids.free_ids(list(by_key)).items()}
+
+    def _reserved_ids(self, pairs: Pairs, places: Places) -> Ids:
         """The ids of a first copy that no other row has had.  No database generates 0 or less."""
         kept, prefixes, numbers = self._tables.kept(self._flow.entity), self._prefixes, self._numbers
         plain = {
@@ -365,6 +373,8 @@ class Writer:
 
     def _new_ids(self, pairs: Pairs, places: Places) -> Ids:
         entity = self._flow.entity
+        if self._equal_ids is not None and self._equal_ids.has_range:  # the highest ids may be from another range
+            return dict(zip(places, pairs.db.take(self._flow, len(places), -ID_MAX), strict=True))
         above = max(pairs.highest_row() or 0, pairs.highest_paired(), self._tables.kept(entity).stop - 1)
         if entity in self._tables.generated:
             return dict(zip(places, pairs.db.take(self._flow, len(places), above), strict=True))

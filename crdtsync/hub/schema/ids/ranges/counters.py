@@ -39,7 +39,7 @@ def label_of(entity: str, column: str) -> str:
 
 def has_ranges(config: HubConfig, flow: Flow) -> bool:
     """In a file with local ids, an exact copy has them for its other sequences, such as that of an invoice's number."""
-    if config.entities[flow.entity].ids == "ranges":
+    if "ranges" in (config.entities[flow.entity].ids, config.systems[flow.system].ids):
         return True
     is_exact = any(each.schema == "whole" and config.two_way(each) for each in config.flows_about(flow.entity))
     return is_exact and has_local_ids(config)
@@ -78,7 +78,9 @@ def _name_of(flow: Flow, tables: Mapping[str, TableDefinition]) -> str:
 
 
 def _is_local_id(config: HubConfig, flow: Flow, column: str) -> bool:
-    return is_local(config, flow.entity) and column == column_of(flow.key_paths[0])
+    """Whether the column has ids that the database generates without regard to the others."""
+    is_free = is_local(config, flow.entity) and config.systems[flow.system].ids != "ranges"
+    return is_free and column == column_of(flow.key_paths[0])
 
 
 def _column(tables: Mapping[str, TableDefinition], place: Place) -> Column | None:
