@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from typing import Any
 
 from crdtsync.hub.kit.catalogue import TableDefinition
-from crdtsync.hub.spec import Group, HubConfig, Keys
+from crdtsync.hub.spec import Entity, Group, HubConfig, Keys
 
 EVERY_ENTITY = "*"  # that has no other flow in the system
 DEFAULT_SCHEMA = ".*"  # the pattern for its tables, since "*" matches those of all schemas
@@ -31,6 +32,7 @@ def expand_flows(config: HubConfig, tables: list[Any], groups: dict[int, Group])
         for each in _members(config, table, tables)
         if index not in groups or each["entity"] not in groups[index].without
     ]
+    expanded = _with_models(expanded, {index for index, table in single if _is_wildcard(table)})
     lines_of: dict[str | int, dict[Keys, int]] = {}
     for keys in [keys for keys in config.lines if keys[0] == "flows" and len(keys) > 1]:
         lines_of.setdefault(keys[1], {})[keys[2:]] = config.lines.pop(keys)
@@ -50,9 +52,12 @@ def _members(config: HubConfig, table: Any, tables: list[Any]) -> list[Any]:
     if not isinstance(table, dict):
         return [table]
     names = _named_entities(table)
-    if table.get("entity") == EVERY_ENTITY:
-        neighbours = [each for each in tables if isinstance(each, dict) and each.get("system") == table.get("system")]
-        taken = [name for each in neighbours for name in _named_entities(each)]
+    if _is_wildcard(table):
+        flows = [each for each in tables if isinstance(each, dict)]
+        taken = _entities_of(each for each in flows if each.get("system") == table.get("system"))
+        if _is_database(config, table) and "resource" not in table:  # it has no table for the records of an API
+            entities = config.entities
+            taken |= {name for name in _entities_of(flows) & entities.keys() if not _has_table(entities[name])}
         # Nothing is read into a derived entity, and no system has a table like which its own could be made.
         takes_derived = table.get("direction") == "out" and not table.get("table_like")
         names = [
@@ -62,6 +67,32 @@ def _members(config: HubConfig, table: Any, tables: list[Any]) -> list[Any]:
             placed = {name for section in config.spelled_out.values() for name in section["entities"]}
             names = [name for name in names if name not in placed or config.entities[name].resource]
     return [{**table, "entity": name} for name in names]
+
+
+def _with_models(flows: list[tuple[int, Any]], wildcards: set[int]) -> list[tuple[int, Any]]:
+    """Return the flows without those that "*" and `table_like` give for an entity which that system does not read."""
+    read: dict[str, set[str]] = {}
+    for _, table in flows:
+        if isinstance(table, dict) and table.get("direction") != "out":
+            read.setdefault(str(table.get("system")), set()).add(str(table.get("entity")))
+
+    def has_model(table: dict[str, Any]) -> bool:
+        model = str(table.get("table_like"))
+        return model not in read or model == table.get("system") or table["entity"] in read[model]
+
+    return [(index, table) for index, table in flows if index not in wildcards or has_model(table)]
+
+
+def _is_wildcard(table: Any) -> bool:
+    return isinstance(table, dict) and table.get("entity") == EVERY_ENTITY
+
+
+def _has_table(entity: Entity) -> bool:
+    return bool(entity.resource or entity.sql)
+
+
+def _entities_of(tables: Iterable[dict[str, Any]]) -> set[str]:
+    return {name for table in tables for name in _named_entities(table) if isinstance(name, str)}
 
 
 def _named_entities(table: dict[str, Any]) -> list[Any]:
