@@ -448,6 +448,23 @@ class HubConfig:
     def flows_about(self, entity: str) -> list[Flow]:
         return list(self._flows_by_entity.get(entity, ()))
 
+    def flows_on(self, link: str) -> list[Flow]:
+        """Return the flows of one resource of a system; see `Flow.link`."""
+        return list(self._flows_by_link.get(link, ()))
+
+    @cached_property
+    def has_critical_flow(self) -> bool:
+        return any(flow.tier == "critical" for flow in self.flows)
+
+    @cached_property
+    def abilities(self) -> dict[tuple[str, tuple[str, ...]], bool]:
+        """The answers of `config.checks.connector_can`, since making a connector takes time for each of its flows."""
+        return {}
+
+    @cached_property
+    def _flows_by_link(self) -> dict[str, list[Flow]]:
+        return grouped(self.flows, attrgetter("link"))
+
     @cached_property
     def _flows_by_system(self) -> dict[str, list[Flow]]:
         return grouped(self.flows, attrgetter("system"))

@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
+from itertools import takewhile
 from typing import Any
 
 from crdtsync.config import is_loopback, split_address
@@ -36,15 +37,19 @@ STANDBY_SECONDS = 60
 def new_connector(config: HubConfig, system: str) -> Connector:
     """A new, unconnected instance of a system's connector.  It also knows the flows that other partitions run."""
     spec = config.systems[system]
-    own = {flow.name: flow for flow in config.flows}
-    flows = [own.get(flow.name, flow) for flow in config.file.flows] if config.file else config.flows
-    return connector_class(spec.type)(spec, [flow for flow in flows if flow.system == system], config.folder)
+    flows = config.flows_of(system)
+    if config.file is not None:
+        own = {flow.name: flow for flow in flows}
+        flows = [own.get(flow.name, flow) for flow in config.file.flows_of(system)]
+    return connector_class(spec.type)(spec, flows, config.folder)
 
 
 def connector_can(config: HubConfig, system: str, *methods: str) -> bool:
     """Whether a system's connector supports any of these methods.  It does not connect."""
-    with closing(new_connector(config, system)) as connector:
-        return any(map(connector.can, methods))
+    if (system, methods) not in config.abilities:
+        with closing(new_connector(config, system)) as connector:
+            config.abilities[system, methods] = any(map(connector.can, methods))
+    return config.abilities[system, methods]
 
 
 class StoredNotes(Notes):
@@ -113,7 +118,7 @@ def problems(config: HubConfig) -> Findings:
     yield from derived.problems(config)
     yield from partitions.problems(config)
     yield from logins.problems(config)
-    mistakes = [found for index, flow in enumerate(config.flows) for found in _flow(config, flow, ("flows", index))]
+    mistakes = list(_flows(config))
     yield from (
         mistakes or list(id_problems(config)) or list(restrict(config)) or file_extension_of(config).problems(config)
     )
@@ -193,14 +198,22 @@ def _field(config: HubConfig, field: Field) -> None:
         raise ValueError("Personal data needs pii_key or pii_key_file in [hub]. Make a key: openssl rand -base64 32")
 
 
+def _flows(config: HubConfig) -> Findings:
+    names: set[str] = set()
+    for index, flow in enumerate(config.flows):
+        if not FLOW_NAME.fullmatch(flow.name) or flow.name in names:
+            yield (
+                ("flows", index, "name"),
+                "Give this flow a `name` of its own, made of letters, digits, dots, _ and -.",
+            )
+        names.add(flow.name)
+        yield from _flow(config, flow, ("flows", index))
+
+
 def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
     fields = config.entities[flow.entity].fields
-    earlier = config.flows[: int(keys[1])]
-    if not FLOW_NAME.fullmatch(flow.name) or any(other.name == flow.name for other in earlier):
-        yield (*keys, "name"), "Give this flow a `name` of its own, made of letters, digits, dots, _ and -."
-    twins = [
-        f for f in earlier if (f.entity, f.link, bool(f.movements)) == (flow.entity, flow.link, bool(flow.movements))
-    ]
+    earlier = takewhile(lambda other: other is not flow, config.flows_about(flow.entity))
+    twins = [f for f in earlier if (f.link, bool(f.movements)) == (flow.link, bool(flow.movements))]
     if any((f.inbound and flow.inbound) or (f.outbound and flow.outbound and config.two_way(f)) for f in twins):
         yield keys, f"Another flow already connects {flow.entity} with {flow.link} in this direction. Merge the two."
     if flow.where and not flow.inbound and config.two_way(flow):

@@ -18,6 +18,7 @@ from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.spelling import originals
 from crdtsync.hub.safety.privacy.screen import Screen, Withheld
 from crdtsync.hub.stages.core.pages import Invalid
@@ -53,8 +54,9 @@ class Difference(NamedTuple):
 
 def sides_of(routes: list[Route]) -> list[Side]:
     """One for each resource that the routes read or write, in their order."""
+    by_link = grouped(routes, lambda route: route.flow.link)
     return [
-        _side_of(route, routes)
+        _side_of(route, by_link[route.flow.link])
         for route in routes
         if not (route.flow.movements or route.flow.dry_run) and (route.flow.inbound or not route.two_way)
         if not route.flow.each  # its records are repaired with their document
@@ -63,7 +65,7 @@ def sides_of(routes: list[Route]) -> list[Side]:
 
 
 def _side_of(route: Route, routes: list[Route]) -> Side:
-    """`route` is an inbound flow, or an outbound flow whose records are not read."""
+    """`route` is an inbound flow, or an outbound flow whose records are not read.  `routes` are those of its link."""
     if not route.flow.inbound:
         return Target(route, route)
     lists = [

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub.commerce.shops import is_action, sources_of
+from crdtsync.hub.commerce.shops import is_action, is_shop, sources_of
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.spec import Flow, HubConfig
@@ -73,6 +73,7 @@ def scanned_sources(config: HubConfig, routes: Mapping[str, Route], flow: Flow) 
 
 def sources_about(config: HubConfig, routes: Mapping[str, Route], flow: Flow) -> list[Route]:
     """The `scanned_sources` in a flow's own system, of the actions that refer to its records."""
-    actions = [each for each in config.flows if is_action(config, each) and flow.entity in each.foreign_keys.values()]
+    of_shops = (each for system in config.systems if is_shop(config, system) for each in config.flows_of(system))
+    actions = [each for each in of_shops if is_action(config, each) and flow.entity in each.foreign_keys.values()]
     sources = (source for action in actions for source in scanned_sources(config, routes, action))
     return [source for source in sources if source.flow.system == flow.system]

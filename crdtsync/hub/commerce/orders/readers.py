@@ -13,7 +13,7 @@ def readers_of(config: HubConfig, flow: Flow) -> list[Flow]:
     """The flows that read the same documents as this one, itself included.  Empty unless one of them has `each`."""
     readers = [
         other
-        for other in config.flows_of(flow.system)
+        for other in config.flows_on(flow.link)
         if other.resource == flow.resource and other.inbound and not other.movements and other.dry_run == flow.dry_run
     ]
     return readers if any(other.each for other in readers) and any(other is flow for other in readers) else []

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from functools import cached_property
 from typing import Any
 
 from crdtsync.hub.capabilities import CanLookUp
@@ -133,7 +134,11 @@ class SqlConnector(Connector, CanLookUp):
                 return [[] for _ in changes]
 
     def _is_read(self, flow: Flow) -> bool:
-        return any(other.inbound and other.resource == flow.resource for other in self.flows)
+        return flow.resource in self._read_tables
+
+    @cached_property
+    def _read_tables(self) -> set[str]:
+        return {flow.resource for flow in self.flows if flow.inbound}
 
     @contextmanager
     def _reading(self, flow: Flow) -> Iterator[tuple[SqlRows[Any], Table]]:

@@ -27,8 +27,9 @@ def of_new_file(path: Path, flows: Sequence[Flow]) -> Iterator[Problem]:
     """The hub creates it for the flows that have `table_like` or `create_table`."""
     if not os.access(path.parent, os.W_OK | os.X_OK):
         yield Problem(f"The hub cannot create {path}. Create its folder, or let this user write there.", key="path")
+    created = {flow.resource for flow in flows if flow.may_create_table}
     for flow in flows:
-        if not any(other.may_create_table and other.resource == flow.resource for other in flows):
+        if flow.resource not in created:
             yield Problem(f"{path} does not exist. Create it, or give the flow `table_like`.", flow, "resource")
 
 

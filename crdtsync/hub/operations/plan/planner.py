@@ -6,6 +6,7 @@ import dataclasses
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from functools import cache, partial
 from typing import Any
 
 from crdtsync.errors import CrdtsyncError
@@ -16,7 +17,7 @@ from crdtsync.hub.operations.plan.actions import Actions, prepare_actions
 from crdtsync.hub.operations.plan.new_tables import with_new_tables
 from crdtsync.hub.operations.plan.outcome import Outcome, Question
 from crdtsync.hub.operations.plan.scratch import Previous, scratch_copy, states_of
-from crdtsync.hub.operations.plan.sources import Progress, SourceReading, compute_derived, merge_service_edits
+from crdtsync.hub.operations.plan.sources import Progress, Source, SourceReading, compute_derived, merge_service_edits
 from crdtsync.hub.operations.plan.systems import Systems
 from crdtsync.hub.operations.plan.targets import Messages, OneWayWrites, TwoWayWrites
 from crdtsync.hub.operations.reading import Row
@@ -112,7 +113,8 @@ class Planner:
 
     def _is_planned(self, route: Route) -> bool:
         """A two-way flow needs what its system has."""
-        readers = (each for each in self._pipeline.routes.values() if each.link_prefix == route.link_prefix)
+        routes = (self._pipeline.routes[flow.name] for flow in self._config.flows_about(route.flow.entity))
+        readers = (each for each in routes if each.link_prefix == route.link_prefix)
         return self._left_out.isdisjoint([route.flow.system, route.flow.name, *(each.flow.name for each in readers)])
 
     def _look_at(self, name: str) -> None:
@@ -161,11 +163,12 @@ class Planner:
     def _read(self, routes: list[Route]) -> None:
         sides = [side for side in sides_of(routes) if side.flow.inbound]
         sides.sort(key=lambda side: not side.route.traits.is_read_first)  # as backfills do
+        given, source_of = (self._pipeline, self._previous, self._outcome), cache(partial(Source, self._pipeline))
         for side in sorted(sides, key=lambda side: apis.is_api(self._config, side.flow)):
             if self._is_planned(side.route):
                 with self._reporting(side.flow.system, side.flow.name):
-                    connector = self._systems[side.flow.system]
-                    SourceReading(self._pipeline, self._previous, self._outcome, side, connector, self._progress).run()
+                    connector, source = self._systems[side.flow.system], source_of(side.flow.system)
+                    SourceReading(*given, side, connector, source, self._progress).run()
 
     def _write(self, route: Route) -> None:
         flow, connector = route.flow, self._systems[route.flow.system]

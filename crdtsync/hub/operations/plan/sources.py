@@ -33,16 +33,24 @@ from crdtsync.hub.store.records.stored import load_published
 Progress = Callable[[str, int, int | None], None]  # a flow's name, the rows that were read, and their total if known
 
 
+class Source:
+    """What the flows that read one system share.  Making it takes time for each of them."""
+
+    def __init__(self, pipeline: Pipeline, system: str) -> None:
+        self.intake = Intake(pipeline, system)
+        self.backfills = Backfills(pipeline.state, pipeline.lock, self.intake, can_scan=True)
+
+
 class SourceReading:
     """Of one flow that reads."""
 
     def __init__(
         self, pipeline: Pipeline, previous: Previous, outcome: Outcome, side: Side, connector: ReadOnly,
-        progress: Progress,
+        source: Source, progress: Progress,
     ) -> None:  # fmt: skip
         self._pipeline, self._store, self._previous, self._outcome = pipeline, pipeline.state, previous, outcome
         self._side, self._flow, self._connector, self._progress = side, side.flow, connector, progress
-        self._intake = Intake(pipeline, side.flow.system)
+        self._intake, self._backfills = source.intake, source.backfills
 
     def run(self) -> None:
         flow, route = self._flow, self._side.route
@@ -55,7 +63,7 @@ class SourceReading:
         was_read = before is not None and before.inbound
         if addresses.awaits_preview(self._store, flow):
             self._preview()
-        if not Backfills(self._store, self._pipeline.lock, self._intake, can_scan=True).is_complete(route):
+        if not self._backfills.is_complete(route):
             self._backfill()
         if was_read:
             self._catch_up()
@@ -76,11 +84,13 @@ class SourceReading:
     def _backfill(self) -> None:
         self._intake.filling.add(self._flow.name)
         read = 0
-        for page in self._connector.scan(self._flow, None):
-            check_page(page, "scan")
-            self._apply(page.events)
-            self._progress(self._flow.name, read := read + len(page.events), page.total)
-        self._intake.filling.clear()
+        try:
+            for page in self._connector.scan(self._flow, None):
+                check_page(page, "scan")
+                self._apply(page.events)
+                self._progress(self._flow.name, read := read + len(page.events), page.total)
+        finally:
+            self._intake.filling.clear()
 
     def _preview(self) -> None:
         """Of a flow that has another `resource` or `key`."""

@@ -37,7 +37,7 @@ class ReadOnly(Connector):
         """`translated` names the flows whose rows have local ids, and `new_tables` those that are not there yet."""
         super().__init__(inner.system, inner.flows, inner.folder)
         self.inner, self.tables, self._translated = inner, tables, translated
-        self.new_tables = new_tables
+        self.new_tables, self._reader = new_tables, Reader(tables) if tables else None
 
     def can(self, method: str) -> bool:
         return super().can(method) and self.inner.can(method)
@@ -72,7 +72,7 @@ class ReadOnly(Connector):
         self.inner.close()
 
     def _with_keys(self, flow: Flow, events: list[Event]) -> list[Event]:
-        return Reader(self.tables).present(events) if self.tables and flow.name in self._translated else events
+        return self._reader.present(events) if self._reader and flow.name in self._translated else events
 
 
 class Systems:

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.safety.gate.claims import Claims, Survey
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
@@ -38,6 +39,10 @@ def holds_records(flow: Flow) -> bool:
     return flow.deliver == "state" and not (flow.dry_run or flow.movements)
 
 
+def _entity_and_system(flow: Flow) -> str:
+    return f"{flow.entity}/{flow.system}"
+
+
 def note_addresses(store: State, routes: Mapping[str, Route]) -> None:
     """Call it at the start, while the store still has the description of the last one."""
     flows = [route.flow for route in routes.values() if holds_records(route.flow)]
@@ -45,9 +50,9 @@ def note_addresses(store: State, routes: Mapping[str, Route]) -> None:
     for old in earlier:
         if old.is_from_release and old.outbound and (claims := Claims(store, old)).survey() is None:
             claims.store_survey(Survey(is_done=True, fingerprint=old.fingerprint))
-    for entity, system in {(flow.entity, flow.system) for flow in flows}:
-        now = [flow for flow in flows if (flow.entity, flow.system) == (entity, system)]
-        before: list[Flow] = [flow for flow in earlier if (flow.entity, flow.system) == (entity, system)]
+    earlier_by_place = grouped(earlier, _entity_and_system)
+    for place, now in grouped(flows, _entity_and_system).items():
+        before: list[Flow] = list(earlier_by_place.get(place, ()))
         _note_readers(store, [flow for flow in now if flow.inbound], [flow for flow in before if flow.inbound])
         for flow in now:
             if flow.outbound:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import closing
 
-from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Connector
 from crdtsync.hub.extension import BulkReader, Reader, Shortcut, extension_of
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pages import Finding, Invalid, Reading
@@ -16,13 +15,13 @@ from crdtsync.hub.stages.mapping.validation import Validator
 from crdtsync.hub.store.records.work import EntityWork, Work
 
 
-def reader_for(config: HubConfig, route: Route, all_routes: Mapping[str, Route]) -> Reader:
+def reader_for(config: HubConfig, route: Route, all_routes: Mapping[str, Route], connector: Connector) -> Reader:
+    """`connector` is one of the flow's system.  It does not connect."""
     flow = route.flow
     routes = [all_routes[each.name] for each in config.flows_about(flow.entity)]
     if (reader := extension_of(config).reader(config, route, routes)) is not None:
         return reader
-    with closing(new_connector(config, flow.system)) as connector:
-        filter = Filter(route, lists_records=connector.lists_records(flow))
+    filter = Filter(route, lists_records=connector.lists_records(flow))
     return RecordReader(route, routes, Validator(config.entities[flow.entity], config.folder), filter)
 
 

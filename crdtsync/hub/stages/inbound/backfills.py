@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal
 
 import msgspec
@@ -55,6 +55,7 @@ class Backfills:
         self.blocked: dict[str, str] = {}  # see `Page.blocked`
         self._tried: dict[str, float] = {}  # by flow, when its scan last began.  One that fails must hold up no other
         self._unfinished = {route.flow.name: route for route in _parents_first(intake.routes)}  # as far as is known
+        self._read_first = [route.flow.name for route in intake.routes if route.traits.is_read_first]
         self.restarted = Signal()  # is set by `restart`, and cleared by `advance`
 
     @property
@@ -94,9 +95,7 @@ class Backfills:
         """Start or continue one backfill.  Returns False if none is due.  `has_read_until` is of the stream."""
         self.restarted.clear()
         waiting = {*self.blocked, *self._intake.gaps.unread}
-        routes = [route for name, route in list(self._unfinished.items()) if name not in waiting]
-        routes.sort(key=lambda route: not route.traits.is_read_first)
-        for route in sorted(routes, key=lambda route: self._tried.get(route.flow.name, 0)):
+        for route in (each for each in self._in_turn() if each.flow.name not in waiting):
             self._unfinished.pop(route.flow.name)  # first, since another task may start it again
             latest = self._latest(route)
             if route.flow.backfill and (latest is None or latest.fingerprint != route.fingerprint):
@@ -108,6 +107,14 @@ class Backfills:
                 yield from self._scan(worker, route, latest, has_read_until)
                 return True
         return False
+
+    def _in_turn(self) -> Iterator[Route]:
+        """Yield each unfinished flow once: first those that were never tried, then those that have waited longest."""
+        left = dict(self._unfinished)
+        for name in (*self._read_first, *left):
+            if name in left and name not in self._tried:
+                yield left.pop(name)
+        yield from sorted(left.values(), key=lambda each: (self._tried[each.flow.name], not each.traits.is_read_first))
 
     def _scan(
         self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]
@@ -137,8 +144,7 @@ class Backfills:
         page.events = own_events(route, page.events)
         for event in page.events if route.flow.resource else ():
             event.resource = route.flow.resource
-        has_critical = any(flow.tier == "critical" for flow in worker.context.config.flows)
-        end, quick_step = 0, STEP_BESIDE_CRITICAL if has_critical else EXPRESS_STEP
+        end, quick_step = 0, STEP_BESIDE_CRITICAL if worker.context.config.has_critical_flow else EXPRESS_STEP
         while True:
             step = quick_step if self._intake.is_quick("scan") else SCAN_STEP
             events = page.events[end : end + events_at_once([route.flow], step)]

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Collection
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from typing import Any
 
 from msgspec.structs import replace
 
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Event
 from crdtsync.hub.extension import extension_of
 from crdtsync.hub.stages.commit.batches import REFUSED
@@ -45,11 +46,15 @@ class Intake:
         self.gaps, self.slow_reads = Gaps(config, store, pipeline.lock, self.routes, verified), SlowReads()
         self.filling: set[str] = set()  # see `Origin.filling`
         self.request_poll: Callable[[], None] = lambda: None  # called when a document has to be read again
-        self._readers = {route.flow.name: reader_for(config, route, pipeline.routes) for route in self.routes}
+        with closing(new_connector(config, system)) as connector:
+            self._readers = {
+                each.flow.name: reader_for(config, each, pipeline.routes, connector) for each in self.routes
+            }
         self._page_reader = extension_of(config).page_reader(config, self.routes, self._readers)
         self._mappings = [
             FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._page_reader.flows
         ]
+        self._mappings_by_flow = {mapping.flow.name: [mapping] for mapping in self._mappings}
         cipher = pipeline.cipher if config.has_personal_data(system) else None
         self._quarantine = Quarantine(config, store, system, self.routes, cipher)
         self._reporter = Reporter(config, store, pipeline.stats, system, cipher)
@@ -89,7 +94,7 @@ class Intake:
 
     def _apply_page(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> int:
         pipeline = self._pipeline
-        mappings = [mapping for mapping in self._mappings if origin.flow in ("", mapping.flow.name)]
+        mappings = self._mappings_by_flow.get(origin.flow, []) if origin.flow else self._mappings
         page_id = pipeline.clock.unique_id()[5:]
         with pipeline.lock:  # for the event log too, so that an erasure cannot come before its entries
             origin = replace(origin, filling=frozenset(self.filling), replaced=self.slow_reads.replaced())

@@ -8,6 +8,7 @@ from typing import Any
 
 from crdtsync.hub.config.ids import column_of, has_local_ids, listed_entities, path_of
 from crdtsync.hub.connector import Connector, Write
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.cycles import cycles_in_need
 from crdtsync.hub.kit.spelling import key_text
@@ -55,7 +56,11 @@ class Tables:
         """Raises Unavailable.  A table that is missing has only the references of its entity."""
         catalogue = connector.catalogue() if connector.can("catalogue") else None
         definitions = {flow.name: catalogue.table(flow.resource) if catalogue else None for flow in flows}
-        self._tables = {flow.name: _describe(config, flow, flows, definitions) for flow in flows}
+        by_entity = grouped(flows, lambda flow: flow.entity)
+        by_table = grouped(flows, lambda flow: found.name if (found := definitions[flow.name]) else "")
+        self._tables = {
+            each.name: _describe(config, each, definitions[each.name], by_entity, by_table) for each in flows
+        }
         for name, table in self._tables.items():
             table.ancestors = self._reachable(name, lambda _: True)
             for reference in table.references:
@@ -173,13 +178,17 @@ def _depth_first(parents: list[list[int]]) -> Iterator[int]:
 
 
 def _describe(
-    config: HubConfig, flow: Flow, flows: Sequence[Flow], definitions: Mapping[str, TableDefinition | None]
+    config: HubConfig,
+    flow: Flow,
+    definition: TableDefinition | None,
+    by_entity: Mapping[str, list[Flow]],
+    by_table: Mapping[str, list[Flow]],
 ) -> Table:
     table, keys = Table(tuple(map(column_of, flow.key_paths))), set(map(column_of, flow.key_paths))
     found: list[tuple[tuple[str, ...], str, tuple[str, ...]]] = []
     cascading: set[tuple[str, ...]] = set()
     following: set[tuple[str, ...]] = set()
-    if (definition := definitions[flow.name]) is not None:
+    if definition is not None:
         table.nullable = {column.name for column in definition.columns if column.nullable} - keys
         table.generated = {column.name for column in definition.columns if column.generated}
         table.unique_keys = [each for each in (definition.primary_key, *definition.unique_keys) if set(each) - keys]
@@ -190,8 +199,7 @@ def _describe(
                 cascading.add(key.columns)
             if key.on_update == "CASCADE":
                 following.add(key.columns)
-            parents = [name for name, other in definitions.items() if other and other.name == key.table]
-            found += [(key.columns, parent, key.referenced) for parent in parents]
+            found += [(key.columns, parent.name, key.referenced) for parent in by_table.get(key.table, ())]
     # A reference that depends on a type counts for each type, which at worst plans a parent that is not needed.
     typed = [
         (name, each) for name, key in config.entities[flow.entity].loose_keys.items() for each in listed_entities(key)
@@ -199,7 +207,7 @@ def _describe(
     for name, entity in (*flow.foreign_keys.items(), *(each for each in typed if each[1] != flow.entity)):
         column = column_of(path_of(config, flow, name))
         table.referring.add(column)
-        targets = [other for other in flows if other.entity == entity and len(other.key_paths) == 1]
+        targets = [other for other in by_entity.get(entity, ()) if len(other.key_paths) == 1]
         found += [((column,), other.name, (column_of(other.key_paths[0]),)) for other in targets]
     for columns, parent, referenced in dict.fromkeys(found):
         nullable = tuple(name for name in columns if name in table.nullable)
