@@ -14,7 +14,8 @@ OPTIONS = ["--schema-only", "--no-owner", "--no-privileges", "--no-publications"
 def dump(database):
     """The set of its objects, without the hub's own, and without the guards of triggers."""
     debian = sorted(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: -float(path.parent.name))
-    command = [program("pg_dump", *debian, advice="apt-get install postgresql"), *OPTIONS, database.url]
+    folders = [database.programs] if hasattr(database, "programs") else debian  # an older pg_dump refuses a server
+    command = [program("pg_dump", *folders, advice="apt-get install postgresql"), *OPTIONS, database.url]
     text = subprocess.run(command, check=True, capture_output=True, text=True).stdout
     text = text.partition("--\n-- PostgreSQL database dump complete")[0]
     text = re.sub(r"^SET default_table_access_method.*\n", "", text, flags=re.M)

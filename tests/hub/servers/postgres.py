@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.hub.servers import Server, absent, program
+from tests.hub.servers import Server, absent, installed, program
 from tests.system.integration.waiting import until
 
 try:
@@ -43,10 +43,13 @@ class PostgresServer(Server):
     def __init__(self, **settings):
         if psycopg2 is None:
             absent("psycopg2 is not installed (pip install 'crdtsync[postgres]')")
-        debian = sorted(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: -float(path.parent.name))
-        self.bin = Path(program("initdb", *debian, advice="apt-get install postgresql")).resolve().parent
+        self.bin = self.find_programs()
         super().__init__()
         self.settings, self.numbers = {**SETTINGS, **settings}, itertools.count()
+
+    def find_programs(self):
+        debian = sorted(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: -float(path.parent.name))
+        return Path(program("initdb", *debian, advice="apt-get install postgresql")).resolve().parent
 
     def dsn(self, database="postgres", user="postgres"):
         return f"postgresql://{user}@127.0.0.1:{self.port}/{database}"
@@ -96,7 +99,7 @@ class PostgresServer(Server):
 
     def backup(self, *, standby):
         """A server, not yet started, from a base backup of this one.  It has no slots."""
-        other = PostgresServer(**self.settings)
+        other = type(self)(**self.settings)
         options = ["-d", self.dsn(), "-D", "data", "--checkpoint=fast", "--no-sync", *["-R"] * standby]
         subprocess.run([self.bin / "pg_basebackup", *options], cwd=other.folder, check=True, **self.user)
         return other
@@ -118,6 +121,20 @@ class PostgresServer(Server):
             return True
 
         until(is_dropped, 30)
+
+
+class PostgisServer(PostgresServer):
+    """PostgreSQL 18 with PostGIS, which is installed only for tests that are marked `long`."""
+
+    def find_programs(self):
+        folder = installed("postgis") / "bin"
+        return folder if folder.exists() else absent("PostGIS is not installed (.ci/servers postgis)")
+
+
+@pytest.fixture(scope="session")
+def postgis_server():
+    with PostgisServer() as server:
+        yield server
 
 
 @pytest.fixture(scope="session")
