@@ -55,7 +55,8 @@ def _advice(name: str, tables: list[str]) -> str:
 
 
 def _about_other_schemas(tables: list[TableDefinition], names: list[str]) -> Iterator[str]:
-    if counts := Counter(table.schema for table in tables):
+    """Views are no tables: they come with the schema."""
+    if counts := Counter(table.schema for table in tables if "view" not in table.unsupported):
         listed = ", ".join(f"{schema} (tables: {count})" for schema, count in counts.items())
         first = re.sub(r"[*?\[]", r"[\g<0>]", next(iter(counts))).replace(",", "?")
         option = shlex.quote(",".join([*names, f"{first}.*"]))

@@ -36,10 +36,12 @@ class Scope:
     exact: set[str] = field(default_factory=set)  # those that the hub has created exactly, or is about to
     foreign: set[str] = field(default_factory=set)  # those that were there, so somebody else migrates their schema
     withheld: set[ObjectId] = field(default_factory=set)  # columns that wait for the hub file
+    follows_new_tables: bool = False  # so the file stands for a database, and not for a few chosen tables
 
     def add(self, config: HubConfig, likeness: Likeness, table: TableDefinition | None, known: Known) -> None:
         """`table` is the flow's.  If it is None, the hub is about to create it."""
-        name = likeness.model.name
+        name, followed = likeness.model.name, config.followed.get(likeness.model_flow.system)
+        self.follows_new_tables = bool(followed and followed.new_tables)
         is_exact = (table is None or known.is_exact) and is_copied_as_it_is(config, likeness)
         if is_exact or name not in self.exact:
             self.likenesses[name] = likeness
@@ -71,13 +73,22 @@ class Choice:
         for each in ordered:
             if each.id not in present and (obstacle := self._obstacle(each)):
                 self.obstacles[each.id] = obstacle
-        wanted = self._with_needs(self._roots(model))
+        wanted = self._with_needs(self._roots())
         self.wanted = [each for each in ordered if each.id in wanted]  # in the order of their creation
 
     def left_out(self) -> dict[ObjectId, ObjectId]:
         """The `obstacles` of what would be copied otherwise."""
-        roots = (id for id in self._roots(self._by_id.values()) if id.kind != "comment")
+        roots = (id for id in self._roots() if id.kind != "comment")
         return {id: self.obstacles[id] for id in roots if id in self.obstacles}
+
+    def omitted(self) -> list[ObjectId]:
+        """What the copy lacks and will not get, apart from the tables that are no exact copies and what they have."""
+        left_out, coming = self.left_out(), {*self._present, *(each.id for each in self.wanted)}
+        return [
+            id
+            for id, each in self._by_id.items()
+            if id not in coming and (id in left_out or (not id.table and _stands_alone(each)))
+        ]
 
     def tables_needed_by(self, id: ObjectId) -> set[str]:
         found, pending = {id}, [id]
@@ -100,11 +111,28 @@ class Choice:
                     return ObjectId.of_table(name)
         return next((self.obstacles[need] for need in wanted.needs if need in self.obstacles), None)
 
-    def _roots(self, objects: Iterable[SchemaObject]) -> list[ObjectId]:
-        owned = self._namespaces(self._scope.exact) - self._namespaces(self._scope.foreign)
+    def _roots(self) -> list[ObjectId]:
+        """What is copied for its own sake.
+
+        A namespace without tables, such as one of views, goes with a whole database.  A copy of a few chosen tables
+        gets only those of its objects that are built on them.
+        """
+        scope, objects = self._scope, self._by_id.values()
+        owned = self._namespaces(scope.exact) - self._namespaces(scope.foreign)
         owned |= {""} if owned else set()
-        exact = self._scope.exact
-        return [each.id for each in objects if (each.id.table in exact if each.id.table else each.namespace in owned)]
+        tables = {id.name for id in self._by_id if id.kind == "table"}
+        bare = set() if scope.foreign else {each.namespace for each in objects} - self._namespaces(tables) - {"", None}
+        if owned and (scope.follows_new_tables or tables <= scope.likenesses.keys()):
+            owned |= bare
+
+        def is_root(each: SchemaObject) -> bool:
+            if each.id.table:
+                return each.id.table in scope.exact
+            if each.namespace in owned:
+                return True
+            return each.namespace in bare and not scope.exact.isdisjoint(self.tables_needed_by(each.id))
+
+        return [each.id for each in objects if is_root(each)]
 
     def _namespaces(self, tables: Iterable[str]) -> set[str | None]:
         return {table.namespace for name in tables if (table := self._by_id.get(ObjectId.of_table(name)))}
@@ -118,6 +146,11 @@ class Choice:
                 found.add(id)
                 pending += [*self._by_id[id].needs, *self._by_id[id].uses]
         return found
+
+
+def _stands_alone(each: SchemaObject) -> bool:
+    """Whether it is more than a part of another object.  One that is never copied has no statements."""
+    return each.namespace is not None or not (each.statements or each.needs)
 
 
 def _with_columns_in_a_row(objects: Iterable[SchemaObject]) -> Iterator[SchemaObject]:

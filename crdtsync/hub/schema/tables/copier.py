@@ -23,6 +23,7 @@ RETRY_SECONDS = 1.0  # after a refusal.  It doubles with each, and a change of e
 RETRY_SECONDS_MAX = 300.0
 SILENT_ATTEMPTS = 4  # after which a refusal that may pass is a warning too
 STAND_IN = ""  # in place of the digest of a column that was refused, so that the keeper adds a plain one
+OMISSIONS_NAMED = 20
 OBJECTS_TOGETHER = 500  # or a few more, since a transaction has only so many locks
 
 
@@ -91,6 +92,7 @@ class Copier:
         self._held: dict[ObjectId, ObjectId] = {}
         self._settled: tuple[Scope, set[str]] | None = None  # of the last pass, unless a schema has changed since
         self.warnings: list[str] = []
+        self.notes: list[str] = []  # for the status, about what needs nobody's attention
 
     @property
     def is_retry_due(self) -> bool:
@@ -170,6 +172,7 @@ class Copier:
         self._held, self._settled = work.held, (replace(scope), unfilled)
         self.warnings = [*self._about_refusals(), *self._about_namesakes(choice)]
         self.warnings += [*self._about_triggers(choice, scope), *self._about_leftovers(scope)]
+        self.notes = list(self._about_omissions(choice))
         if work.made:
             log.info("%s: copied from %s: %s", self._system, self._model_system, summary(work.made))
         return work.made
@@ -241,6 +244,12 @@ class Copier:
                     f"The {id} in {self._system} is not the hub's, and differs from that in {self._model_system}. "
                     "Make them equal, or drop it so that the hub copies it."
                 )
+
+    def _about_omissions(self, choice: Choice) -> Iterator[str]:
+        if omitted := choice.omitted():
+            names = ", ".join(map(str, omitted[:OMISSIONS_NAMED]))
+            rest = f", and {len(omitted) - OMISSIONS_NAMED:,} more" if len(omitted) > OMISSIONS_NAMED else ""
+            yield f"Not copied from {self._model_system} to {self._system}: {names}{rest}."
 
     def _about_triggers(self, choice: Choice, scope: Scope) -> Iterator[str]:
         """Where an application writes, the lack of a trigger changes what it does."""

@@ -186,6 +186,7 @@ class TableKeeper:
         closest = [each for each in likenesses if each.flow.schema == "whole" and each.flow.name not in exact]
         warnings += self._follow_rules(catalogue, closest, tables)
         self.worker.warn(warnings[:WARNINGS_MAX])
+        self.worker.details["notes"] = [text for copier in self._copiers.values() for text in copier.notes]
 
     def _read_tables(self, catalogue: Catalogue, flows: Sequence[Flow]) -> dict[str, TableDefinition]:
         """Those that exist, by their resource."""

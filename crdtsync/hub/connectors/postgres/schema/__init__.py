@@ -1,10 +1,11 @@
 """Exact copies of a schema between PostgreSQL databases.  The server writes the definitions, and pg_dump is not needed.
 
-| module      | job                                                                   |
-|-------------|-----------------------------------------------------------------------|
-| `entries`   | an object as the catalog lists it, and as the hub passes it on        |
-| `queries`   | a query for each kind of object, which returns its statements         |
-| `relations` | tables and partitions with their columns, which take more than that   |
-| `reading`   | names the objects, and finds what each needs                          |
-| `writing`   | creates objects, and follows their changes                            |
+| module       | job                                                                 |
+|--------------|---------------------------------------------------------------------|
+| `entries`    | an object as the catalog lists it, and as the hub passes it on      |
+| `queries`    | a query for each kind of object, which returns its statements       |
+| `relations`  | tables and partitions with their columns, which take more than that |
+| `extensions` | which extensions can be created, and the rows in their tables       |
+| `reading`    | names the objects, and finds what each needs                        |
+| `writing`    | creates objects, and follows their changes                          |
 """

@@ -20,6 +20,12 @@ def schema_name(oid: str) -> str:
     return f"(SELECT nspname FROM pg_namespace WHERE oid = {oid})"
 
 
+def resource_name(row: str) -> str:
+    """The shortest resource that names a table, from the alias of its row of pg_class.  It needs the search path."""
+    return f"""CASE WHEN pg_table_is_visible({row}.oid) AND strpos({row}.relname, '.') = 0 THEN {row}.relname::text
+        ELSE {schema_name(f"{row}.relnamespace")} || '.' || {row}.relname END"""
+
+
 def collation(oid: str, type_oid: str) -> str:
     """NULL if it is that of the type."""
     return f"nullif({oid}, (SELECT typcollation FROM pg_type WHERE oid = {type_oid}))::regcollation::text"
@@ -48,6 +54,9 @@ def _enabling(kind: str, table: str, name: str, state: str) -> str:
     return f"'ALTER TABLE ' || {table}::regclass || ' ' || {word} || ' {kind} ' || quote_ident({name})"
 
 
+# Of a row of pg_attribute: no row has a null in it.  From version 18, a NOT NULL can be NOT VALID.
+HAS_NO_NULLS = """attnotnull AND NOT EXISTS (SELECT FROM pg_constraint
+    WHERE conrelid = attrelid AND contype = 'n' AND conkey[1] = attnum AND NOT convalidated)"""
 SEQUENCE_OPTIONS = """format('START %s INCREMENT %s MINVALUE %s MAXVALUE %s CACHE %s %sCYCLE',
     seqstart, seqincrement, seqmin, seqmax, seqcache, CASE WHEN NOT seqcycle THEN 'NO ' END)"""
 OF_TYPE = f"{ADDRESS}, x.oid::regtype::text AS name, typname AS word, {schema_name('typnamespace')} AS namespace"
@@ -243,18 +252,19 @@ MATERIALIZED_VIEWS = f"""
             || CASE WHEN relispopulated THEN '' ELSE ' WITH NO DATA' END] AS create
     FROM pg_class x WHERE relkind = 'm' AND {IS_USERS}"""
 
-# A check that is NOT VALID waits, since it may refuse the old rows.
+# What is NOT VALID waits, since it may refuse the old rows.  A NOT NULL that is valid comes with its column.
 CONSTRAINTS = f"""
     SELECT {ADDRESS}, conname AS name, {address("pg_class", "conrelid")} AS owner,
         CASE contype WHEN 'p' THEN 'primary key' WHEN 'u' THEN 'unique constraint' WHEN 'c' THEN 'check'
-            WHEN 'x' THEN 'exclusion constraint' ELSE 'foreign key' END AS kind,
+            WHEN 'x' THEN 'exclusion constraint' WHEN 'n' THEN 'not-null constraint' ELSE 'foreign key' END AS kind,
         contype = 'p' AS is_part, contype = 'f' OR NOT convalidated AS waits,
         format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname) AS drop,
         ARRAY[format('ALTER TABLE %s ADD CONSTRAINT %I ', conrelid::regclass, conname) || pg_get_constraintdef(x.oid),
             CASE WHEN contype IN ('p', 'u') THEN format('ALTER INDEX %s SET (', conindid::regclass)
                 || (SELECT {options("reloptions")} FROM pg_class WHERE oid = conindid) || ')' END] AS create
     FROM pg_constraint x
-    WHERE conrelid != 0 AND contype IN ('p', 'u', 'c', 'x', 'f') AND conislocal AND conparentid = 0 AND {IS_USERS}
+    WHERE conrelid != 0 AND (contype IN ('p', 'u', 'c', 'x', 'f') OR contype = 'n' AND NOT convalidated)
+        AND conislocal AND conparentid = 0 AND {IS_USERS}
     ORDER BY contype = 'f', conrelid, conname"""
 
 # The server creates a partition's share of its parent's index, but may give it another name.
@@ -340,6 +350,18 @@ COMMENTS = f"""
     WHERE objoid >= {FIRST_USER_OID} AND classoid != 'pg_extension'::regclass AND NOT EXISTS (
         SELECT FROM pg_depend WHERE (classid, objid, deptype) = (classoid, objoid, 'e'))"""
 
+# The hub does not copy these, and lists them so that the status can name them.  Nothing finds them by their address, so
+# what needs one is tried, and its refusal is a warning.
+NEVER_COPIED = f"""
+    SELECT concat_ws('/', 'omitted', x.tableoid, x.oid) AS address, o.type AS kind, o.identity AS name,
+        '{{}}'::text[] AS create
+    FROM (SELECT tableoid, oid FROM pg_class WHERE relkind = 'f'
+        UNION ALL SELECT tableoid, oid FROM pg_type WHERE typtype = 'b'
+        UNION ALL SELECT tableoid, oid FROM pg_event_trigger UNION ALL SELECT tableoid, oid FROM pg_foreign_server
+        UNION ALL SELECT tableoid, oid FROM pg_opclass UNION ALL SELECT tableoid, oid FROM pg_conversion
+    ) x, pg_identify_object(x.tableoid, x.oid, 0) o
+    WHERE {IS_USERS} AND o.identity IS NOT NULL ORDER BY x.oid"""
+
 BEFORE_TABLES = (
     *(SCHEMAS, EXTENSIONS, COLLATIONS, DICTIONARIES, SEARCH_CONFIGURATIONS),
     *(ENUMS, ENUM_VALUES, DOMAINS, DOMAIN_CHECKS, COMPOSITES, ATTRIBUTES, RANGES, SEQUENCES),
@@ -347,7 +369,7 @@ BEFORE_TABLES = (
 )
 AFTER_TABLES = (
     *(VIEWS, MATERIALIZED_VIEWS, SEQUENCE_OWNERS, CONSTRAINTS, INDEX_NAMES, INDEXES),
-    *(STATISTICS, POLICIES, SETTINGS, RULES, TRIGGERS, COMMENTS),
+    *(STATISTICS, POLICIES, SETTINGS, RULES, TRIGGERS, COMMENTS, NEVER_COPIED),
 )
 
 # (address, the address that it depends on, whether it is only a part of that).  A default is a part of its column.
@@ -378,6 +400,7 @@ WATCHED = {
     (
         *("pg_proc", "pg_enum", "pg_trigger", "pg_rewrite", "pg_policy", "pg_extension", "pg_collation"),
         *("pg_statistic_ext", "pg_operator", "pg_cast", "pg_ts_dict", "pg_ts_config"),
+        *("pg_event_trigger", "pg_foreign_server", "pg_opclass", "pg_conversion"),
     ),
     f"oid >= {FIRST_USER_OID}",
 )

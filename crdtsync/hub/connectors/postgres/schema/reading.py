@@ -12,7 +12,7 @@ import msgspec
 
 from crdtsync.hub.connectors.postgres import guards
 from crdtsync.hub.connectors.postgres.database import Database, Transaction
-from crdtsync.hub.connectors.postgres.schema import queries, relations
+from crdtsync.hub.connectors.postgres.schema import extensions, queries, relations
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, Entry, PostgresObject
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES, ObjectId
 
@@ -20,8 +20,7 @@ T = TypeVar("T")
 
 ATTEMPTS = 3
 RESOURCES = f"""
-    SELECT concat_ws('/', x.tableoid, x.oid), CASE WHEN pg_table_is_visible(x.oid) AND strpos(relname, '.') = 0
-        THEN relname::text ELSE {queries.schema_name("relnamespace")} || '.' || relname END
+    SELECT concat_ws('/', x.tableoid, x.oid), {queries.resource_name("x")}
     FROM pg_class x WHERE relkind IN ('r', 'p') AND x.oid >= {queries.FIRST_USER_OID}"""
 RELATION_KINDS = ("table", "partition", "unlogged table", "view", "materialized view")
 NAME = r'(?:"[^"]+"|\w+)'
@@ -36,7 +35,7 @@ def version(db: Database) -> str:
     snapshot = "" if db.in_transaction else db.one("SELECT pg_current_snapshot()::text")
     seen, found = _versions.get(db.connection, ("", ""))
     if not snapshot or snapshot != seen:
-        found = db.prepared("crdtsync_schema", queries.VERSION, "")[0][0]
+        found = db.prepared("crdtsync_schema", queries.VERSION, "")[0][0] + extensions.version_of_copied_rows(db)
         _versions[db.connection] = snapshot, found
     return found
 
@@ -56,7 +55,7 @@ def _read(db: Database) -> tuple[list[Entry], list[tuple[str, str, bool]]]:
         transaction.add("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         resources = dict(transaction.query(RESOURCES))
         transaction.query("SET LOCAL search_path = ''")
-        entries = _rows(db, queries.BEFORE_TABLES, Entry)
+        entries = _rows(db, [*queries.BEFORE_TABLES, *extensions.queries_of_copied_rows(db)], Entry)
         found = _rows(db, [relations.RELATIONS], relations.Relation)
         entries += relations.entries_of({each.address: each for each in found}, resources)
         entries += _rows(db, queries.AFTER_TABLES, Entry)
@@ -79,6 +78,8 @@ class Schema:
     def __init__(self, entries: Sequence[Entry], dependencies: Sequence[tuple[str, str, bool]]) -> None:
         self._entries = {entry.address: entry for entry in entries}
         self._wholes = {address: other for address, other, is_part in dependencies if is_part}
+        self._wholes |= {entry.address: whole.address for entry in entries if (whole := self._extension_of(entry))}
+        self._entries = {address: entry for address, entry in self._entries.items() if not self._extension_of(entry)}
         self._ids: dict[str, ObjectId | None] = {}
         self._needs: dict[str, list[str]] = defaultdict(list)
         self._belongings: dict[str, list[Entry]] = defaultdict(list)
@@ -86,7 +87,7 @@ class Schema:
         for address, other, _ in dependencies:
             if (entry := self._find(address)) and (entry.kind != "extension" or entry.address == address):
                 self._needs[entry.address].append(other)
-        for entry in entries:
+        for entry in self._entries.values():
             if owner := self._find(entry.owner):
                 self._belongings[owner.address].append(entry)
             if entry.word:
@@ -106,6 +107,14 @@ class Schema:
         if address.count("/") == 2:
             return self._find(address.rpartition("/")[0])
         return self._find(self._wholes.get(address, ""))
+
+    def _extension_of(self, entry: Entry) -> Entry | None:
+        """The extension that brings it with one of its tables or types, as it does a primary key or an enum's value.
+
+        The server records only the table or the type as a member of the extension.
+        """
+        owner = self._find(entry.owner)
+        return owner if owner and owner.kind == "extension" and owner.address != entry.owner else None
 
     def _id(self, entry: Entry) -> ObjectId | None:
         """None if it belongs to something that is not copied."""
@@ -152,7 +161,7 @@ class Schema:
         addresses = [entry.owner, *entry.needs, *self._needs[entry.address]]
         found = [other for address in addresses if (other := self._find(address))]
         if entry.kind == "foreign key":  # its parent may be a table of the target's own, whose key has another name
-            found = [other for other in found if other.kind in ("column", *RELATION_KINDS)]
+            found = [other for other in found if other.kind in ("column", "extension", *RELATION_KINDS)]
             found += [table for other in found if other.kind == "column" and (table := self._find(other.owner))]
         if entry.kind == "trigger":  # without the tables that it works on, it would fail every write
             found += [table for function in found if function.body for table in self._relations_in(function)]

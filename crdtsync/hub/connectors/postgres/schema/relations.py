@@ -17,9 +17,10 @@ from crdtsync.hub.kit.catalogue import NOT_NULL
 COLUMN = f"""json_build_object(
     'name', attname, 'sql', quote_ident(attname), 'number', attnum, 'type', format_type(atttypid, atttypmod),
     'collation', coalesce({queries.collation("attcollation", "atttypid")}, ''),
-    'default', coalesce(pg_get_expr(adbin, adrelid), ''), 'is_required', attnotnull, 'is_local', attislocal,
+    'default', coalesce(pg_get_expr(adbin, adrelid), ''), 'is_local', attislocal,
+    'is_required', {queries.HAS_NO_NULLS},
     'requirement', coalesce((SELECT quote_ident(conname) FROM pg_constraint
-        WHERE conrelid = x.oid AND contype = 'n' AND conkey[1] = attnum AND conislocal), ''),
+        WHERE conrelid = x.oid AND contype = 'n' AND conkey[1] = attnum AND conislocal AND convalidated), ''),
     'generated', CASE attgenerated WHEN 's' THEN 'STORED' WHEN 'v' THEN 'VIRTUAL' ELSE '' END,
     'identity', CASE attidentity WHEN 'a' THEN 'ALWAYS' WHEN 'd' THEN 'BY DEFAULT' ELSE '' END,
     'sequence', coalesce(CASE WHEN attidentity != '' THEN (

@@ -17,7 +17,8 @@ from crdtsync.hub.connectors.postgres.database import Database, Transaction, rea
 from crdtsync.hub.connectors.postgres.schema import reading
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, PostgresObject
 from crdtsync.hub.connectors.postgres.schema.relations import default_change
-from crdtsync.hub.kit.catalogue import SchemaObject, SchemaRefused, in_order
+from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.kit.catalogue import NOT_NULL, SchemaObject, SchemaRefused, in_order
 
 # The table's users queue behind a statement that waits for its lock.  It gives up before the server looks for a
 # deadlock, which might end one of their transactions.  An index takes as long as it takes.
@@ -39,6 +40,10 @@ DIGITS = {"smallint": 5, "integer": 10, "bigint": 19}
 MODIFIERS = re.compile(r"\((\d+)(?:,(\d+))?\)")
 TEXTS = ("character varying", "text")
 IS_EXEMPT = "SELECT rolsuper OR rolbypassrls FROM pg_roles WHERE rolname = current_user"
+# Whether a column cannot get NOT NULL under a name: the server is older than 18, or it has one that is NOT VALID.
+TAKES_NO_NAME = """
+    SELECT attnotnull OR current_setting('server_version_num')::int < 180000
+    FROM pg_attribute WHERE attrelid = to_regclass(%s) AND attname = %s"""
 DEFAULT_PARTITION = (
     "SELECT nullif(partdefid, 0)::regclass::text FROM pg_partitioned_table WHERE partrelid = %s::regclass"
 )
@@ -79,9 +84,10 @@ class SchemaWriter:
             if wanted.id.kind == "index" and wanted.drop and self._is_large(wanted.relation):
                 self._build_concurrently(wanted)
                 return
+            statements = self._requiring(wanted) if wanted.id.kind == NOT_NULL else _creation(wanted)
             try:
                 with self._transaction() as transaction:
-                    self._run(transaction, _creation(wanted))
+                    self._run(transaction, statements)
                     if wanted.id.kind == "table" and self._db.oid_of(wanted.id.name) is None:
                         raise SchemaRefused(f"its schema {wanted.namespace} is not in the search path there")
             except (errors.CheckViolation, errors.NotNullViolation) as error:
@@ -130,6 +136,13 @@ class SchemaWriter:
 
     def _run(self, transaction: Transaction, statements: Iterable[str]) -> None:
         transaction.query("\n; ".join(statements))
+
+    def _requiring(self, wanted: PostgresObject) -> list[str]:
+        """The statements of a NOT NULL.  SET NOT NULL validates the one that the column has."""
+        column = wanted.id.name.removesuffix(f" of {wanted.relation}")  # as that of an unlogged table is named
+        if self._db.one(TAKES_NO_NAME, wanted.relation, column):
+            return [f"ALTER TABLE {wanted.relation} ALTER COLUMN {quote(column)} SET NOT NULL"]
+        return list(wanted.statements)
 
     def _is_large(self, table: str) -> bool:
         """A partitioned table has no size of its own, and its index cannot be built concurrently."""
