@@ -30,6 +30,7 @@
 | `writer`      | upserts and history rows                                  |
 | `multisets`   | writes to a table without a key                           |
 | `violations`  | finds the rows of a batch that a foreign key refuses      |
+| `names`       | refuses a row whose `regclass` or the like is unknown     |
 | `renames`     | changes keys in place                                     |
 | `ids`         | takes ids from sequences, and advances them               |
 | `sequences`   | reads and sets the positions of sequences, for ranges     |

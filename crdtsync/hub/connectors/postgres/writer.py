@@ -29,6 +29,7 @@ from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.copying import copy_of
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, refusal
 from crdtsync.hub.connectors.postgres.ids import advance_sequences, with_numbers
+from crdtsync.hub.connectors.postgres.names import refusals_of_names
 from crdtsync.hub.connectors.postgres.pgoutput import MARK, mark_of_all_rows
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
 from crdtsync.hub.connectors.postgres.rowsets import Rows, RowSet, row_sets
@@ -99,7 +100,7 @@ class Writer:
             with Transaction(self.db) as transaction:
                 return self._upsert_and_copy(transaction, new)
         except psycopg2.Error as error:
-            refusal(error)  # raises what is not the fault of a row
+            self._refusal(error)
             if isinstance(error, errors.UniqueViolation):
                 self.db.has_met_rows.add(self.flow.name)
             return None
@@ -150,15 +151,16 @@ class Writer:
                 self.db.needs_stand_ins.add(self.flow.name)
                 self.writes = self._with_stand_ins(self.writes)
                 return self._attempt(batch)
-            result, is_duplicate = (
-                refusal(error, shows_values=not self.flow.pii),
-                isinstance(error, errors.UniqueViolation),
-            )
+            result, is_duplicate = self._refusal(error), isinstance(error, errors.UniqueViolation)
             raise Refused(result, is_duplicate=is_duplicate, at_fault=self._at_fault(error, batch)) from None
         except UnicodeError:
             raise Refused(
                 Result("rejected", "PostgreSQL refused the row: it has text that is not valid Unicode.")
             ) from None
+
+    def _refusal(self, error: psycopg2.Error) -> Result:
+        """Raises an error that is not the fault of a row."""
+        return refusal(error, *refusals_of_names(self.db, self.table, error), shows_values=not self.flow.pii)
 
     def _at_fault(self, error: psycopg2.Error, batch: list[int]) -> set[int]:
         """The writes that are known to fail with this error.  Triggers may change a row before it is checked."""
