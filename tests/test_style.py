@@ -136,7 +136,7 @@ HUB_LAYERS = [
     "commerce",
     "runtime.roles",
     "stages.derived safety.privacy.derived",
-    "schema.triggers",
+    "schema.triggers schema.tables.uncopied",
     "operations",
     "safety.gate.review safety.gate.preview safety.gate.gatekeeper",
     "schema.tables",

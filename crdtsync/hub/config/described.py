@@ -63,14 +63,7 @@ def describe(config: HubConfig, flow: Flow, table: TableDefinition, before: Desc
         scale = max(column.scale or 0, 0) if kind == "decimal" else 0
         return descriptions.Column(name, kind, scale, name in fields and fields[name].pii)
 
-    parts = _key_parts(flow)
-    if flow.map:
-        sources = {name: column_of(path) for name, path in flow.map.items()}
-    elif fields and not flow.all_columns:
-        sources = {name: name for name in fields}
-    else:
-        sources = {column.name: column.name for column in table.columns if not column.computed}
-    sources = {name: source for name, source in sources.items() if name not in flow.write_only and name != COPIES}
+    parts, sources = _key_parts(flow), sources_of(config, flow, table)
     has_bare_keys = not (flow.map or flow.is_keyless) and set(map(str.lower, sources)) <= set(map(str.lower, parts))
     has_bare_keys |= before is not None and before.has_bare_keys  # the rows from before the table gained a column
     in_key = {part.lower(): part for part in parts if part}
@@ -81,6 +74,18 @@ def describe(config: HubConfig, flow: Flow, table: TableDefinition, before: Desc
     columns = tuple(described(name, sources[name]) for name in ordered)
     key = tuple(described(part, part) for part in parts)
     return Description(columns, key, COPIES if flow.is_keyless else "", has_bare_keys)
+
+
+def sources_of(config: HubConfig, flow: Flow, table: TableDefinition) -> dict[str, str]:
+    """The column from which a flow reads each field.  It is empty for a field that is computed."""
+    fields = config.entities[flow.entity].fields
+    if flow.map:
+        sources = {name: column_of(path) for name, path in flow.map.items()}
+    elif fields and not flow.all_columns:
+        sources = {name: name for name in fields}
+    else:
+        sources = {column.name: column.name for column in table.columns if not column.computed}
+    return {name: source for name, source in sources.items() if name not in flow.write_only and name != COPIES}
 
 
 def _key_parts(flow: Flow) -> list[str]:

@@ -11,6 +11,7 @@ from crdtsync.hub.kit.rules import Rule
 
 OWN_PREFIXES = ("crdtsync_", "_crdtsync")  # of the names of the tables that the hub keeps for itself
 NOT_NULL = "NOT NULL on"  # a kind of `ObjectId`.  A new column gets it once the old rows have their values
+LARGE_OBJECTS = "pg_largeobject"  # their name in `Catalogue.other_data`
 
 # `other` has no counterpart elsewhere, and is copied as text.  An array is `json`.
 ColumnKind = Literal[
@@ -47,6 +48,7 @@ class Column:
     labels: tuple[str, ...] = ()  # of an enum, in its order.  See `Catalogue.detailed`
     ignores_case: bool = False  # when it is compared.  Likewise
     longest: int = 0  # characters in any row, of a text in a key that has no `size`.  See `Catalogue.fitted`
+    is_pointer: bool = False  # its numbers stand for what only this database has, such as PostgreSQL's large objects
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,6 +173,10 @@ class Catalogue(Protocol):
         """The definition that the table's rows keep to, if the database does not enforce it.  It may read them all."""
         return table
 
+    def other_data(self) -> dict[str, str]:
+        """The users' data outside the `tables`, which no copy gets.  Words for each kind, by the name of its table."""
+        return {}
+
     # -- the closest copies between kinds
 
     def detailed(self, table: TableDefinition) -> TableDefinition:
@@ -197,6 +203,14 @@ class Catalogue(Protocol):
         The hub creates them in this order, except that what an object needs comes before it.
         """
         return []
+
+    def extensions(self) -> list[str]:
+        """The names of those among the `schema_objects`."""
+        return []
+
+    def obstacles_to_extensions(self, names: Sequence[str]) -> dict[str, str]:
+        """For each of these extensions that the hub could not create here, a sentence that says what to do."""
+        return {}
 
     def create_object(self, wanted: SchemaObject) -> None:
         """Create an object of another database.  A trigger must not run for the hub's writes.  Raises SchemaRefused."""

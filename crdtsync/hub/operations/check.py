@@ -27,6 +27,7 @@ from crdtsync.hub.safety.identity.checks import identify
 from crdtsync.hub.safety.privacy.columns import refused_blanks
 from crdtsync.hub.schema.ids.checks import problems as id_problems
 from crdtsync.hub.schema.ids.ranges.preview import Preview
+from crdtsync.hub.schema.tables import uncopied
 from crdtsync.hub.schema.triggers.advice import foresee
 from crdtsync.hub.spec import Flow, HubConfig
 
@@ -170,7 +171,9 @@ def _system(
         with closing(new_connector(config, name)) as connector:
             found += connector.validate()
             checks = chain(_connected(connector), id_problems(config, connector), related_tables(config, connector))
-            for problem in chain(checks, refused_blanks(connector)) if connect else ():
+            for problem in (
+                chain(checks, refused_blanks(connector), uncopied.problems(config, connector)) if connect else ()
+            ):
                 if problem not in found:
                     found.append(problem)
             seen = connector.seen_by_check()

@@ -19,7 +19,7 @@ from crdtsync.hub.connectors.postgres.database import (
     tree_sql,
     unavailable_on_error,
 )
-from crdtsync.hub.connectors.postgres.schema import reading
+from crdtsync.hub.connectors.postgres.schema import extensions, queries, reading
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter
 from crdtsync.hub.connectors.postgres.sequences import PostgresSequences
@@ -27,6 +27,7 @@ from crdtsync.hub.connectors.sql import ddl, literal, quote
 from crdtsync.hub.connectors.sql.closest import closest
 from crdtsync.hub.connectors.sql.formula_reader import NoCounterpart
 from crdtsync.hub.kit.catalogue import (
+    LARGE_OBJECTS,
     OWN_PREFIXES,
     Catalogue,
     Closest,
@@ -64,6 +65,7 @@ TYPES = {
     "json": "jsonb",
 }
 ACTIONS = {"a": "NO ACTION", "r": "RESTRICT", "c": "CASCADE", "n": "SET NULL", "d": "SET DEFAULT"}
+POINTERS = ("oid", "_oid", "_lo")  # types.  `lo` is a domain over `oid`, and the others are their arrays
 ENUM_LABEL_MAX = 63
 INDEXED_CHARACTERS = 600  # of four bytes each, that always fit into an index
 # The type citext, and whether the role could create it.  Unlike a collation that ignores case, it works with LIKE.
@@ -90,7 +92,7 @@ TABLES = f"""
         (SELECT json_agg(json_build_object(
                 'name', attname, 'declared', format_type(base.oid, base.modifier), 'type', typname,
                 'built_in', typnamespace = 'pg_catalog'::regnamespace, 'enum', typtype = 'e',
-                'array', typcategory = 'A', 'not_null', attnotnull, 'identity', attidentity != '',
+                'array', typcategory = 'A', 'not_null', {queries.HAS_NO_NULLS}, 'identity', attidentity != '',
                 'computed', attgenerated != '', 'default', pg_get_expr(adbin, adrelid)) ORDER BY attnum)
             FROM pg_attribute LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum, LATERAL (
                 WITH RECURSIVE chain (oid, modifier, depth) AS (
@@ -237,6 +239,21 @@ class PostgresCatalogue(Catalogue):
     def allow_null(self, table: str, column: str) -> None:
         self._alter(f"ALTER TABLE {table_name(table)} ALTER COLUMN {quote(column)} DROP NOT NULL")
 
+    def other_data(self) -> dict[str, str]:
+        with unavailable_on_error():
+            tables = extensions.tables_with_other_rows(self._db)
+            has_large_objects = self._db.one("SELECT true FROM pg_largeobject_metadata LIMIT 1")
+        found = {name: f"the rows of {name}, a table of the extension {owner}," for name, owner in tables.items()}
+        return found | ({LARGE_OBJECTS: "large objects"} if has_large_objects else {})
+
+    def extensions(self) -> list[str]:
+        with unavailable_on_error():
+            return extensions.names(self._db)
+
+    def obstacles_to_extensions(self, names: Sequence[str]) -> dict[str, str]:
+        with unavailable_on_error():
+            return extensions.obstacles(self._db, names)
+
     def schema_version(self) -> str:
         with unavailable_on_error():
             return reading.version(self._db)
@@ -356,6 +373,7 @@ def _column(found: dict[str, Any]) -> Column:
         computed=found["computed"],
         default="" if found["computed"] else _default(kind, default, is_array=found["array"]),
         dialect=PostgresDialect.name if found["built_in"] else "",
+        is_pointer=type_name in POINTERS,
     )
     modifiers = [int(number) for number in re.findall(r"(?<=[(,])-?\d+", found["declared"])]
     if found["enum"]:

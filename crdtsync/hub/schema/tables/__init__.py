@@ -16,6 +16,7 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `choice`      | which objects of a schema belong in an exact copy                |
 | `copier`      | creates those objects, and follows their changes                 |
 | `closest`     | the indexes, checks and enums of a table that is no exact copy   |
+| `uncopied`    | warns of data that no flow carries, such as large objects        |
 | `declared`    | the tables of flows with `create_table`, which have no model     |
 | `keeper`      | the task of one system that creates and alters its tables        |
 | `sequences`   | the task that keeps its sequences in their ranges of ids         |

@@ -1,4 +1,7 @@
-"""Stores what queries need to know of the entities: their names, and the columns of those that come from a database."""
+"""Stores what queries need to know of the entities: their names, and the columns of those that come from a database.
+
+The task that reads those columns also gives the status the warnings of `uncopied`.
+"""
 
 from __future__ import annotations
 
@@ -9,9 +12,10 @@ import msgspec
 from crdtsync.hub.config import described
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
+from crdtsync.hub.schema.tables import uncopied
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
 from crdtsync.query.descriptions import DESCRIPTIONS, NAMES
@@ -46,14 +50,18 @@ def describers(context: WorkerContext, system: str) -> list[Worker]:
 def _follow(flows: list[Flow], worker: Worker) -> Steps[None]:
     """The tasks that read the tables report a database that is down, so this one does not."""
     config, store, seen, retry = worker.context.config, worker.context.store, "", RETRY_SECONDS
+    pointers: uncopied.Tables = ()
     while not worker.stopping:
         is_complete = False
         try:
             if not all(store.is_paused(flow.name) for flow in flows) or not seen:
                 catalogue = worker.connector.catalogue()
                 version = catalogue.schema_version()
-                is_complete = bool(seen and version == seen) or describe_tables(config, store, catalogue, flows)
+                if not (is_complete := bool(seen and version == seen)):
+                    tables = describe_tables(config, store, catalogue, flows)
+                    is_complete, pointers = len(tables) == len(flows), uncopied.with_pointers(tables)
                 seen = version if is_complete else ""
+                worker.warn(uncopied.warnings(config, worker.system, catalogue, pointers))
         except Unavailable:
             pass
         finally:
@@ -63,14 +71,13 @@ def _follow(flows: list[Flow], worker: Worker) -> Steps[None]:
         retry = RETRY_SECONDS if is_complete else min(2 * retry, LOOK_SECONDS)
 
 
-def describe_tables(config: HubConfig, store: State, catalogue: Catalogue, flows: list[Flow]) -> bool:
-    """Returns whether all the tables exist."""
-    is_complete = True
-    for flow in flows:
-        if (table := catalogue.table(flow.resource)) is None:
-            is_complete = False
-            continue
+def describe_tables(
+    config: HubConfig, store: State, catalogue: Catalogue, flows: list[Flow]
+) -> list[tuple[Flow, TableDefinition]]:
+    """Returns the tables that exist."""
+    tables = [(flow, table) for flow in flows if (table := catalogue.table(flow.resource))]
+    for flow, table in tables:
         before = described.load(store, flow.entity)
         if (description := described.describe(config, flow, table, before)) != before:
             store.rows.put(DESCRIPTIONS + flow.entity, msgspec.to_builtins(description))
-    return is_complete
+    return tables
