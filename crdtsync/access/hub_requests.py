@@ -46,6 +46,8 @@ def _request(key: str, payload: bytes | None) -> tuple[str, str] | None:
         return "hub.undo", name
     if kind == "verify":
         return "hub.verify", name
+    if kind == "reload" and payload:
+        return "hub.reload", ""
     if kind == "dead" and payload:
         return "hub.replay", name.removesuffix(COPY)
     if kind == "dead" and not name.endswith(COPY):

@@ -18,6 +18,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
@@ -243,15 +244,16 @@ def _set_ranges(node: Node, hub: HubConfig | None) -> None:
             set_ranges(node, hub)
 
 
-def _run_hub(stack: ExitStack, node: Node, hub: HubConfig | None) -> Hub | None:
+def _run_hub(
+    stack: ExitStack, node: Node, hub: HubConfig | None, reload_workers: Callable[[HubConfig], None] | None = None
+) -> Hub | None:
     if hub is None:
         return None
     from crdtsync.hub import run as run_hub
 
     tune_for_hub()
-    return stack.enter_context(
-        after_resync(node, lambda: run_hub(node, hub, places_partitions=False, has_set_ranges=True))
-    )
+    start = partial(run_hub, node, hub, places_partitions=False, has_set_ranges=True, reload_workers=reload_workers)
+    return stack.enter_context(after_resync(node, start))
 
 
 def _run_with_workers(stack: ExitStack, node: Node, hub: HubConfig | None, workers: Setup) -> Hub | None:
@@ -259,7 +261,7 @@ def _run_with_workers(stack: ExitStack, node: Node, hub: HubConfig | None, worke
     from crdtsync.daemon.workers.supervisor import Supervisor
 
     supervisor = stack.enter_context(Supervisor(node, workers))
-    running = _run_hub(stack, node, hub)
+    running = _run_hub(stack, node, hub, supervisor.reload)
     stack.callback(supervisor.halt)
     supervisor.start(running.partitions.give_up if running is not None and running.partitions is not None else None)
     return running

@@ -5,7 +5,7 @@ import time
 import pytest
 import urllib3
 
-from crdtsync.hub.runtime.runner import Hub
+from crdtsync.hub.runtime.role_tasks import RoleTasks
 from tests.hub.helpers import flow, ready, system, until
 
 
@@ -61,13 +61,13 @@ def test_a_system_fails_over_to_the_majority_and_back(virtual_cluster, hub, syst
 
 @pytest.mark.long
 def test_roles_that_are_slow_to_start_keep_running(crdtsync_cluster, hub, systems, monkeypatch):
-    start = Hub._workers
+    start = RoleTasks.of
 
     def slowly(self, role):
         time.sleep(2)  # longer than failover_after
         return start(self, role)
 
-    monkeypatch.setattr(Hub, "_workers", slowly)
+    monkeypatch.setattr(RoleTasks, "of", slowly)
     nodes = list(crdtsync_cluster(2))
     systems["erp"].put("K", x=1)
     hub(text([node.name for node in nodes], [0, 1], [0, 1]), node=nodes[0])

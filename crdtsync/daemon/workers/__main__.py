@@ -10,19 +10,24 @@ import shlex
 import signal
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, nullcontext, suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from crdtsync.daemon.grpclog import GrpcLog
 from crdtsync.daemon.logs import configure
 from crdtsync.daemon.process import Deadline, Signals, Stopped, after_resync, tune_for_hub
-from crdtsync.daemon.workers.child import Launch, Order, Report
+from crdtsync.daemon.workers.child import Launch, Order, Reload, Report
 from crdtsync.daemon.workers.holder import Holder
 from crdtsync.errors import Closed, CrdtsyncError, WaitTimeout
 from crdtsync.membership.records import LEFT, MEMBER
 from crdtsync.node.node import Node
+
+if TYPE_CHECKING:
+    from crdtsync.hub import HubConfig
+    from crdtsync.hub.runtime.partitions import PartitionHost
 
 log = logging.getLogger("crdtsync.workers")
 
@@ -37,6 +42,8 @@ class Parent:
         self._connection, self._on_closed = connection, on_closed
         self._sending = threading.Lock()
         self.order: Order | None = None
+        self.reload: Reload | None = None  # the last one
+        self.reloaded = 0  # the number of the last one that was carried out
         self.node: Node | None = None  # while it runs
         self.problem = ""
         threading.Thread(target=self._run, name="crdtsync-parent", daemon=True).start()
@@ -46,7 +53,11 @@ class Parent:
             while not self._needs_restart():
                 self.report()
                 if self._connection.poll(REPORT_INTERVAL):
-                    self.order = self._connection.recv()
+                    message = self._connection.recv()
+                    if isinstance(message, Reload):
+                        self.reload = message
+                    else:
+                        self.order = message
         self._on_closed()
 
     def _needs_restart(self) -> bool:
@@ -60,15 +71,51 @@ class Parent:
         node = self.node
         health = None if node is None else node.health()
         reasons = [self.problem, *(health.reasons if health else ())]
+        report = Report(health is not None and health.ready, " ".join(filter(None, reasons)), self.reloaded)
         with self._sending:
-            self._connection.send(Report(health is not None and health.ready, " ".join(filter(None, reasons))))
+            self._connection.send(report)
+
+
+class Partitions:
+    """The partitions that this process runs. A context manager that stops them."""
+
+    def __init__(self, node: Node, hub: HubConfig | None) -> None:
+        """Without a `hub`, the parent is taking the partitions over."""
+        from crdtsync.hub.runtime.runner import run_partitions
+
+        self._node, self._hub = node, hub
+        self._host: PartitionHost | None = None
+        if hub is not None:
+            self._host = after_resync(node, lambda: run_partitions(node, hub))
+
+    def __enter__(self) -> Partitions:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._host is not None:
+            self._host.stop()
+
+    def hold(self, buckets: Sequence[str]) -> None:
+        """See `Holder.hold`."""
+        from crdtsync.daemon.workers.setup import partitions_of
+
+        give_up = (lambda number: None) if self._host is None else self._host.give_up
+        Holder(self._node, partitions_of(self._hub), give_up).hold(buckets)
+
+    def reload(self, hub_text: str) -> None:
+        """Raises ConfigError."""
+        from crdtsync.hub.config.file import parse
+
+        if self._hub is not None and self._host is not None:
+            self._hub = parse(hub_text, self._hub.path)
+            self._host.reload(self._hub)
 
 
 class OrderLoop:
-    """A thread that carries out the parent's current order. As a context manager it runs until the exit."""
+    """A thread that carries out the parent's order and its reloads. As a context manager it runs until the exit."""
 
-    def __init__(self, parent: Parent, node: Node, directory: Path, holder: Holder) -> None:
-        self._parent, self._node, self._directory, self._holder = parent, node, directory, holder
+    def __init__(self, parent: Parent, node: Node, directory: Path, partitions: Partitions) -> None:
+        self._parent, self._node, self._directory, self._partitions = parent, node, directory, partitions
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="crdtsync-orders", daemon=True)
 
@@ -81,15 +128,21 @@ class OrderLoop:
 
     def _run(self) -> None:
         while not self._stopping.wait(ORDER_INTERVAL):
-            if (order := self._parent.order) is not None and self._node.state == MEMBER:
-                try:
+            try:
+                self._follow_reload()
+                if (order := self._parent.order) is not None and self._node.state == MEMBER:
                     self._parent.problem = self._carry_out(order)
-                except CrdtsyncError as error:
-                    self._parent.problem = error.message
+            except CrdtsyncError as error:
+                self._parent.problem = error.message
+
+    def _follow_reload(self) -> None:
+        if (reload := self._parent.reload) is not None and reload.number != self._parent.reloaded:
+            self._partitions.reload(reload.hub_text)
+            self._parent.reloaded = reload.number
 
     def _carry_out(self, order: Order) -> str:
         """Return what the operator has to see to, or ""."""
-        self._holder.hold(order.buckets)
+        self._partitions.hold(order.buckets)
         if self._node.rescue.names():
             command = f"crdtsync rescue show --node {shlex.quote(str(self._directory))}"
             return f"It has rescue files, and cannot be removed until they are replayed or dropped. See `{command}`."
@@ -100,21 +153,16 @@ class OrderLoop:
 
 
 def _open(stack: ExitStack, launch: Launch, parent: Parent, signals: Signals) -> Node:
-    from crdtsync.daemon.workers.setup import partitions_of
     from crdtsync.hub.config.file import parse
-    from crdtsync.hub.runtime.runner import run_partitions
     from crdtsync.service import serve
 
     hub = None if launch.hub_path is None else parse(launch.hub_text, launch.hub_path)
     node = stack.enter_context(Node(launch.directory, launch.config))
     stack.enter_context(serve(node, on_stop=signals.stop, **launch.server))
-    if hub is None:  # the parent is taking the partitions over
-        holder = Holder(node, [], lambda number: None)
-    else:
+    if hub is not None:
         tune_for_hub()
-        host = stack.enter_context(after_resync(node, lambda: run_partitions(node, hub)))
-        holder = Holder(node, partitions_of(hub), host.give_up)
-    stack.enter_context(OrderLoop(parent, node, launch.directory, holder))
+    partitions = stack.enter_context(Partitions(node, hub))
+    stack.enter_context(OrderLoop(parent, node, launch.directory, partitions))
     return node
 
 

@@ -1,7 +1,8 @@
 """The parent's handle on one child process, and the messages between the two.
 
-They share a socket pair. The parent sends a Launch, then an Order whenever that changes; the child sends a Report twice
-a second. A child stops when the socket closes, which the kernel also does for a parent that was killed.
+They share a socket pair. The parent sends a Launch, then an Order whenever that changes, and a Reload for each reload
+of the hub. The child sends a Report twice a second. A child stops when the socket closes, which the kernel also does
+for a parent that was killed.
 """
 
 from __future__ import annotations
@@ -52,11 +53,19 @@ class Order(NamedTuple):
     leave: bool = False
 
 
+class Reload(NamedTuple):
+    """The hub file that a child is to run from now on."""
+
+    number: int  # counts the reloads since the child's process has started
+    hub_text: str
+
+
 class Report(NamedTuple):
     """How a child is doing."""
 
     is_ready: bool = False
     problem: str = ""  # why it is not ready, or cannot carry out its order
+    reloaded: int = 0  # the number of the last Reload that it has carried out
 
 
 class Child:
@@ -72,6 +81,7 @@ class Child:
         self._report = Report()
         self._last_exit = ""
         self._only_to_leave = False
+        self._reloads = 0
         self.exits = 0
         self.had_store = had_store  # before the first start by this parent
 
@@ -127,7 +137,7 @@ class Child:
                 env=_environment(),
                 start_new_session=True,
             )
-        self._connection, self._order = ours, None
+        self._connection, self._order, self._reloads = ours, None, 0
         with suppress(OSError):  # it has ended already, as the next look will find
             ours.send(launch)
 
@@ -164,6 +174,19 @@ class Child:
             self._order = order
             with suppress(OSError):
                 self._connection.send(order)
+
+    def reload(self, hub_text: str) -> None:
+        """Give another hub file to the process, and to those that follow it."""
+        self._launch = self._launch._replace(hub_text=hub_text)
+        if self._connection is not None:
+            self._reloads += 1
+            with suppress(OSError):
+                self._connection.send(Reload(self._reloads, hub_text))
+
+    @property
+    def has_old_file(self) -> bool:
+        """Whether its process has yet to carry out a reload."""
+        return self._process is not None and self._report.reloaded < self._reloads
 
     def begin_stop(self) -> None:
         """Tell the process to stop gracefully."""

@@ -41,10 +41,14 @@ class Setup:
     def __init__(self, settings: Effective, directory: Path, hub: HubConfig | None) -> None:
         self.settings, self.directory = settings, WorkersDirectory(directory)
         self._hub_path = None if hub is None else hub.path
-        self._hub_text = "" if hub is None else hub.path.read_text(encoding="utf-8-sig")
+        self._hub_text = "" if hub is None or hub.written is None else hub.written.text
         self.partitions = partitions_of(hub)
         self.chosen = self._chosen()  # those that this machine is to hold
         self.check(settings.service.workers, settings.config.name)
+
+    def take_file(self, text: str) -> None:
+        """Give a reloaded hub file to the children that start from now on. The partitions stay where they are."""
+        self._hub_text = text
 
     def _chosen(self) -> list[Partition]:
         numbers = partition_numbers(self.settings.service.partitions)

@@ -24,11 +24,13 @@ from crdtsync.membership.workers import parent_of, worker_name, worker_number, w
 
 if TYPE_CHECKING:
     from crdtsync.daemon.workers.setup import Partition, Setup
+    from crdtsync.hub import HubConfig
     from crdtsync.node.node import Node
 
 log = logging.getLogger("crdtsync.workers")
 
 STEP_INTERVAL = 0.2  # seconds
+RELOAD_SECONDS = 30.0  # for a child to take a reloaded hub file
 NOTHING = Holding((), ())
 
 
@@ -102,6 +104,21 @@ class Supervisor:
             child.begin_stop()
         for child in children:
             child.finish_stop(deadline)
+
+    def reload(self, hub: HubConfig) -> None:
+        """Give the children a reloaded hub file. Those that do not take it in time are restarted with it."""
+        assert hub.written is not None
+        with self._lock:
+            self._setup.take_file(hub.written.text)
+            for child in self._children.values():
+                child.reload(hub.written.text)
+        deadline = time.monotonic() + RELOAD_SECONDS
+        while not self._stopping.wait(STEP_INTERVAL):
+            with self._lock:
+                if not (late := [child for child in self._children.values() if child.has_old_file]):
+                    return
+                if time.monotonic() > deadline:
+                    self._stop(late)
 
     # -- for the node
 

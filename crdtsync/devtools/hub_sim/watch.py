@@ -18,7 +18,7 @@ from crdtsync.devtools.hub_sim.world import World
 from crdtsync.errors import CrdtsyncError
 from crdtsync.hub.commerce.customers import pairing, people, recognition
 from crdtsync.hub.connector import TransactionRefused, Unavailable
-from crdtsync.hub.runtime import runner
+from crdtsync.hub.runtime import role_tasks, runner
 from crdtsync.hub.runtime.tasks.steps import Task
 from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.schema.ids import blocks, pairs, tables
@@ -110,7 +110,8 @@ def watching(world: World) -> Iterator[None]:
             mock.patch.multiple(tables, _creating=defaultdict(new_lock), _setting_up=defaultdict(new_lock))
         )
         # No query runs here.  A task that only serves queries would give each recorded seed another course.
-        stack.enter_context(mock.patch.multiple(runner, describers=lambda *_: [], publish_names=lambda *_: None))
+        stack.enter_context(mock.patch.object(role_tasks, "describers", lambda *_: []))
+        stack.enter_context(mock.patch.object(runner, "publish_names", lambda *_: None))
         # The simulator's batches are small, so most seeds let fewer pairs of ids share a row, and read whole blocks.
         sizes = Random(f"ids {world.seed}")
         stack.enter_context(mock.patch.object(blocks, "PAIRS_MIN", sizes.choice([1, 2, blocks.PAIRS_MIN])))

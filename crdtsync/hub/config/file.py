@@ -65,18 +65,41 @@ DECLARED_TWICE = "Merge the two sections. If a block was added twice, delete the
 TOO_DEEP = (
     f"Tables or lists are nested more than {DEPTH_MAX} deep. Remove the brackets or dotted keys that are too many."
 )
+UNSET_VARIABLE = "is empty or not set. Export it."
 SECRET_LENGTH_MIN = 4  # redacting anything shorter would garble messages
+
+
+class Loaded(Written):
+    """A text that was read from a file, and can be read again."""
+
+    file: Path  # absolute
+    given_environment: Mapping[str, str] | None  # by a program, in place of the process's
 
 
 def load(path: str | os.PathLike[str], environment: Mapping[str, str] | None = None) -> HubConfig:
     """Read and validate a hub file.  Raises ConfigError."""
+    return _load(Path(path).absolute(), Path(path), environment, "`crdtsync hub init` writes a starter file.")
+
+
+def load_again(config: HubConfig) -> HubConfig:
+    """Return a file that `load` has read, as it is now.  Raises ConfigError."""
+    loaded = config.written
+    assert isinstance(loaded, Loaded)
+    advice = "The hub reads only the file that it was started with."
+    return _load(loaded.file, config.path, loaded.given_environment, advice)
+
+
+def _load(file: Path, path: Path, environment: Mapping[str, str] | None, if_unreadable: str) -> HubConfig:
+    """Messages name the `file` as `path`."""
     try:
-        text = Path(path).read_text(encoding="utf-8-sig")
+        text = file.read_text(encoding="utf-8-sig")
     except OSError as error:
-        raise _error(f"Cannot read {path}: {error.strerror}. `crdtsync hub init` writes a starter file.") from None
+        raise _error(f"Cannot read {path}: {error.strerror}. {if_unreadable}") from None
     except UnicodeDecodeError:
         raise _error(f"{path} is not UTF-8. Save it in that encoding.") from None
-    return parse(text, Path(path), environment)
+    loaded = Loaded(text, dict(os.environ) if environment is None else environment)
+    loaded.file, loaded.given_environment = file, environment
+    return _parse(loaded, path, ())
 
 
 def parse(text: str, path: Path = Path("hub.toml"), environment: Mapping[str, str] | None = None) -> HubConfig:
@@ -197,7 +220,7 @@ class _Reader:
         def lookup(match: re.Match[str]) -> str:
             found = match[0][1:] if match[1] else self.environment.get(match[2]) or match[3]
             if found is None:
-                raise self.fail(keys, f"The environment variable {match[2]} is empty or not set. Export it.")
+                raise self.fail(keys, f"The environment variable {match[2]} {UNSET_VARIABLE}")
             return found
 
         text = VARIABLE.sub(lookup, value)

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Any, cast
 
 from crdtsync import errors
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations import health, schedules, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
@@ -25,6 +26,7 @@ from crdtsync.hub.stages.merge.undated import UNDATED
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import cursors, queues
 from crdtsync.hub.store.logs.cursors import Lag
+from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.logs.runs import RUNS
 from crdtsync.hub.store.state import Rows, State
 
@@ -328,6 +330,31 @@ def _problems(hub: Description, beats: dict[str, Row], flows: list[Row]) -> list
     return found
 
 
+def _reloads(beats: dict[str, Row]) -> dict[str, Outcome]:
+    """By node, of the hubs that are running and can reload."""
+    outcomes = {node: Outcome.of_heartbeat(beat) for node, beat in beats.items() if beat["state"] == "running"}
+    return {node: outcome for node, outcome in outcomes.items() if outcome is not None}
+
+
+def _refused_files(beats: dict[str, Row]) -> list[str]:
+    return [
+        f"The hub on {node} has refused {outcome.path}, and runs the file as it was before. "
+        f"{' '.join(outcome.error.splitlines())} When that is corrected, run: crdtsync hub reload"
+        for node, outcome in _reloads(beats).items()
+        if outcome.state == "refused"
+    ]
+
+
+def differing_files(beats: dict[str, Row]) -> list[str]:
+    """Return a warning if the hubs disagree on systems, entities or flows.  `beats` are from `heartbeats`."""
+    outcomes = _reloads(beats)
+    groups = grouped(outcomes, lambda node: outcomes[node].digest).values()
+    if len(groups) < 2:
+        return []
+    sides = " and another on ".join(", ".join(nodes) for nodes in groups)
+    return [f"The hubs run different files: one on {sides}. Give each node the same file, and run: crdtsync hub reload"]
+
+
 def _warnings(found: Row, beats: dict[str, Row], reports: int) -> list[str]:
     silent = (node for node in found["nodes"] if node["state"] == "silent")
     warnings = [f"The hub on {node['name']} has been silent since {node['heartbeat']}." for node in silent]
@@ -337,6 +364,7 @@ def _warnings(found: Row, beats: dict[str, Row], reports: int) -> list[str]:
         )
     for beat in (beat for beat in beats.values() if beat["state"] == "running"):
         warnings += [text for worker in beat["workers"].values() for text in worker.get("warnings", ())]
+    warnings += _refused_files(beats) + differing_files(beats)
     if paused := dict.fromkeys(row["name"] for row in found["flows"] if row["state"] == "paused"):
         warnings.append(f"Paused: {', '.join(paused)}.")
     if found["overdue_conflicts"]:

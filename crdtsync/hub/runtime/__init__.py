@@ -3,6 +3,8 @@
 | module            | job                                                                         |
 |-------------------|-----------------------------------------------------------------------------|
 | `runner`          | the running hub                                                             |
+| `role_tasks`      | builds the tasks of each role                                               |
+| `receivers`       | its listener and its applications for webhooks                              |
 | `allocators`      | sets the memory allocators up for a process that runs a hub                 |
 | `roles`           | which node runs each system, and which one merges                           |
 | `coordination`    | holds those roles, by the majority rule or with leases                      |
@@ -17,6 +19,7 @@
 |-------------|-----------------------------------------------------------------|
 | `tasks`     | gives every part of the hub its time to run                     |
 | `lifecycle` | where each flow is in its life, and what it waits for           |
+| `reloading` | gives the running hub a changed file                            |
 | `leases`    | talks to etcd and Kubernetes                                    |
 | `upkeep`    | the periodic work: metrics, retention, escalation and replays   |
 | `tracing`   | OpenTelemetry traces from a source's event to each delivery     |

@@ -7,7 +7,7 @@ only one that asks a system while there is a doubt.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 
 from crdtsync.hub.config.checks import connector_with_state, new_connector
@@ -35,7 +35,20 @@ def expect_witnesses(config: HubConfig, store: State, witnesses: Witnesses) -> N
     """Call it before any role starts, and before the first heartbeat."""
     beats = [beat["time"] for _, beat in store.rows.items(state.HEARTBEATS)]
     witnesses.state_time = min(max(beats, default=math.inf), store.clock.time())
-    for system in config.systems:
+    _expect(config.systems, store, witnesses)
+
+
+def follow_systems(before: HubConfig, file: HubConfig, store: State, witnesses: Witnesses) -> None:
+    """Forget what this process knows of the systems that a reload has removed or changed, as a restart would."""
+    kept = {name for name, system in file.systems.items() if before.systems.get(name) == system}
+    for system in before.systems.keys() - kept:
+        witnesses.forget(system)
+        store.shared_objects.pop(system, None)
+    _expect(file.systems.keys() - kept, store, witnesses)
+
+
+def _expect(systems: Iterable[str], store: State, witnesses: Witnesses) -> None:
+    for system in systems:
         before = known.load(store, system)
         if before is not None and (before.left or store.rows.get(f"{state.POSITIONS}{system}/stream")):
             witnesses.expect(system)

@@ -13,6 +13,7 @@ from crdtsync import errors
 from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations import actions, status, verify, views, why
 from crdtsync.hub.operations.partitions import answer, call_name, in_partition
+from crdtsync.hub.runtime.reconfiguration import has_values
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, has_record
 from crdtsync.hub.spec import Flow, HubConfig
@@ -47,6 +48,7 @@ OPERATIONS: dict[str, Callable[..., object]] = {
         views.conflict,
         views.questions,
         has_record,
+        has_values,
     )
 }
 STRAYS_SECONDS = 1.0  # between two looks for them
@@ -64,6 +66,7 @@ class PartitionHost:
     def __init__(self, node: Node, config: HubConfig, start_hub: Callable[[HubConfig, Exchange], Running]) -> None:
         self._node, self._config, self._start_hub = node, config, start_hub
         self._buckets = layout.buckets_by_partition(config)
+        self.count_max = len(self._buckets)  # the node's buckets and its workers are arranged for so many at its start
         self.exchange = Exchange(node, config)
         bucket = config.hub.bucket
         self._answering = node.answer(call_name(bucket), lambda _, request: answer(node, bucket, OPERATIONS, request))
@@ -97,11 +100,24 @@ class PartitionHost:
         self._stopping.set()
         if self._thread.is_alive():
             self._thread.join()
-        while self.hubs:
-            self.hubs.popitem()[1].stop()
+        with self._lock:
+            self._stop_hubs()
         self._answering.close()
         self._counting.close()
         self.exchange.close()
+
+    def reload(self, config: HubConfig) -> None:
+        """Stop the partitions, and start those of another file."""
+        with self._lock:
+            self._stop_hubs()
+            self._config, self._buckets, self._failures = config, layout.buckets_by_partition(config), {}
+            self.exchange.configure(config)
+            for number in () if self._stopping.is_set() else range(len(self._buckets)):
+                self._follow_placement(number)
+
+    def _stop_hubs(self) -> None:
+        while self.hubs:
+            self.hubs.popitem()[1].stop()
 
     def add_totals(self, totals: Totals) -> None:
         """Add what the partitions have counted that run here, or in this node's workers if those answer."""
@@ -146,7 +162,8 @@ class PartitionHost:
             while not self._stopping.wait(LOOK_SECONDS):
                 for number in range(len(self._buckets)):
                     with self._lock:
-                        self._follow_placement(number)
+                        if number < len(self._buckets):  # a reload may have come between
+                            self._follow_placement(number)
         except errors.Closed:
             pass
 

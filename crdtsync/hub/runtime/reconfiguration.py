@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import msgspec
@@ -13,12 +14,13 @@ from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.runtime import merging
 from crdtsync.hub.safety.privacy import dependents
-from crdtsync.hub.spec import Entity, HubConfig
+from crdtsync.hub.spec import Entity, Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import change_starts, cursors, runs
 from crdtsync.hub.store.records.stored import read_published
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -26,7 +28,7 @@ OWN_FORM = ("sum", "union", "ledger")  # policies whose edits are not plain valu
 
 
 def check(pipeline: Pipeline) -> None:
-    """Raises ConfigError for a change that the stored records cannot follow."""
+    """Raises ConfigError for a change that the stored records cannot follow.  It must write nothing."""
     config, rows, cipher = pipeline.config, pipeline.state.rows, pipeline.cipher
     pipeline.state.check_format()
     try:
@@ -43,12 +45,10 @@ def check(pipeline: Pipeline) -> None:
                 f"{place}: {name} has data, which the query would replace. Derive an entity with a new name."
             )
         old_fields = before["entities"].get(name, {"fields": {}})["fields"]
-        for field in {*old_fields, *entity.fields}:
-            old, new = old_fields.get(field, {"merge": "lww", "pii": False}), entity.fields.get(field)
-            change = _forbidden(old["merge"], old["pii"], new.merge if new else "lww", bool(new and new.pii))
-            if change and _has_values(pipeline, name, field):
-                place = config.where("entities", name, "fields", field)
-                raise ConfigError(f"{place}: `{field}` has data, so it cannot {change}. Add a field with a new name.")
+        old = {field: (each["merge"], each["pii"]) for field, each in old_fields.items()}
+        for field, refusal in forbidden_changes(config, name, old):
+            if has_values(pipeline.state, name, field):
+                raise refusal
     keys = {flow["name"]: flow["key"] for flow in before["flows"]}
     for flow in config.flows:
         if keys.get(flow.name, flow.key) != flow.key:
@@ -70,6 +70,18 @@ def _check_partitions(pipeline: Pipeline) -> None:
             )
 
 
+def forbidden_changes(
+    config: HubConfig, entity: str, before: Mapping[str, tuple[str, bool]]
+) -> Iterator[tuple[str, ConfigError]]:
+    """Yield each field that may not change so if it has data, with the error.  `before` has `merge` and `pii`."""
+    fields = config.entities[entity].fields
+    for field in {*before, *fields}:
+        new = fields.get(field, Field())
+        if change := _forbidden(*before.get(field, ("lww", False)), new.merge, new.pii):
+            text = f"`{field}` has data, so it cannot {change}. Add a field with a new name."
+            yield field, ConfigError(f"{config.where('entities', entity, 'fields', field)}: {text}")
+
+
 def _forbidden(old: str, was_personal: bool, new: str, personal: bool) -> str:
     if was_personal and not personal:
         return "stop being personal data"
@@ -82,8 +94,8 @@ def _has_edited_records(pipeline: Pipeline, entity: str) -> bool:
     return bool(pipeline.layouts.links[entity]) or next(pipeline.state.bucket.keys(f"{entity}:"), None) is not None
 
 
-def _has_values(pipeline: Pipeline, entity: str, field: str) -> bool:
-    rows = pipeline.state.bucket.items(state.merged_prefix(entity))
+def has_values(store: State, entity: str, field: str) -> bool:
+    rows = store.bucket.items(state.merged_prefix(entity))
     return any(field in read_published(row.value).values for row in rows)
 
 

@@ -26,18 +26,24 @@ def heartbeat_interval(config: HubConfig) -> float:
 
 class Roles:
     def __init__(self, store: State, config: HubConfig) -> None:
-        self._state, self._config, self._me = store, config, store.node.name
+        self._state, self._me = store, store.node.name
         self._heard: dict[str, tuple[float, float, bool]] = {}  # node -> (its time, when that was new here, it moved)
         self._eligible_since: dict[str, float] = {}
         self._looked_at = 0.0
-        listed = list(dict.fromkeys(node for system in config.systems.values() for node in system.nodes))
-        self._nodes = {name: system.nodes for name, system in config.systems.items()} | {MERGE: listed}
-        self._quorum = {name: system.quorum for name, system in config.systems.items()}
-        self._quorum[MERGE] = False
+        self.configure(config)
         self.alone = True  # no other node has, or is meant to have, a hub
         # As of the last call of `wanted`:
         self.alive: dict[str, dict[str, Any]] = {}  # by node, the other hubs' heartbeats, unless stopped or silent
         self.highest_token = 0  # in any heartbeat
+
+    def configure(self, config: HubConfig) -> None:
+        """Take the roles of a file.  What this node has heard of the others still counts."""
+        self._config = config
+        listed = list(dict.fromkeys(node for system in config.systems.values() for node in system.nodes))
+        self._nodes = {name: system.nodes for name, system in config.systems.items()} | {MERGE: listed}
+        self._quorum = {name: system.quorum for name, system in config.systems.items()}
+        self._quorum[MERGE] = False
+        self._eligible_since = {role: since for role, since in self._eligible_since.items() if role in self._nodes}
 
     def listen_again(self) -> None:
         """Wait for new heartbeats as after a start.  What this node has heard before a freeze is out of date."""

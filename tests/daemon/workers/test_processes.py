@@ -246,3 +246,23 @@ def test_a_worker_whose_port_is_taken_says_so_and_can_be_removed_again(shop, tmp
             assert shares(run(data, "workers", "1", "--wait", "60")["each"]) == [4]
         finally:
             node.end()
+
+
+def test_workers_take_a_reloaded_file_under_load_and_keep_running(shop, tmp_path):
+    data, text = tmp_path / "d", shop.file.read_text()
+    with shop.node(data, "--workers", "2"):
+        before = settled(data)
+        shop.until_right()
+        shop.file.write_text(text.replace('name = "lww"', 'name = "union"'))
+        refused = call("hub", "reload", "--node", str(data))
+        assert refused.code == 1 and "hub.toml:7: `name` has data" in refused.out, refused
+        for system in (shop.a, shop.b):
+            system.run("ALTER TABLE items ADD note text")
+        shop.file.write_text(text.replace('name = "lww"', 'name = "lww", note = "lww"'))
+        with shop.load():
+            done = call("hub", "reload", "--node", str(data))
+        assert done.code == 0 and "Changed `fields.note` of the entity item." in done.out, done
+        shop.a.run(f"UPDATE items SET note = 'new' WHERE id <= {ROWS}")
+        until(lambda: list(shop.b.rows("SELECT count(note) FROM items")) == [(ROWS,)])
+        shop.until_right()
+        assert [worker["pid"] for worker in settled(data)] == [worker["pid"] for worker in before]

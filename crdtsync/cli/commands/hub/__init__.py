@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.commands.hub import conflicts, dlq, flows, history, plan, records, setup, verify, views
+from crdtsync.cli.commands.hub import conflicts, dlq, flows, history, plan, records, reload, setup, verify, views
 from crdtsync.cli.groups import write_sections
 from crdtsync.errors import ExtraMissing
 
@@ -28,6 +28,7 @@ SECTIONS = {
         "conflicts": "List and settle what waits for your decision.",
         "dlq": "List and retry the changes that failed (dead letters).",
         "undo": "Revert a change, or all that a system did.",
+        "reload": "Have the running hub read its changed file.",
         "pause": "Stop reading and writing a system, or one of its flows.",
         "resume": "Go on after a pause.",
         "verify": "Look for differences now, and repair them.",
@@ -58,7 +59,7 @@ class HubGroup(click.Group):
 COMMANDS = (
     setup.init, setup.check, plan.plan, flows.status, flows.backfill, flows.pause, flows.resume, views.events,
     conflicts.conflicts, dlq.dlq, records.why, history.history, history.undo, verify.verify, records.reconcile,
-    records.forget, views.report, views.view,
+    records.forget, views.report, views.view, reload.reload,
 )  # fmt: skip
 
 

@@ -30,3 +30,18 @@ def spans_for(config: HubConfig, node: str) -> InboundSpans | None:
         raise ConfigError(f"{place}: Cannot start tracing: {error}", hint="Check the OTEL_* variables.") from None
     log.info("Traces go to %s", found.url)
     return InboundSpans(tracer)
+
+
+def check_tracing(config: HubConfig, node: str) -> None:
+    """Raise the ConfigError that `replace_spans` would."""
+    if (spans := replace_spans(None, config, node)) is not None:
+        spans.tracer.close()
+
+
+def replace_spans(old: InboundSpans | None, config: HubConfig, node: str) -> InboundSpans | None:
+    """Return those of a reloaded file, with their tracer open, and close the old one."""
+    if (new := spans_for(config, node)) is not None:
+        new.tracer.open()
+    if old is not None:
+        old.tracer.close()
+    return new

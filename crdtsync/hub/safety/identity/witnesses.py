@@ -14,7 +14,7 @@ class Witnesses:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._until = self._clock.monotonic() + PATIENCE_SECONDS
+        self._until = 0.0
         self.state_time = self._clock.time()  # when a hub last ran with this state, before this process
         self._awaited: set[str] = set()
         self._with_mark: set[str] = set()
@@ -22,6 +22,12 @@ class Witnesses:
     def expect(self, system: str) -> None:
         """The hub knows the system, whose mark or log would show a restore."""
         self._awaited.add(system)
+        self._until = self._clock.monotonic() + PATIENCE_SECONDS
+
+    def forget(self, system: str) -> None:
+        """The system has left the file, or has other settings."""
+        self._awaited.discard(system)
+        self._with_mark.discard(system)
 
     def heard(self, system: str, *, has_mark: bool) -> None:
         self._awaited.discard(system)

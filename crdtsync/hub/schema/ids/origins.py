@@ -48,7 +48,15 @@ def _has_records(store: State, entity: str) -> bool:
 
 
 def store_origins(config: HubConfig, store: State) -> None:
-    """Call it before the file is published.  Raises ConfigError for an entity that has had local ids."""
+    """Call it before the file is published.  Raises the errors of `check_origins`, and then stores nothing."""
+    check_origins(config, store)
+    for name, entity in config.entities.items():
+        if entity.ids == "local" and store.rows.get(state.IDS + name) is None:
+            store.rows.put(state.IDS + name, list(origins_of(config, store, name)))
+
+
+def check_origins(config: HubConfig, store: State) -> None:
+    """Raises ConfigError for an entity whose records cannot follow its `ids`.  It writes nothing."""
     for name, entity in config.entities.items():
         is_stored = store.rows.get(state.IDS + name) is not None
         if entity.ids == "local" and not is_stored:
@@ -59,7 +67,6 @@ def store_origins(config: HubConfig, store: State) -> None:
                     f"{config.where('entities', name, 'ids')}: {name} has records under the ids of {shops[0]}, which "
                     "local ids would double. Give the entity another name, or keep its shared ids."
                 )
-            store.rows.put(state.IDS + name, list(origins))
         elif entity.ids != "local" and is_stored and _has_records(store, name):
             raise ConfigError(
                 f"{config.where('entities', name, 'ids')}: {name} has had local ids, so rows with the same id can be "

@@ -27,6 +27,8 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from crdtsync.hub.config.routes import Route, compile_routes
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.extension import extension_of
@@ -63,19 +65,23 @@ class Pipeline:
         self.clock = self.state.clock
         self.spans = spans  # None unless tracing is on
         self.state.check_held()
-        self.cipher = Cipher.of(config)
-        self.configure(config)
+        self._build(config, is_alone=True)
 
     def configure(self, config: HubConfig) -> None:
-        """Take other entities and flows.  No task may be running."""
-        self.config = config
+        """Take another file.  No task may be running, but webhooks are received meanwhile."""
+        self._build(config, is_alone=self.layouts.standing.alone)
+
+    def _build(self, config: HubConfig, *, is_alone: bool) -> None:
+        self.cipher, self.config = Cipher.of(config), config
         self.routes = compile_routes(config, self.cipher, self.state)
         self.change_log = ChangeLog(self.state)
         self.boundaries = Boundaries(self.state, config.flows)
         self.committer = Committer(self.state, self.change_log, self.boundaries)
         by_entity = {name: [self.routes[flow.name] for flow in config.flows_about(name)] for name in config.entities}
         self._follower = extension_of(config).record_follower(config, self.routes)
-        self.layouts = Layouts(self.state, config, by_entity, self._follower.entities, self.lock)
+        layouts = Layouts(self.state, config, by_entity, self._follower.entities, self.lock)
+        layouts.take_standing(replace(layouts.standing, alone=is_alone))
+        self.layouts = layouts
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
         self._forks = Forks(self.state, self.committer.copies, self.mergers)
         self.in_flight = WritesInFlight()

@@ -85,11 +85,14 @@ class Inbox:
                 await asyncio.sleep(0)
 
     def _store(self, group: list[tuple[str, list[bytes], bool, asyncio.Future[None]]]) -> None:
-        store, events = self._pipeline.state, dict[str, list[bytes]]()
+        """Raises Unavailable if a reload has removed a system since its request began.  Nothing would read it."""
+        store, config, events = self._pipeline.state, self._pipeline.config, dict[str, list[bytes]]()
         for system, packed, _, _ in group:
+            if system not in config.systems:
+                raise Unavailable(f"The hub file no longer has the system {system}.")
             events.setdefault(system, []).extend(packed)
         for system, packed in events.items():
-            cipher = self._pipeline.cipher if self._pipeline.config.has_personal_data(system) else None
+            cipher = self._pipeline.cipher if config.has_personal_data(system) else None
             queues.put_events(store, system, packed, cipher, received=store.clock.time())
         for system in {system for system, _, poll, _ in group if poll}:
             queues.put(store, queues.inbox(system), {"poll": True})
@@ -99,7 +102,7 @@ class Inbox:
         store, config, clock = self._pipeline.state, self._pipeline.config, self._pipeline.clock
         store.node.sync()
         end = clock.monotonic() + STANDBY_SECONDS
-        for system in () if self._pipeline.layouts.standing.alone else map(config.systems.__getitem__, systems):
+        for system in () if self._pipeline.layouts.standing.alone else filter(None, map(config.systems.get, systems)):
             for rest in await_standby(store, system, store.logs.bucket.token(), lambda: clock.monotonic() > end):
                 clock.sleep(rest)
 
@@ -144,14 +147,19 @@ class WebhookApp:
     """An ASGI application."""
 
     def __init__(self, pipeline: Pipeline, backpressure: Backpressure) -> None:
-        config = pipeline.config
-        self._pipeline, self._settings, self.inbox = pipeline, config.hub, Inbox(pipeline, backpressure)
+        self._pipeline, self.inbox = pipeline, Inbox(pipeline, backpressure)
+        self._last_time, self._timeout = 0.0, BodyTimeout()
+        self.configure()
+
+    def configure(self) -> None:
+        """Take the pipeline's present file.  Requests that are under way end with the connector that they have."""
+        config = self._pipeline.config
         reading = {flow.system for flow in config.flows if flow.inbound}
         connectors = {name: new_connector(config, name) for name in config.systems if name in reading}
+        for connector in connectors.values():
+            connector.clock = self._pipeline.clock
+        self._settings = config.hub
         self._connectors = {name: connector for name, connector in connectors.items() if connector.can("receive")}
-        for connector in self._connectors.values():
-            connector.clock = pipeline.clock
-        self._last_time, self._timeout = 0.0, BodyTimeout()
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         receipt = await self._answer(scope, receive)
@@ -167,10 +175,10 @@ class WebhookApp:
         if scope["path"] == "/dapr/subscribe":
             return self._dapr_subscriptions(scope)
         _, root, system, rest = (*scope["path"].split("/", 3), "", "", "")[:4]
-        if root != "hooks" or system not in self._connectors:
+        if root != "hooks" or (connector := self._connectors.get(system)) is None:
             return _refusal(404, "Webhooks go to /hooks/<system>, for a system of the hub file that receives them.")
         body = await self._body(receive)
-        receipt = body if isinstance(body, Receipt) else await self._receive(system, _request(scope, rest, body))
+        receipt = body if isinstance(body, Receipt) else await self._receive(connector, _request(scope, rest, body))
         self._pipeline.stats.webhook(system, receipt.status)
         return receipt
 
@@ -193,9 +201,10 @@ class WebhookApp:
         finally:
             self._timeout.stop(task)
 
-    async def _receive(self, system: str, request: Request) -> Receipt:
+    async def _receive(self, connector: Connector, request: Request) -> Receipt:
+        system = connector.system.name
         try:
-            receipt = self._translate(self._connectors[system], request)
+            receipt = self._translate(connector, request)
             check_receipt(receipt)
             if (count := len(receipt.events)) > (most := self._settings.inbox_max):
                 return _refusal(413, f"The request has {count:,} events; inbox_max is {most:,}. Send fewer at a time.")

@@ -28,14 +28,18 @@ def reachable_holders(node: Node, bucket: str) -> list[str]:
 
 
 class Exchange:
-    """One for each node and hub file.  Close it."""
+    """One for each node and hub.  Close it."""
 
     def __init__(self, node: Node, config: HubConfig) -> None:
         self._node, self._bucket, self.cuts = node, config.hub.bucket, Cuts()
-        self._name, self._timeout = f"hub/{config.hub.bucket}/exchange", config.hub.failover_after + WAIT_SECONDS
+        self._name = f"hub/{config.hub.bucket}/exchange"
+        self.configure(config)
         self._terminals: dict[remote.Address, remote.Terminal] = {}
         self.fetchers = Fetchers()
         self._answering = node.answer(self._name, self._answer)
+
+    def configure(self, config: HubConfig) -> None:
+        self._timeout = config.hub.failover_after + WAIT_SECONDS
 
     def close(self) -> None:
         self._answering.close()
