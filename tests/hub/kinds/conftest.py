@@ -4,10 +4,11 @@ from contextlib import ExitStack
 import pytest
 
 from tests.hub.servers import mysql, postgres
+from tests.hub.servers.mysql import mysql9_server
 from tests.hub.whole_databases.conftest import connect
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite
 
-__all__ = ["connect"]
+__all__ = ["connect", "mysql9_server"]
 
 NUMBERS = itertools.count()
 

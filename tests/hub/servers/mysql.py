@@ -175,6 +175,7 @@ class MariaDBServer(_Server):
 
 class MySQLServer(_Server):
     scheme = "mysql"
+    installation = "mysql"  # as `.ci/servers` names it
     own_settings = {
         "mysqlx": "OFF",
         "gtid-mode": "ON",
@@ -183,7 +184,7 @@ class MySQLServer(_Server):
     }
 
     def find_program(self):
-        path = installed("mysql") / "bin/mysqld"
+        path = installed(self.installation) / "bin/mysqld"
         return path if path.exists() else absent("MySQL is not installed (.ci/servers --long)")
 
     def initialise(self):
@@ -191,6 +192,10 @@ class MySQLServer(_Server):
         script.write_text("CREATE USER root@'127.0.0.1';\nGRANT ALL ON *.* TO root@'127.0.0.1' WITH GRANT OPTION;\n")
         options = ["--initialize-insecure", f"--init-file={script}", "--innodb-redo-log-capacity=16M"]
         self.run(self.program, *self.folder_options(), *options)
+
+
+class MySQL9Server(MySQLServer):
+    installation = "mysql9"
 
 
 def fresh_database(server):
@@ -223,3 +228,9 @@ def mysql_server():
 def mysql_url(mysql_server):
     """The URL of a fresh database, for its superuser."""
     yield from fresh_database(mysql_server)
+
+
+@pytest.fixture(scope="session")
+def mysql9_server():
+    with MySQL9Server() as server:
+        yield server

@@ -11,7 +11,7 @@ from crdtsync.hub.connectors.mysql import details, fitting, rules, values
 from crdtsync.hub.connectors.mysql.alterations import alter
 from crdtsync.hub.connectors.mysql.database import quote, table_name, unavailable_on_error
 from crdtsync.hub.connectors.mysql.exact import writing
-from crdtsync.hub.connectors.mysql.exact.products import OF_MARIADB_ONLY
+from crdtsync.hub.connectors.mysql.exact.products import OF_MARIADB_ONLY, VECTOR_STAND_IN, has_vectors
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.sequences import MySQLSequences
 from crdtsync.hub.connectors.mysql.tables import HOLDS_UTC, HOLDS_UUID, Relation
@@ -68,7 +68,7 @@ class MySQLDialect(ddl.Dialect):
     new_uuid = "uuid()"
 
     def __init__(self, *, is_mariadb: bool, version: tuple[int, ...] = ()) -> None:
-        self._is_mariadb = is_mariadb
+        self._is_mariadb, self._has_vectors = is_mariadb, has_vectors(is_mariadb, version)
         # With this one, 'a' and 'A' are one key, and 'ä' is another.
         self._blind_collation = "utf8mb4_uca1400_nopad_as_ci" if is_mariadb else "utf8mb4_0900_as_ci"
         self.can_ignore_case = not is_mariadb or version >= (10, 10)
@@ -175,6 +175,8 @@ class MySQLDialect(ddl.Dialect):
             unique = (rule for rule in table.rules if rule.kind == "unique index" and not rule.obstacle)
             keys = (tuple(name for part in rule.parts for name in part.columns()) for rule in unique)
             table = replace(table, unique_keys=(*table.unique_keys, *keys))
+        if column.dialect == self.name and column.declared.startswith("vector(") and not self._has_vectors:
+            return VECTOR_STAND_IN
         if column.dialect == self.name and column.kind not in ("text", "json"):
             return column.declared if self._is_mariadb else OF_MARIADB_ONLY.get(column.declared, column.declared)
         if column.dialect == self.name and column.declared.startswith(("enum(", "set(", "char(")):

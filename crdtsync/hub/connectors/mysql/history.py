@@ -49,6 +49,8 @@ class HistoryWriter(Writer):
             return f"{quote(name)} <=> CAST({literal} AS JSON)"
         if column.type == "float":
             return f"{quote(name)} <=> CAST({literal} AS FLOAT)"
+        if column.type == "vector":  # MySQL compares none
+            return f"CAST({quote(name)} AS BINARY) <=> {literal}"
         if column.charset is None:
             return f"{quote(name)} <=> {literal}"
         return f"CAST(CONVERT({quote(name)} USING utf8mb4) AS BINARY) <=> CAST({literal} AS BINARY)"

@@ -12,8 +12,8 @@ from crdtsync.hub.connectors.mysql.values import Unfit
 
 STATES = ("01", "22", "23", "45")  # classes of SQLSTATE: a value that would be cut, data, a constraint, SIGNAL
 CHARACTERS = (1267, 1270, 1271, 3854, 3988)  # a key has characters that its column cannot hold
-# Errors without such a state: the row's size, a missing or wrong value, no partition, SIGNAL, CHECK.
-NUMBERS = (*CHARACTERS, 1118, 1300, 1364, 1366, 1411, 1525, 1526, 1644, 1977, 3819)
+# Errors without such a state: the row's size, a missing or wrong value, no partition, SIGNAL, CHECK, no vector.
+NUMBERS = (*CHARACTERS, 1118, 1300, 1364, 1366, 1411, 1525, 1526, 1644, 1977, 3819, 6136)
 DUPLICATE = 1062
 CURABLE = (DUPLICATE, 1216, 1217, 1451, 1452, 1586, 1761, 1762)  # a unique value is taken, or a foreign key fails
 PACKET_MARGIN = 1024  # bytes

@@ -95,11 +95,12 @@ class _Parts:
         return MySQLObject(self._id("foreign key", name), statements, needs, definition=line, line=line)
 
     def rule(self, line: str) -> Iterator[MySQLObject]:
-        """What has an expression is added to the finished table, so that a server which refuses it gets the rest."""
+        """What another server may refuse, such as an expression, is added to the finished table, which it then has."""
         found = tokens(line, lexicon_of(""))
         if index := INDEX.match(line):
             id = self._id("index", unquoted(index[2]))
             is_part = not any(part.startswith("(") for part in listed(line, found, find(found, "(") or 0))
+            is_part &= index[1] != "VECTOR" and find(found, "PARSER") is None
         elif check := CONSTRAINT.match(line):
             # MariaDB numbers the checks of each table, and MySQL needs a name that no other table has.
             id, is_part = (

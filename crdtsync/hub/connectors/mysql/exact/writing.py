@@ -9,7 +9,7 @@ from crdtsync.hub.connectors.mysql import guards, values
 from crdtsync.hub.connectors.mysql.alterations import alter
 from crdtsync.hub.connectors.mysql.database import Database, quote, table_name, text_literal, unavailable_on_error
 from crdtsync.hub.connectors.mysql.details import CONSTRAINT
-from crdtsync.hub.connectors.mysql.exact import products
+from crdtsync.hub.connectors.mysql.exact import collations, products
 from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
 from crdtsync.hub.connectors.mysql.tables import Column
 from crdtsync.hub.connectors.sql.definitions import nullable
@@ -79,14 +79,15 @@ def _creation(db: Database, wanted: MySQLObject) -> list[str]:
         return _for_server(db, wanted, wanted.statements)
     (statement,) = _for_server(db, wanted, wanted.statements)
     sql_mode = text_literal(products.sql_mode_for(db.server, wanted))
-    collation = text_literal(products.collation_for(db.server, wanted.collation))
+    with unavailable_on_error():
+        collation = text_literal(collations.nearest_in(db, wanted.collation))
     settings = f"SET sql_mode = {sql_mode}, collation_connection = {collation}"
     return [settings, guards.guarded(statement, wanted.sql_mode) if wanted.id.kind == "trigger" else statement]
 
 
 def _for_server(db: Database, wanted: MySQLObject, statements: Sequence[str]) -> list[str]:
     with unavailable_on_error():
-        return [products.statement_for(db.server, wanted, statement) for statement in statements]
+        return [products.statement_for(db, wanted, statement) for statement in statements]
 
 
 def _keeps_values(new: Column, old: Column) -> bool:
@@ -98,4 +99,5 @@ def _keeps_values(new: Column, old: Column) -> bool:
     if old.charset and new.charset:
         return new.type not in ("char", "json")  # which lose spaces
     widenings = {("float", "double"), ("date", "datetime"), *((name, "decimal") for name in values.INTEGERS)}
+    widenings.add((products.VECTOR_STAND_IN, "vector"))
     return (old.type, new.type) in widenings or (new.type.endswith("blob") and old.type.endswith(("blob", "binary")))

@@ -1,0 +1,118 @@
+"""Exact copies on a server of the other product, or of an older version, which lacks something that the source has."""
+
+import struct
+
+import pytest
+
+from crdtsync.hub.connectors.mysql.catalogue import MySQLDialect
+from crdtsync.hub.connectors.mysql.exact.collations import nearest
+from crdtsync.hub.kit.catalogue import Column, TableDefinition
+from tests.hub.helpers import until
+from tests.hub.kinds.test_closest import is_healthy
+from tests.hub.servers import mysql
+from tests.hub.whole_databases.databases import ERRORS, has, status_of
+
+OF_MYSQL_9 = """
+    CREATE TABLE item (
+        id int PRIMARY KEY, stock int COMMENT '/*!80023 INVISIBLE */', cost int NOT NULL DEFAULT 5 INVISIBLE,
+        look vector(2), name varchar(20) COLLATE utf8mb4_de_pb_0900_ai_ci,
+        CONSTRAINT in_stock CHECK (stock >= 0) NOT ENFORCED, KEY by_name (name) INVISIBLE);
+    INSERT INTO item VALUES (1, -3, string_to_vector('[1, 2]'), 'Tea');
+    CREATE TABLE visit (my_row_id bigint unsigned NOT NULL AUTO_INCREMENT INVISIBLE PRIMARY KEY, page text);
+    INSERT INTO visit VALUES ('/')"""
+# MariaDB 10.6, MariaDB 10.11 and MySQL 8.4 list these, among others.
+COMMON = {"utf8mb4_unicode_520_ci", "utf8mb3_unicode_520_ci", "utf8mb4_bin", "utf8mb3_bin", "latin1_swedish_ci"}
+OLD_MARIADB = COMMON | {"utf8mb4_unicode_520_nopad_ci", "utf8mb4_nopad_bin"}
+MARIADB = OLD_MARIADB | {"utf8mb4_uca1400_ai_ci", "utf8mb4_uca1400_nopad_ai_ci", "utf8mb4_uca1400_nopad_as_cs"}
+MYSQL = COMMON | {"utf8mb4_0900_ai_ci", "utf8mb4_0900_as_cs", "utf8mb4_0900_bin"}
+
+
+def vector(*numbers):
+    return struct.pack(f"<{len(numbers)}f", *numbers)
+
+
+def definition(db, table):
+    return mysql.execute(db.url, f"SHOW CREATE TABLE {table}")[0][1]
+
+
+@pytest.mark.long
+def test_mariadb_gets_what_mysql_puts_into_comments_and_the_bytes_of_vectors(database, connect):
+    source, target = database("mysql9"), database("mariadb")
+    mysql.execute(source.url, OF_MYSQL_9)
+    running = connect(source, target, options=["--two-way"])
+    has(target, "SELECT *, cost FROM item WHERE name = 'tea'", [(1, -3, vector(1, 2), "Tea", 5)])
+    has(target, "SELECT * FROM visit", [("/",)])
+    assert "COMMENT '/*!80023 INVISIBLE */'" in definition(target, "item")
+    assert "KEY `by_name` (`name`) IGNORED" in definition(target, "item")
+
+    until(lambda: "in_stock" in definition(target, "item"))
+    target.run(f"INSERT INTO item VALUES (2, -1, X'{vector(3, 4).hex()}', 'Mate')", "INSERT INTO visit VALUES ('/tea')")
+    has(source, "SELECT stock, CAST(look AS BINARY) FROM item WHERE id = 2", [(-1, vector(3, 4))])
+    has(source, "SELECT * FROM visit ORDER BY page", [("/",), ("/tea",)])
+
+    target.run(f"UPDATE item SET look = IF(id = 1, X'{vector(5, 6).hex()}', NULL)")
+    has(source, "SELECT CAST(look AS BINARY) FROM item ORDER BY id", [(vector(5, 6),), (None,)])
+
+    source.run("ALTER TABLE item ADD taste vector(1) INVISIBLE, MODIFY look vector(3)")
+    source.run("UPDATE item SET stock = 0, taste = string_to_vector('[7]')")
+    has(target, "SELECT DISTINCT stock, taste FROM item", [(0, vector(7))])
+    source.run("ALTER TABLE item ALTER CHECK in_stock ENFORCED")
+    until(lambda: "`stock` >= 0" in definition(target, "item"))
+    with pytest.raises(ERRORS, match="in_stock"):
+        target.run("INSERT INTO item VALUES (3, -1, NULL, NULL)")
+    source.run("ALTER TABLE item ALTER CHECK in_stock NOT ENFORCED")
+    until(lambda: "CHECK (1)" in definition(target, "item"))
+    until(lambda: is_healthy(running))
+
+    target.run("UPDATE item SET look = 'odd' WHERE id = 1", "UPDATE item SET name = 'Cola' WHERE id = 2")
+    has(source, "SELECT name FROM item WHERE id = 2", [("Cola",)])
+    until(lambda: status_of(running)["dead_letters"] == 1)
+    target.run("DELETE FROM item WHERE id = 2")
+    has(source, "SELECT id FROM item", [(1,)])
+
+
+@pytest.mark.long
+def test_mysql_gets_what_mariadb_hides_and_the_nearest_collations(database, connect):
+    source, target = database("mariadb"), database("mysql9")
+    source.run(
+        """CREATE TABLE item (
+            id int PRIMARY KEY, name varchar(9), code char(2) COLLATE latin1_swedish_nopad_ci, cost int INVISIBLE,
+            KEY by_name (name) IGNORED) COLLATE utf8mb4_uca1400_ai_ci""",
+        "INSERT INTO item VALUES (1, 'Tea', 'DE')",
+    )
+    running = connect(source, target)
+    has(target, "SELECT * FROM item WHERE name = 'tea' AND code = 'de'", [(1, "Tea", "DE")])
+    assert "KEY `by_name` (`name`) /*!80000 INVISIBLE */" in definition(target, "item")
+    until(lambda: is_healthy(running))
+
+
+@pytest.mark.parametrize(
+    ("name", "known", "found"),
+    [
+        ("utf8mb4_uca1400_ai_ci", MARIADB, "utf8mb4_uca1400_ai_ci"),
+        ("utf8mb4_uca1400_ai_ci", OLD_MARIADB, "utf8mb4_unicode_520_ci"),
+        ("utf8mb4_uca1400_swedish_nopad_as_cs", OLD_MARIADB, "utf8mb4_nopad_bin"),
+        ("utf8mb4_uca1400_ai_cs", MYSQL, "utf8mb4_0900_as_cs"),
+        ("utf8mb3_uca1400_ai_ci", MYSQL, "utf8mb3_unicode_520_ci"),
+        ("utf8mb3_uca1400_ai_ci", {"utf8_unicode_520_ci"}, "utf8mb3_unicode_520_ci"),
+        ("utf8mb4_general_nopad_ci", MYSQL, "utf8mb4_0900_ai_ci"),
+        ("utf8mb4_nopad_bin", MYSQL, "utf8mb4_0900_bin"),
+        ("utf8mb4_0900_ai_ci", MARIADB, "utf8mb4_uca1400_nopad_ai_ci"),
+        ("utf8mb4_0900_ai_ci", OLD_MARIADB, "utf8mb4_unicode_520_nopad_ci"),
+        ("utf8mb4_ja_0900_as_cs_ks", MARIADB, "utf8mb4_uca1400_nopad_as_cs"),
+        ("utf8mb4_0900_bin", MARIADB, "utf8mb4_nopad_bin"),
+        ("gb18030_chinese_ci", MARIADB, "gb18030_chinese_ci"),
+    ],
+)
+def test_the_nearest_collation_keeps_whether_case_counts(name, known, found):
+    assert nearest(name, known) == found
+
+
+@pytest.mark.parametrize(
+    ("is_mariadb", "version", "type_"),
+    [(True, (11, 4), "blob"), (True, (11, 8), "vector(2)"), (False, (8, 4), "blob"), (False, (9, 0), "vector(2)")],
+)
+def test_a_table_that_is_no_exact_copy_has_a_vector_where_the_server_does(is_mariadb, version, type_):
+    column = Column("look", "bytes", "vector(2)", dialect="mysql")
+    dialect = MySQLDialect(is_mariadb=is_mariadb, version=version)
+    assert dialect.type_of(column, TableDefinition("item", (column,))) == type_
