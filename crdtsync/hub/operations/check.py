@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing
 from itertools import chain
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config import load
+from crdtsync.hub.config import load, wildcards
 from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
 from crdtsync.hub.config.columns import TYPE_NAMES
 from crdtsync.hub.config.derived import definition_of
@@ -93,7 +93,9 @@ def check_system(
         yield finding("ok", config.where(*keys_of(config, name, Problem(text, flow))), name, config.redact(text))
     for problem in problems:
         where = config.where(*keys_of(config, name, problem))
-        message = config.redact(f"{problem.message} {_table_advice(config, problem)}")
+        message = config.redact(
+            f"{problem.message} {_table_advice(config, problem)} {wildcards.advice(config, problem)}"
+        )
         yield finding("warning" if problem.warning else "error", where, name, message)
     if all(problem.warning for problem in problems):
         outcome = "passed its checks" if connect else "has valid settings; no connection was made"
@@ -119,9 +121,8 @@ def finding(level: str, where: str, system: str, message: str) -> Row:
 def _file(config: HubConfig) -> Iterator[Row]:
     if not config.flows:
         yield finding("warning", config.where(), "", "The file has no [[flows]], so the hub moves no data.")
-    yield from (
-        finding("warning", where, "", message) for where, message in chain(without_listener(config), risks(config))
-    )
+    for where, message in chain(without_listener(config), risks(config), wildcards.left_out(config)):
+        yield finding("warning", where, "", message)
     if config.hub.retention.dead_letters:
         message = "A dead letter that expires takes its event or delivery with it. Remove `dead_letters` to keep them."
         yield finding("warning", config.where("hub", "retention", "dead_letters"), "", message)
