@@ -38,13 +38,13 @@ class Options(Table, kw_only=True):
 
 def validate(flows: Sequence[Flow]) -> Iterator[Problem]:
     """Mistakes in the flows that show without a connection."""
+    first_readers = {flow.resource: flow for flow in reversed(flows) if flow.inbound}
     for flow in flows:
         yield from sql.flow_problems(flow)
         mode = flow.options.mode
         if (direction := {"outbox": "in", "history": "out"}.get(mode, flow.direction)) != flow.direction:
             yield Problem(f'mode = "{mode}" needs direction = "{direction}".', flow, "mode")
-        same = [other for other in flows if other.resource == flow.resource and other.inbound and flow.inbound]
-        if same and same[0].options != flow.options:
+        if flow.inbound and first_readers[flow.resource].options != flow.options:
             yield Problem(f"All flows that read {flow.resource} need the same `mode` and options.", flow, "mode")
         written = sql.columns_in([*flow.key_paths, *flow.map.values()]) if mode == "history" else []
         for name in set(flow.options.history_columns).intersection(written):
