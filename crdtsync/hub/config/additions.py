@@ -33,7 +33,7 @@ def merge(document: Document, additions: Sequence[Addition]) -> None:
             if system in addition.without:
                 _leave_out(document["flows"], wildcard, addition.entity)
             elif system in addition.flows and not _has_flow(document["flows"], wildcard, addition.entity):
-                document["flows"].append(_own_flow(wildcard, addition.entity, addition.flows[system]))
+                document["flows"].append(own_flow(wildcard, addition.entity, addition.flows[system]))
 
 
 def _completed(written: Document, added: Document, entities: set[str]) -> Document:
@@ -71,6 +71,7 @@ def _has_flow(flows: list[Document], wildcard: Document, entity: str) -> bool:
     return entity in wildcard.get("except", ()) or any(entity in names for names in named)
 
 
-def _own_flow(wildcard: Document, entity: str, own: Document) -> Document:
+def own_flow(wildcard: Document, entity: str | list[str], own: Document) -> Document:
+    """Return a flow for some entities that has the keys of the one with "*", except for its `own`."""
     flow = {key: value for key, value in wildcard.items() if key not in Group.__struct_encode_fields__}
     return flow | {"entity": entity} | own | ({"all_columns": False} if "map" in own else {})

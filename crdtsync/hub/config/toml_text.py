@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import re
 import tomllib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from crdtsync.errors import ConfigError
 from crdtsync.hub.spec import Keys
 
 
@@ -76,7 +77,11 @@ class TomlText:
             around = (each for each in self._sections if _starts_with(keys[:-1], each.keys))
             section = max(around, key=lambda each: len(each.keys))
             names = tuple(map(str, keys[len(section.keys) :]))
-            section.body.insert(section.end, _Statement(f"{_dotted(names)} = {_item(value).as_string()}\n", names))
+            is_implied = not section.keys and all(each.names[:1] != keys[:1] for each in section.body)
+            if is_implied and len(names) > 1:  # only the tables within it have headers so far
+                self.add_tables(table_text(f"[{_dotted(names[:-1])}]", {names[-1]: value}), after=keys[:-1])
+            else:
+                section.body.insert(section.end, _Statement(f"{_assignment(names, value)}\n", names))
 
     def extend(self, keys: Keys, items: Sequence[Any]) -> None:
         """Append to an array, which is created if it is missing."""
@@ -108,10 +113,12 @@ class TomlText:
     def add_tables(self, text: str, *, after: Keys) -> None:
         """Insert whole tables behind the last table within `after`, or at the end if there is none.
 
-        Raises ValueError if `after` is written inline, since TOML then allows no further header for it.
+        Raises ConfigError if `after` is written inline, since TOML then allows no further header for it.
         """
         if any(each.names == after[:1] for each in self._sections[0].body):
-            raise ValueError(f"`{after[0]}` is written inline. Give each of its tables a header.")
+            raise ConfigError(
+                f"The file has `{after[0]} = ...`, to which nothing can be added. Give its tables headers."
+            )
         within = [index for index, each in enumerate(self._sections) if _starts_with(each.keys, after)]
         index = within[-1] if within else len(self._sections) - 1
         section, (start, *added) = self._sections[index], _sections(f"\n{text}")
@@ -150,6 +157,14 @@ class TomlText:
                 last[keys] = last.get(keys, -1) + 1
                 keys = (*keys, last[keys])
             section.keys = keys
+
+
+def table_text(header: str, keys: Mapping[str, Any]) -> str:
+    return "\n".join([header, *(_assignment([key], value) for key, value in keys.items())])
+
+
+def _assignment(names: Sequence[str], value: Any) -> str:
+    return f"{_dotted(names)} = {_item(value).as_string()}"
 
 
 def _sections(text: str) -> list[_Section]:

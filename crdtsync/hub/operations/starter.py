@@ -75,6 +75,8 @@ key = "sku"                           # without a map, the columns are named lik
 # tier = "critical"                   # critical, normal or batch
 """
 
+ADVICE = "To change it, pass --to, --tables, --two-way or --one-way. To replace it, pass --force."
+
 DATABASES = {
     "example-erp.db": """
         CREATE TABLE products (sku TEXT PRIMARY KEY, name TEXT, list_price TEXT, category TEXT);
@@ -89,7 +91,7 @@ DATABASES = {
 
 def refuse_to_replace(path: Path, *, force: bool) -> None:
     if path.exists() and not force:
-        raise FileThere(f"{path} exists already.", hint="Name another file, or pass --force to replace it.")
+        raise FileThere(f"{path} exists already.", hint=ADVICE)
 
 
 def write_starter(path: Path, *, force: bool = False) -> list[Path]:

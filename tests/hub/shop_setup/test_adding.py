@@ -1,5 +1,6 @@
 """A shop is added to a file that keeps whole databases in step."""
 
+import os
 import re
 import sqlite3
 from contextlib import closing, suppress
@@ -91,14 +92,22 @@ def test_a_table_is_not_taken_for_the_shops_entity_of_its_name(site):
 def test_a_refusal_says_what_to_do_and_leaves_the_file_alone(site):
     init_databases(site, "supplier")
     before = site.file.read_text()
-    assert "Pass --add" in add(site).err
     assert "either --add or --force" in add(site, "--add", "--force").err
     assert "does not have the database of --to" in add(site, "--add", database="sqlite:///other.db").err
     assert site.file.read_text() == before
-    assert add(site, "--add").code == 0
-    assert "has this shop already" in add(site, "--add").err
+
+
+def test_a_shop_is_added_once_and_a_second_joins_it(site, monkeypatch):
+    init_databases(site, "supplier")
+    assert "Added the system woo" in add(site).err
+    assert "has this shop already" in add(site).err
     site.file.write_text(site.file.read_text().replace(site.shop.url, f"{site.shop.url}/other"))
-    assert "has a shop already" in add(site, "--add").err
+    assert "Set WOO_2_KEY and WOO_2_KEY_SECRET" in add(site).err
+    for name in ("KEY", "KEY_SECRET"):
+        monkeypatch.setenv(f"WOO_2_{name}", os.environ[f"WOO_{name}"])
+    assert "have their tables in" in add(site, database="branch").err
+    assert add(site).code == 0
+    assert tables(site, "woo_2") == tables(site, "woo") != {}
 
 
 def test_a_command_reports_the_first_of_a_files_errors(site):

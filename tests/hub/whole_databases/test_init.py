@@ -36,7 +36,7 @@ def test_it_says_what_it_leaves_out_and_changes_nothing(database, tmp_path):
     assert (config.entities["item"].ids, config.entities["item"].fields["price"].type) == ("shared", "decimal")
     assert call("hub", "check", str(tmp_path / "hub.toml")).code == 0
     assert not target.path.exists() and source.run("SELECT * FROM pg_publication") == []
-    assert "--force" in init(tmp_path, source, target).err
+    assert "nothing to change" in init(tmp_path, source, target).err
 
 
 def test_two_ways_get_local_ids_and_follow_them_through_other_keys(database, tmp_path):

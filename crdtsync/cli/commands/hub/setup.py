@@ -8,7 +8,7 @@ import shlex
 from collections import Counter
 from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,27 +18,32 @@ from crdtsync.cli.options import FilePath, output_option
 from crdtsync.cli.output import Printer, say
 from crdtsync.daemon.escape import safe
 
+if TYPE_CHECKING:
+    from crdtsync.hub.operations.setup.request import Request
+
 
 @click.command("init")
 @click.argument("file", type=FilePath(), default="hub.toml", metavar="[FILE]")
 @click.option("--from", "source", metavar="URL", help="The database whose tables to take, or a shop.")
 @click.option("--to", "targets", metavar="URL", multiple=True, help="A database that gets them. Repeat it for more.")
 @click.option("--two-way", is_flag=True, help="Changes in any of the databases reach all others.")
+@click.option("--one-way", is_flag=True, help="The databases of --to only get a copy. The default for a new one.")
 @click.option("--tables", metavar="NAMES", multiple=True, help="These tables or patterns, such as `a,b,sales.*`.")
 @click.option("--insecure", is_flag=True, help="Allow connections without TLS to other machines.")
-@click.option("--add", is_flag=True, help="Add the shop to FILE, which has the database of --to.")
-@click.option("--force", is_flag=True, help="Replace FILE if it exists.")
+@click.option("--add", is_flag=True, help="Fail unless FILE exists, so that it is edited.")
+@click.option("--force", is_flag=True, help="Write FILE anew if it exists, and list what that discards.")
 def init(
     file: Path,
     source: str | None,
     targets: tuple[str, ...],
     two_way: bool,
+    one_way: bool,
     tables: tuple[str, ...],
     insecure: bool,
     add: bool,
     force: bool,
 ) -> None:
-    """Write a hub file: for a shop, for whole databases, or a starter that needs no server.
+    """Write or edit a hub file: for a shop, for whole databases, or a starter that needs no server.
 
     FILE is hub.toml by default. With --from and --to, it connects the tables of a database's default schema with other
     databases, which are not changed yet. A URL is postgresql://user@host/database, mysql://user@host/database or
@@ -48,26 +53,60 @@ def init(
     or https://NAME.myshopify.com, with SHOPIFY_CLIENT_ID and SHOPIFY_CLIENT_SECRET. The first start then creates tables
     for its products, stock, customers, orders and shipments in the database.
 
-    Without them, it is a commented example. The two SQLite databases that it keeps in step are created beside it.
+    If FILE exists, it is edited, and keeps your changes: --to adds a database, --tables adds tables, and --two-way or
+    --one-way turns the databases of --to, or all of them. The name of a system in FILE can stand for its URL.
+
+    Without options, it is a commented example. The two SQLite databases that it keeps in step are created beside it.
     """
-    from crdtsync.hub.operations.setup.draft import Request, add_shop, write_hub_file
-    from crdtsync.hub.operations.starter import write_starter
+    from crdtsync.hub.operations.setup.request import Request
 
     if re.match(r"(postgres(ql)?|mysql|mariadb|sqlite|delta(\+s3)?|(\w+\+)?https?):/", str(file)):
         raise click.UsageError("FILE is the hub file to write. Put --from or --to before each URL.")
     if add and force:
         raise click.UsageError("Pass either --add or --force.")
-    if source and targets:
-        request = Request(source, targets, two_way, tables, insecure)
-        outcome = add_shop(load_hub_file(file), request) if add else write_hub_file(file, request, force=force)
-        say(f"Added the shop to {file}." if add else f"Wrote {file}.")
-        for note in outcome.notes:
-            say(note)
-        _say_next_steps(file, outcome.passwords, is_new=not add)
-    elif source is not None or targets or two_way or tables or insecure or add:
+    if two_way and one_way:
+        raise click.UsageError("Pass either --two-way or --one-way.")
+    request = Request(source or "", targets, two_way, tables, insecure, one_way)
+    has_options = bool(source is not None or targets or two_way or one_way or tables or insecure or add)
+    if add or (has_options and file.exists() and not force):
+        _edit(file, request)
+    elif has_options and not (source and targets):
         raise click.UsageError("Name the databases with both --from and --to.")
     else:
-        say(f"Wrote {', '.join(map(str, write_starter(file, force=force)))}. Next:")
+        _write(file, request if has_options else None, force=force)
+
+
+def _edit(file: Path, request: Request) -> None:
+    from crdtsync.hub.operations.setup.revision import edit_hub_file
+
+    outcome = edit_hub_file(file, request)
+    say(f"Changed {file}:" if outcome.changes else f"There is nothing to change in {file}.")
+    for line in (*(f"  {change}" for change in outcome.changes), *outcome.notes):
+        say(line)
+    if outcome.changes:
+        _say_next_steps(file, outcome.passwords, is_new=False)
+
+
+def _write(file: Path, request: Request | None, *, force: bool) -> None:
+    """Without a request, it writes the starter."""
+    from crdtsync.hub.operations.setup.differences import discarded
+    from crdtsync.hub.operations.setup.draft import write_hub_file
+    from crdtsync.hub.operations.starter import write_starter
+
+    earlier = file.read_text("utf-8-sig", "replace") if force and file.is_file() else ""
+    outcome = write_hub_file(file, request, force=force) if request else None
+    written = [file] if outcome else write_starter(file, force=force)
+    losses = discarded(earlier, file.read_text("utf-8")) if earlier.strip() else []
+    if losses:
+        say(f"Replaced {file}, which without --force would have been edited:")
+    for loss in losses:
+        say(f"  {loss}")
+    if outcome:
+        for line in (f"Wrote {file}.", *outcome.notes):
+            say(line)
+        _say_next_steps(file, outcome.passwords, is_new=True)
+    else:
+        say(f"Wrote {', '.join(map(str, written))}. Next:")
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
         _suggest_plan_and_start(file, is_new=True)
         say("  crdtsync hub why product:A-1      # in another terminal")
@@ -86,6 +125,8 @@ def _say_next_steps(file: Path, passwords: dict[str, str], *, is_new: bool) -> N
     if has_errors:
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
     _suggest_plan_and_start(file, is_new=is_new)
+    if not is_new:
+        say("  crdtsync hub reload      # in place of the start, if the hub is running and needs no new variable")
 
 
 def _suggest_plan_and_start(file: Path, *, is_new: bool) -> None:

@@ -1,5 +1,7 @@
 """`crdtsync hub init --from`: writes a hub file for a shop, or from the catalogue of a database.  It changes neither.
 
+These modules write a new file:
+
 | module       | job                                                               |
 |--------------|-------------------------------------------------------------------|
 | `addresses`  | turns the URLs into systems, and keeps their passwords apart      |
@@ -13,7 +15,22 @@
 | `text`       | the TOML of the file                                              |
 | `notes`      | what a person should know about the tables of each target         |
 | `shops`      | the file for a shop, which has a `[shop]` section                 |
+| `request`, `connections` | the command line, and connecting to its databases     |
 | `draft`      | runs these steps                                                  |
+
+These edit an existing one, with the same rules and with `config/editor.py`:
+
+| module           | job                                                           |
+|------------------|---------------------------------------------------------------|
+| `lookup`         | finds the file's systems by their URLs or names               |
+| `layout`         | reads the file as a source with targets                       |
+| `later_subjects` | the tables that it has and gains, and their ids               |
+| `later_shop`     | adds a shop                                                   |
+| `directions`     | turns one-way into two-way, and back                          |
+| `flow_tables`    | changes the `[[flows]]` of one system                         |
+| `revised_text`   | writes the decisions into the text                            |
+| `differences`    | says what has changed, or what `--force` has discarded        |
+| `revision`       | runs these steps                                              |
 
 A running hub applies the same rules to the tables that a source gains: see `hub/schema/new_tables`.
 """

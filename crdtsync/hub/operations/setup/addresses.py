@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl, unquote
 
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, plain_name
-from crdtsync.hub.spec import STORE, HubConfig
+from crdtsync.hub.spec import STORE
 
 TYPES = {
     "postgresql": "postgres",
@@ -80,7 +80,7 @@ def addresses(source: str, targets: Sequence[str], folder: Path) -> list[Address
     """The source first.  `folder` is that of the hub file.  Raises Rejected, and never quotes a URL."""
     found = [
         _address(source, "--from", folder),
-        *(_lake(url, folder) or _address(url, "--to", folder) for url in targets),
+        *(target_address(url, folder) for url in targets),
     ]
     if len({each.file or (each.type, each.location.partition("://")[2]) for each in found}) < len(found):
         raise Rejected("Two of the URLs name the same database. Give each database once.")
@@ -99,22 +99,9 @@ def shop_database(url: str, shop: str, folder: Path) -> Address:
     return address
 
 
-def system_at(url: str, config: HubConfig) -> str:
-    """The name of the file's system that is the database at `url`.  Raises Rejected."""
-    address = _address(url, "--to", config.folder)
-    systems = {name: each.settings for name, each in config.systems.items() if each.type == address.type}
-    for name, settings in systems.items():
-        location = getattr(settings, LOCATION_KEYS[address.type])
-        if address.file is None and _place(location) == _place(address.location):
-            return name
-        if (config.folder / location).resolve() == address.file:
-            return name
-    raise Rejected(f"{config.path} does not have the database of --to. Give its URL as the file has it.")
-
-
-def _place(url: str) -> str:
-    """The host, the port and the database."""
-    return url.partition("://")[2].partition("?")[0].rpartition("@")[2]
+def target_address(url: str, folder: Path, option: str = "--to") -> Address:
+    """Return a database or a lake, which has no `name` yet.  Raises Rejected."""
+    return _lake(url, folder) or _address(url, option, folder)
 
 
 def _address(url: str, option: str, folder: Path) -> Address:

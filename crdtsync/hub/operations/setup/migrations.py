@@ -56,9 +56,15 @@ def set_apart(subjects: Sequence[Subject], targets: Sequence[Target]) -> Iterato
     for subject in subjects:
         if notes_migrations(subject.table):
             subject.is_one_way, subject.ids = True, "shared"
+    yield from leave_out_existing(targets)
+
+
+def leave_out_existing(targets: Sequence[Target]) -> Iterator[str]:
+    """Take such a table out of the targets that have it, if it is one-way.  Yields what a person should know."""
     for target in targets:
-        name, found = target.address.name, [each for each in target.placements if each.subject.is_one_way]
-        target.placements = [each for each in target.placements if not (each.subject.is_one_way and each.exists)]
+        one_way = (each for each in target.placements if each.subject.is_one_way)
+        name, found = target.address.name, [each for each in one_way if notes_migrations(each.subject.table)]
+        target.placements = [each for each in target.placements if not (each.exists and each in found)]
         if own := [each.resource for each in found if each.exists]:
             yield f"Left out for {name}, which notes its own migrations: {listed(own)}. Run migrations in both."
         if copied := [each.resource for each in found if not each.exists]:

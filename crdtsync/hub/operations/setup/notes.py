@@ -17,9 +17,9 @@ GUARDS = (
 )
 
 
-def loose_ends(subjects: list[Subject]) -> Iterator[str]:
+def loose_ends(subjects: list[Subject], among: list[Subject] | None = None) -> Iterator[str]:
     names = {subject.table.name for subject in subjects}
-    for table in (subject.table for subject in subjects):
+    for table in (subject.table for subject in (subjects if among is None else among)):
         for parent in dict.fromkeys(key.table for key in table.foreign_keys if key.table not in names):
             yield f"{table.name} refers to {parent}, which is left out. The values are copied without the foreign key."
 

@@ -19,6 +19,7 @@ class Selection:
     tables: list[TableDefinition]
     patterns: list[str]  # later tables follow if they match one
     notes: list[str]
+    named: set[str]  # the tables that were given in full
 
 
 def select(catalogue: Catalogue, wanted: Sequence[str]) -> Selection:
@@ -30,10 +31,11 @@ def select(catalogue: Catalogue, wanted: Sequence[str]) -> Selection:
     names = [name for text in wanted for name in ([text] if text in tables else map(str.strip, text.split(",")))]
     names = list(filter(None, names)) or [DEFAULT_SCHEMA]
     chosen: dict[str, TableDefinition] = {}
-    patterns = []
+    patterns, named = [], set()
     for name in names:
         if exact := name != DEFAULT_SCHEMA and (tables.get(name) or catalogue.table(name)):
             chosen[exact.name] = exact
+            named.add(exact.name)
             continue
         found = {table.name: table for table in tables.values() if matches(table, name)}
         if not found and name != DEFAULT_SCHEMA:
@@ -45,7 +47,7 @@ def select(catalogue: Catalogue, wanted: Sequence[str]) -> Selection:
         notes.append(f"--tables takes tables of these schemas: {', '.join(schemas)}.")
     if DEFAULT_SCHEMA in patterns:
         notes += _about_other_schemas([table for table in tables.values() if table.name not in chosen], names)
-    return Selection(list(chosen.values()), patterns, notes)
+    return Selection(list(chosen.values()), patterns, notes, named)
 
 
 def _advice(name: str, tables: list[str]) -> str:
@@ -60,4 +62,4 @@ def _about_other_schemas(tables: list[TableDefinition], names: list[str]) -> Ite
         listed = ", ".join(f"{schema} (tables: {count})" for schema, count in counts.items())
         first = re.sub(r"[*?\[]", r"[\g<0>]", next(iter(counts))).replace(",", "?")
         option = shlex.quote(",".join([*names, f"{first}.*"]))
-        yield f"Left out the other schemas: {listed}. To add one, run this again with: --force --tables {option}"
+        yield f"Left out the other schemas: {listed}. To add one, run this again with: --tables {option}"

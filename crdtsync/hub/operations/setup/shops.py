@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -11,7 +13,9 @@ from crdtsync.hub.commerce.preset.section import USUAL_PARTS, tables_of
 from crdtsync.hub.commerce.preset.tables import TABLES
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.operations.setup.connections import parse_system
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, listed
+from crdtsync.hub.operations.setup.request import Request
 from crdtsync.hub.operations.setup.text import Value, assignments
 from crdtsync.hub.spec import HubConfig, System
 
@@ -45,10 +49,11 @@ OTHER_PARTS = """\
 class ShopAddress:
     type: str
     url: str
+    own_name: str = ""  # of the system, if a file has the usual one already
 
     @property
     def name(self) -> str:
-        return NAMES[self.type]
+        return self.own_name or NAMES[self.type]
 
     def settings(self, *, insecure: bool) -> dict[str, Value]:
         """Of its `[systems.NAME]` table, without the credentials."""
@@ -122,10 +127,14 @@ def choose_tables(catalogue: Catalogue) -> TableChoice:
     return TableChoice(earlier, True) if earlier.keys() == free.keys() else TableChoice(free, False)
 
 
-def shop_text(shop: ShopAddress, credentials: Mapping[str, str], *, insecure: bool) -> str:
-    """Its `[systems.NAME]` table."""
-    variables = [f'{key} = "${{{name}}}"' for key, name in credentials.items()]
-    return "\n".join([f"[systems.{shop.name}]", *assignments(shop.settings(insecure=insecure)), *variables])
+def system_text(path: Path, shop: ShopAddress, request: Request) -> str:
+    """Return its `[systems.NAME]` table.  Raises Rejected."""
+    if len(request.targets) != 1 or request.two_way or request.one_way or request.tables:
+        raise Rejected("A shop takes one --to, and neither a direction nor --tables. Edit `parts` in the file instead.")
+    variables = [f'{key} = "${{{name}}}"' for key, name in shop.credentials(os.environ).items()]
+    text = "\n".join([f"[systems.{shop.name}]", *assignments(shop.settings(insecure=request.insecure)), *variables])
+    parse_system(text, path, shop.name, os.environ)
+    return text
 
 
 def hub_text(systems: list[str], shop: str, database: str, tables: TableChoice) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.operations.setup.addresses import Address
 from crdtsync.hub.operations.setup.entities import Subject
@@ -36,12 +37,13 @@ def target_of(address: Address, tables: Sequence[TableDefinition], source: Addre
     """`tables` are those that it has."""
     target, names = Target(address), Names(NAME_BYTES_MAX[address.type])
     keeps_names = address.type == source.type or address.is_lake
+    of_source, similar = {each.table.name for each in subjects}, grouped(tables, lambda each: each.name.casefold())
     # A table whose name is fine as it is keeps it.
     for subject in sorted(subjects, key=lambda each: "." in each.table.name):
         name = subject.table.name if keeps_names else names.take(subject.table.name.replace(".", "_").rstrip())
         # Unless the difference in case is what tells two tables of the source apart.
-        candidates = [each.name for each in tables if each.name == name or not _has_table(subjects, each.name)]
-        existing = next((each for each in tables if each.name == _alike(name, candidates)), None)
+        alike = {each.name: each for each in similar.get(name.casefold(), ())}
+        existing = alike.get(_alike(name, [each for each in alike if each == name or each not in of_source]) or "")
         if existing is None:
             target.placements.append(Placement(subject, name, _new_columns(subject, address, source), exists=False))
         elif reason := _obstacle(subject, existing):
@@ -73,10 +75,6 @@ def _leave_out_dependents(target: Target, subjects: list[Subject]) -> None:
         for placement in dependents:
             target.placements.remove(placement)
             target.left_out[placement.subject.table.name] = "it holds the ids of a table that is left out there"
-
-
-def _has_table(subjects: list[Subject], name: str) -> bool:
-    return any(subject.table.name == name for subject in subjects)
 
 
 def _alike(name: str, names: Sequence[str]) -> str | None:

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import asdict
 
+from crdtsync.hub.config.editor import literal
 from crdtsync.hub.config.flow_groups import DEFAULT_SCHEMA, matches
 from crdtsync.hub.operations.setup.addresses import Address
 from crdtsync.hub.operations.setup.entities import Subject
@@ -100,7 +101,7 @@ def hub_text(
     for target in targets:
         flows += [LAKE] if target.address.is_lake else []
         flows += _target_flows(target, source, subjects, "both" if two_way else "out")
-    entities = [_entity(subject) for subject in subjects]
+    entities = [entity_text(subject) for subject in subjects]
     comment = f"{ENTITIES}\n{TWO_WAY}" if two_way else ENTITIES
     return "\n\n".join([HEADER.rstrip(), systems, FLOWS, *flows, comment, *entities]) + "\n"
 
@@ -135,22 +136,27 @@ def _target_flows(target: Target, source: Address, subjects: list[Subject], dire
     yield from (flow(name, own) for name, own in differences.items() if own)
 
 
+def wildcard_text(target: Address, source: Address, direction: str) -> str:
+    """Return a target's flow with "*", without any exceptions."""
+    return next(_target_flows(Target(target), source, [], direction))
+
+
 def _differences(placement: Placement) -> dict[str, Value]:
     """The keys in which a target's flow differs from the source's."""
     subject, columns = placement.subject, placement.columns
     own: dict[str, Value] = {} if placement.resource == subject.table.name else {"resource": placement.resource}
     if (key := tuple(columns[name] for name in subject.key)) != subject.key:
-        own["key"] = _one_or_list([_path(name) for name in key])
+        own["key"] = _one_or_list([path_of(name) for name in key])
     others = [each.name for each in subject.table.columns if each.name not in subject.key]
     if any(columns.get(name) != name for name in others) or (placement.has_own_columns and not subject.key):
-        own["map"] = {name: _path(theirs) for name, theirs in columns.items() if name not in subject.key}
+        own["map"] = {name: path_of(theirs) for name, theirs in columns.items() if name not in subject.key}
     return own
 
 
-def _entity(subject: Subject) -> str:
+def entity_text(subject: Subject) -> str:
     keys: dict[str, Value] = {
         "resource": subject.table.name,
-        "key": _one_or_list([_path(name) for name in subject.key]) or NO_KEY,
+        "key": _one_or_list([path_of(name) for name in subject.key]) or NO_KEY,
         "ids": "" if subject.ids == "shared" else subject.ids,
     }
     lines = [_table(f"[entities.{subject.name}]", keys), *_foreign_keys(subject)]
@@ -174,7 +180,7 @@ def _foreign_keys(subject: Subject) -> list[str]:
 
 def entity_keys(subject: Subject) -> dict[str, Any]:
     """Its `[entities.NAME]` table, as a reader of TOML sees it."""
-    keys: dict[str, Any] = tomllib.loads(_entity(subject))["entities"][subject.name]
+    keys: dict[str, Any] = tomllib.loads(entity_text(subject))["entities"][subject.name]
     return keys
 
 
@@ -187,7 +193,7 @@ def _one_or_list(names: Sequence[str]) -> Value:
     return names[0] if len(names) == 1 else names
 
 
-def _path(column: str) -> str:
+def path_of(column: str) -> str:
     """A column in JMESPath."""
     return column if re.fullmatch(r"[A-Za-z_]\w*", column, re.ASCII) else json.dumps(column, ensure_ascii=False)
 
@@ -208,7 +214,7 @@ def _value(value: Value) -> str:
     if isinstance(value, int | float):
         return json.dumps(value)
     if isinstance(value, str):
-        return _string(re.sub(r"\$(?=\{\w+(:-[^}]*)?\})", "$$", value))  # or the reader would see a variable
+        return _string(literal(value))
     if isinstance(value, Mapping):
         return (
             "{ " + ", ".join(f"{_key(key)} = {_value(item)}" for key, item in value.items()) + " }" if value else "{}"
