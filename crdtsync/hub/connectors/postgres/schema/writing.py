@@ -81,6 +81,8 @@ class SchemaWriter:
         with self._attempt(PASSING if wanted.id.kind == "table" else (*PASSING, *DUPLICATES)):
             if wanted.id.kind == "forced row security" and not self._db.one(IS_EXEMPT):
                 raise SchemaRefused("it would hide rows from the hub. Give the hub's role BYPASSRLS")
+            if wanted.id.kind == "not-null constraint" and self._db.connection.server_version < 18_0000:
+                raise SchemaRefused("it is NOT VALID, which takes PostgreSQL 18. Once it is validated, it follows")
             if wanted.id.kind == "index" and wanted.drop and self._is_large(wanted.relation):
                 self._build_concurrently(wanted)
                 return
