@@ -177,6 +177,13 @@ class Catalogue(Protocol):
         """The users' data outside the `tables`, which no copy gets.  Words for each kind, by the name of its table."""
         return {}
 
+    def data_version(self) -> str:
+        """A text that changes with every commit, to any table or to the schema.  Empty if that cannot be known now.
+
+        While it stays the same, the hub does not read again what it has read before.
+        """
+        return ""
+
     # -- the closest copies between kinds
 
     def detailed(self, table: TableDefinition) -> TableDefinition:

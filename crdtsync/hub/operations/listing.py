@@ -14,8 +14,9 @@ from typing import Any
 import xxhash
 from msgspec.structs import replace
 
-from crdtsync.hub.connector import Connector, Event
+from crdtsync.hub.connector import Connector, Event, Range
 from crdtsync.hub.kit.connector_faults import check_page, check_range
+from crdtsync.hub.kit.data_versions import data_version
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pages import Invalid
@@ -38,6 +39,7 @@ class KnownRange:
     packed_keys: bytes = b""
     rows_digest: int = 0  # of the store's rows
     is_full: bool = False  # the system has cut it short
+    data_version: str = ""  # of the system, before the range was last read
 
     @property
     def keys(self) -> list[str]:
@@ -105,18 +107,25 @@ class Listing:
 
     def _by_ranges(self, ranges: list[KnownRange]) -> Iterator[Listed]:
         ranges[:] = _joined(ranges) or [KnownRange()]
-        index, after = 0, None
+        index, after, began = 0, None, self._store.clock.time()
+        has_catalogue = self._connector.can("catalogue")
+        version = data_version(self._connector.catalogue(), self._store.clock) if has_catalogue else ""
         while index < len(ranges):
             known, asked = ranges[index], self._store.clock.time()
             may_skip = known.agreed and (self.is_store_unchanged or self._rows_digest(known.keys) == known.rows_digest)
             checksum = known.checksum if may_skip else ""
-            found = self._connector.read_range(self._side.flow, after, known.end, checksum)
-            check_range(found, after, known.end, checksum)
+            if checksum and version and version == known.data_version:
+                found, asked = Range(known.end, checksum, None), began
+            else:
+                found = self._connector.read_range(self._side.flow, after, known.end, checksum)
+                check_range(found, after, known.end, checksum)
             if found.events is None:
+                known.data_version = version
                 yield Listed(asked, range=known, is_skipped=True)
             else:
                 page = self._keyed(found.events, asked)
                 page.range = self._known_range(page, found.end, found.checksum)
+                page.range.data_version = version
                 page.range.is_full = found.end != known.end
                 rest = [KnownRange(known.end)] if page.range.is_full else []
                 ranges[index : index + 1] = [page.range, *rest]

@@ -12,8 +12,9 @@ from contextlib import closing, suppress
 
 from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
+from crdtsync.hub.runtime.tasks.worker import REST, Worker, WorkerContext
 from crdtsync.hub.safety.identity import known, restores
 from crdtsync.hub.safety.identity.guard import QUOTA_SECONDS, Guard
 from crdtsync.hub.safety.identity.witnesses import Witnesses
@@ -99,13 +100,37 @@ class Watcher:
         self.worker = Worker(context, f"identity/{system}", self._run)
 
     def _run(self, worker: Worker) -> Steps[None]:
+        updates = self._pipeline.stats.updates
         restores.release(self._pipeline, self._system, self._has_read_until)
         if self._guard is not None:
             self._watch(self._guard, is_last=False)
         worker.succeeded()
         yield TICK_SECONDS
+        if self._is_quiet(updates):
+            yield from self._rest(worker, updates)
         if worker.stopping and self._guard is not None and not (worker.term and worker.term.is_over):
             self._watch(self._guard, is_last=True)
+
+    def _is_quiet(self, updates: int) -> bool:
+        """Whether only the next look is left to do.  Beside standbys, any task's connection can call for a mark."""
+        pipeline, guard = self._pipeline, self._guard
+        is_troubled = self._has_failed or (guard is not None and bool(guard.doubt or guard.awaits_standbys))
+        if self._busy or is_troubled or pipeline.stats.updates != updates or not pipeline.layouts.standing.alone:
+            return False
+        return next(iter(pipeline.state.bucket.keys(restores.OUTDATED)), None) is None
+
+    def _rest(self, worker: Worker, updates: int) -> Steps[None]:
+        """Until the next look, a change or a restore."""
+        pipeline = self._pipeline
+        seconds = self._looked_at + self._look_every - pipeline.clock.monotonic()
+        is_skipped = seconds < -TICK_SECONDS  # as while the system is paused
+        with (
+            pipeline.stats.counted.passed_on_to(worker.woken),
+            closing(Changes(pipeline.state, restores.OUTDATED, worker.woken)),
+        ):
+            if self._is_quiet(updates):
+                yield from worker.rest(seconds=REST if is_skipped else seconds)
+                self._counted_at = max(self._counted_at, pipeline.clock.time() - TICK_SECONDS)
 
     def _watch(self, guard: Guard, *, is_last: bool) -> None:
         self._count_changes()

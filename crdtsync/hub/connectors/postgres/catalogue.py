@@ -74,6 +74,8 @@ CITEXT = """
         SELECT FROM pg_available_extensions WHERE name = 'citext' AND installed_version IS NULL)
 """
 CAST = re.compile(r"::[\w .\"]+$")
+# The snapshot changes whenever a transaction that has written ends, anywhere on the server.  A restore restarts that.
+DATA_VERSION = "SELECT extract(epoch FROM pg_postmaster_start_time())::text || '/' || pg_current_snapshot()::text"
 
 
 def _resource(oid: str) -> str:
@@ -215,6 +217,10 @@ class PostgresCatalogue(Catalogue):
         with unavailable_on_error():
             rows = self._db.prepared("crdtsync_definition", f"{TABLES} AND c.oid = to_regclass($1)", table_name(name))
         return _table(*rows[0]) if rows else None
+
+    def data_version(self) -> str:
+        with unavailable_on_error():
+            return str(self._db.one(DATA_VERSION))
 
     def create_tables(self, tables: Sequence[TableDefinition]) -> None:
         with unavailable_on_error():

@@ -16,6 +16,7 @@ from crdtsync.hub.connectors.sql.formula_reader import NoCounterpart
 from crdtsync.hub.connectors.sqlite import details, fitting, guards, object_writer, objects, rules
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.definitions import drop_not_null, edit_definition
+from crdtsync.hub.connectors.sqlite.file_watch import settled_state
 from crdtsync.hub.connectors.sqlite.layout import ROW_ID, Layout, address_of, foreign_keys_of, layout_of
 from crdtsync.hub.kit.catalogue import (
     OWN_PREFIXES,
@@ -166,8 +167,11 @@ class SQLiteCatalogue(Catalogue):
     def schema_version(self) -> str:
         if not self._database.path.exists():
             return "no file"
-        with self._database.reading() as db:
+        with self._database.reading_header() as db:
             return objects.version(db)
+
+    def data_version(self) -> str:
+        return settled_state(self._database.path)
 
     def schema_objects(self) -> list[SchemaObject]:
         if not self._database.path.exists():

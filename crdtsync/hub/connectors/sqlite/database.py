@@ -114,6 +114,17 @@ class Database:
             yield self._admitted(Transaction(connection, self.file_name))
 
     @contextmanager
+    def reading_header(self) -> Iterator[Transaction]:
+        """For pragmas that read the header.  It skips `on_begin`, for which SQLite would parse the schema."""
+        if self.joined is not None:
+            with self.reading() as transaction:
+                yield transaction
+            return
+        with self._connection("ro", self._timeout) as connection:
+            connection.execute("BEGIN")
+            yield Transaction(connection, self.file_name)
+
+    @contextmanager
     def writing(self, *, wait: bool = True) -> Iterator[Transaction]:
         """Commits unless there is an exception.  Raises Busy if another writer does not finish in time."""
         if self.joined is not None:

@@ -3,10 +3,27 @@
 from __future__ import annotations
 
 import os
+import time
 from contextlib import suppress
 from pathlib import Path
 
 READ_SECONDS_MAX = 5.0  # between two reads of a file that looks unchanged
+SETTLED_SECONDS = 2.0  # after a write, by which its commit is visible, and another write gets another time stamp
+
+
+def settled_state(path: Path) -> str:
+    """Return a text that changes with the file or its write-ahead log.  It is empty if either was written lately."""
+    try:
+        file = os.stat(path)
+    except OSError:
+        return ""
+    found = [(file.st_ino, file.st_size, file.st_ctime_ns)]  # which no program can set back
+    with suppress(FileNotFoundError):
+        # Every reader makes an empty log, and one that runs as root sets the log's owner, and so its ctime.
+        if (log := os.stat(f"{os.path.realpath(path)}-wal")).st_size:
+            found.append((log.st_ino, log.st_size, log.st_mtime_ns))
+    is_settled = all(changed / 1e9 < time.time() - SETTLED_SECONDS for *_, changed in found)
+    return str(found) if is_settled else ""
 
 
 class FileWatch:

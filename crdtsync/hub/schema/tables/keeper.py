@@ -17,6 +17,7 @@ from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, TableDefinition
+from crdtsync.hub.kit.data_versions import data_version
 from crdtsync.hub.operations import actions
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Reason
@@ -92,6 +93,7 @@ class TableKeeper:
         self._missing_since: dict[str, float] = {}  # by flow
         self._copiers: dict[str, Copier] = {}  # by the model's system, once a table is copied exactly
         self._second_retries: dict[str, tuple[float, list[Flow]]] = {}  # likewise: when, and of which flows
+        self._last_read: tuple[str, dict[str, TableDefinition | None]] = "", {}  # see `_definitions`
         self._rules = Rules(self._store)
         self._unfilled = [flow for flow in flows if flow.schema == "whole"]  # before their first copy
 
@@ -169,7 +171,7 @@ class TableKeeper:
     def _look(self, catalogue: Catalogue) -> None:
         if not self.has_begun:
             declared.create_tables(self._pipeline.config, self._store, self._system, catalogue)
-        tables = self._read_tables(catalogue, self._flows)
+        tables = self._take_all(self._flows, self._definitions(catalogue))
         # The tables that exist need no model, so they do not wait for one that is down.
         if not self.has_begun and any(self._known(flow).copied for flow in self._flows if flow.resource in tables):
             self._begin()
@@ -190,7 +192,15 @@ class TableKeeper:
 
     def _read_tables(self, catalogue: Catalogue, flows: Sequence[Flow]) -> dict[str, TableDefinition]:
         """Those that exist, by their resource."""
-        found = {flow.resource: catalogue.table(flow.resource) for flow in flows}
+        return self._take_all(flows, {flow.resource: catalogue.table(flow.resource) for flow in flows})
+
+    def _definitions(self, catalogue: Catalogue) -> dict[str, TableDefinition | None]:
+        """Of all its tables.  They are read again after any commit, since the schema's version misses some changes."""
+        if not (version := data_version(catalogue, self._pipeline.clock)) or version != self._last_read[0]:
+            self._last_read = version, {flow.resource: catalogue.table(flow.resource) for flow in self._flows}
+        return self._last_read[1]
+
+    def _take_all(self, flows: Sequence[Flow], found: dict[str, TableDefinition | None]) -> dict[str, TableDefinition]:
         for flow in flows:
             self._take(flow, found[flow.resource])
         return {resource: table for resource, table in found.items() if table is not None}

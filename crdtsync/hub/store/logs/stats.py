@@ -9,6 +9,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
+from crdtsync.hub.runtime.tasks.steps import Signal
+
 # Upper bounds in seconds; a last bucket holds everything above.
 BOUNDS = (0.001, 0.002, 0.005, 0.01, 0.02, 0.035, 0.05, 0.075, 0.1, 0.2, 0.35, 0.5, 1, 2, 5, 10, 30, 60, 300, 3600)
 
@@ -54,11 +56,13 @@ class Stats:
     def __init__(self) -> None:
         self._lock, self._totals = threading.Lock(), Totals()
         self.updates = 0  # of all but the webhooks, so that a reader can tell cheaply that nothing has changed
+        self.counted = Signal()  # is set by each `count`
 
     def count(self, flow: str, direction: str, outcome: str, number: int = 1) -> None:
         with self._lock:
             self._totals.outcomes[flow, direction, outcome] += number
             self.updates += 1
+        self.counted.set()
 
     def sum_of(self, outcomes: Iterable[tuple[str, str, str]]) -> int:
         """Each is a flow, a direction and an outcome."""
