@@ -110,6 +110,17 @@ def test_a_shop_is_added_once_and_a_second_joins_it(site, monkeypatch):
     assert tables(site, "woo_2") == tables(site, "woo") != {}
 
 
+def test_the_file_of_a_shop_gains_a_copy_of_the_users_own_tables(site):
+    site("CREATE TABLE customer (id INTEGER PRIMARY KEY, name TEXT)")
+    assert site.init().code == 0
+    copy = ("hub", "init", str(site.file), "--to", f"sqlite:///{site.file.with_name('branch.db')}", "--two-way")
+    assert "Name some with --tables" in call(*copy).err
+    done = call(*copy, "--tables", "*")
+    assert done.code == 0 and "error" not in done.err, done.err
+    assert tables(site, "branch") == {"customer": "customer_2"}
+    assert "nothing to change" in call(*copy, "--tables", "*").err
+
+
 def test_a_command_reports_the_first_of_a_files_errors(site):
     flow = '[[flows]]\nsystem = "erp"\nentity = "{0}"\ndirection = "in"\n[entities.{0}]\n'
     site.file.write_text('[systems.erp]\ntype = "sqlite"\npath = "erp.db"\n' + flow.format("a") + flow.format("b"))

@@ -57,9 +57,20 @@ class LaterSubjects:
         wanted = {table.name for table in new}
         self.new = [each for each in self.all[len(flows) :] if each.table.name in wanted]
         self.followed = [each for each in self.all[len(flows) :] if each.table.name not in wanted]
+        self._mark_one_way()
         entities.link(self.old)
         self.keys_before = {subject.name: subject.foreign_keys for subject in self.old}
         self.ids_before: dict[str, Ids] = {subject.name: subject.ids for subject in self.all}
+
+    def _mark_one_way(self) -> None:
+        """A table of migrations is copied one way, unless the user has made it two-way."""
+        layout = self._layout
+        for subject in self.old:
+            is_apart = migrations.notes_migrations(subject.table) and not layout.is_fed(subject.name)
+            subject.is_one_way = is_apart or layout.stays_one_way(subject.name)
+        for subject in self.new:
+            if migrations.notes_migrations(subject.table):
+                subject.is_one_way, subject.ids = True, "shared"
 
     def _is_unseen(self, table: TableDefinition) -> bool:
         return table.name not in self._known and not self._layout.covers(table)

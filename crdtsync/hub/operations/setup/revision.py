@@ -142,13 +142,6 @@ class _Steps:
         copied = {each.subject.name for target in copies for each in target.placements if each.exists}
         subjects.drop([subject for subject in subjects.followed if subject.name not in copied])
 
-        for subject in subjects.all:
-            is_old = subject.name in layout.readers
-            notes_migrations = migrations.notes_migrations(subject.table) and not (
-                is_old and layout.is_fed(subject.name)
-            )
-            subject.is_one_way = notes_migrations or (is_old and layout.stays_one_way(subject.name))
-            subject.ids = "shared" if notes_migrations and not is_old else subject.ids
         types = {each.name: each.type for each in (*addresses, *self._added)}
         types |= {name: system.type for name, system in layout.config.systems.items()}
         has_ranges = all(types[name] == "postgres" for name in (layout.source, *revision.two_way))
