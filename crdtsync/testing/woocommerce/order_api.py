@@ -90,6 +90,12 @@ class OrderApi:
                 text, to_customer = forms.post_text(call.body["note"]), bool(call.body.get("customer_note"))
                 note = self._orders.add_note(order, text, to_customer=to_customer, by_api=True)
                 return Response(201, self._shapes.note(note))
+            case "DELETE", "id" if call.is_forced:
+                for note in order.notes:
+                    if note.id == call.number:
+                        self._site.server.writes += 1
+                        order.notes = tuple(each for each in order.notes if each is not note)
+                        return Response(200, self._shapes.note(note))
         return None
 
     def _refunds(self, call: Call) -> Response | None:

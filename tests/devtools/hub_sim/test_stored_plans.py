@@ -47,3 +47,8 @@ def test_a_row_that_the_hubs_update_has_inserted_again_loses_to_another_deletion
 def test_a_restored_hub_that_is_killed_at_once_loses_no_edit(order):
     """Its heartbeat from before the kill dates the edits of its lost time after one that a log still has."""
     assert_passes(replace(load("restored-hub-is-killed-at-once"), order=order))
+
+
+@pytest.mark.long
+def test_a_node_that_froze_while_it_sent_a_note_leaves_no_second_one():
+    assert_passes(replace(load("node-freezes-in-a-note"), order=2))

@@ -13,6 +13,7 @@ from crdtsync.hub.connectors.http.auth.login import Login, LoginBelongsToHub
 from crdtsync.hub.connectors.http.auth.settings import basic
 from crdtsync.hub.connectors.http.budget import PATIENCE, RequestBudget
 from crdtsync.hub.connectors.httpclient import HttpClient, NotSent, Response, without_secrets
+from crdtsync.hub.kit.terms import require_current_term
 
 __all__ = ["Api", "LoginBelongsToHub", "NotSent"]
 
@@ -49,6 +50,8 @@ class Api:
         began = clock.monotonic()
         while True:
             self._wait_for_turn()
+            if method != "GET":
+                require_current_term()  # a batch takes many requests, and the node may have stood still during one
             sent = {**self._settings.request_headers(), **self._authorization(refused), **(headers or {})}
             response = self._client.request(method, self._with_keys(url), headers=sent, body=body, batch=batch)
             if response.status == 401 and self._login is not None and refused is None:

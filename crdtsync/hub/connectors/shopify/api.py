@@ -18,6 +18,7 @@ from crdtsync.hub.connectors.shopify.documents import Lookup, Nested
 from crdtsync.hub.connectors.shopify.settings import Settings
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.terms import require_current_term
 
 log = logging.getLogger(__name__)
 
@@ -74,6 +75,8 @@ class Api:
         body = jsontext.dumps({"query": document, "variables": variables})
         for _ in range(ATTEMPTS):
             self._pace(self.costs.get(document, 0))
+            if document.lstrip().startswith("mutation"):
+                require_current_term()  # a batch takes many requests, and the node may have stood still during one
             answer = self._post(body)
             self._note_cost(document, answer.get("extensions", {}).get("cost"))
             errors = answer.get("errors")

@@ -20,6 +20,7 @@ from crdtsync.hub.connectors.woocommerce.events import Item, modified
 from crdtsync.hub.connectors.woocommerce.settings import Settings
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 PAGE = 100  # the most items in a page or a batch
@@ -180,6 +181,8 @@ class Api:
             since = max(last, since + 1)
 
     def _request(self, method: str, path: str, query: Mapping[str, Any], body: Any = None) -> tuple[Any, Response]:
+        if method != "GET":
+            require_current_term()  # a batch takes many requests, and the node may have stood still during one
         url, settings = self.base + path, self.settings
         headers = {"Accept": "application/json", "User-Agent": "crdtsync"}
         if url.startswith("http:"):

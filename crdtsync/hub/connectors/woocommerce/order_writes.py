@@ -7,6 +7,7 @@ and the record's key, in the order's metadata or in an HTML comment within a not
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextvars import Context
 from typing import Any
 
 from xxhash import xxh3_64_hexdigest
@@ -17,6 +18,7 @@ from crdtsync.hub.connectors.woocommerce.api import Api, Refused
 from crdtsync.hub.connectors.woocommerce.events import Item, meta_of
 from crdtsync.hub.connectors.woocommerce.progress import FULFILLMENT_STATUS, PARCEL, Units, fulfilled_units
 from crdtsync.hub.connectors.woocommerce.texts import as_text, to_html
+from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.spec import Flow
 
 NOTE_BYTES_MAX = 65_000  # the database cuts off the rest
@@ -105,8 +107,21 @@ class OrderWriter:
         note = to_html(text) + comment
         if len(note.encode(errors="replace")) > NOTE_BYTES_MAX:
             raise Rejected(f"A note can have at most {NOTE_BYTES_MAX:,} bytes. Shorten the text.")
-        if not any(comment in each["note"] for each in self.api.call("GET", path)):
-            self.api.call("POST", path, body={"note": note, "customer_note": to_customer})
+        if self._notes_with(path, comment):
+            return
+        added = self.api.call("POST", path, body={"note": note, "customer_note": to_customer})
+        term = current_term.get()
+        if term is not None and term.is_over:
+            # In a context of its own, since a task whose term is over may not write.
+            Context().run(self._withdraw_if_repeated, path, comment, added["id"])
+
+    def _notes_with(self, path: str, comment: str) -> list[int]:
+        return [each["id"] for each in self.api.call("GET", path) if comment in each["note"]]
+
+    def _withdraw_if_repeated(self, path: str, comment: str, added: int) -> None:
+        """This node stood still while it sent a note, so its successor may have added the same one before."""
+        if any(other < added for other in self._notes_with(path, comment)):
+            self.api.call("DELETE", f"{path}/{added:d}", {"force": "true"})
 
     def update(self, order: Item, meta: Item, status: str = "") -> None:
         """Store a proof, and with the same request the status that it is the proof of."""
