@@ -45,6 +45,7 @@ nav:
           - guide/hub-ids.md
           - guide/hub-applications.md
           - guide/hub-migrations.md
+          - guide/hub-changing.md
       - Shops:
           - guide/hub-orders.md
           - guide/hub-catalogue.md
@@ -121,6 +122,7 @@ nav:
           - reference/hub/verification.md
           - reference/hub/operations.md
           - reference/hub/life-cycle.md
+          - reference/hub/removal.md
           - reference/hub/history.md
           - reference/hub/failover.md
           - reference/hub/partitions.md

@@ -139,7 +139,7 @@ HUB_LAYERS = [
     "schema.triggers schema.tables.uncopied",
     "operations",
     "safety.gate.review safety.gate.preview safety.gate.gatekeeper",
-    "schema.tables",
+    "schema.tables schema.triggers.keeper",
     "operations.plan.scratch operations.plan.systems operations.plan.local_ids operations.plan.kinds",
     "operations.setup.existing_rows",
     "schema.new_tables",

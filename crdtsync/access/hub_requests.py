@@ -48,6 +48,8 @@ def _request(key: str, payload: bytes | None) -> tuple[str, str] | None:
         return "hub.verify", name
     if kind == "reload" and payload:
         return "hub.reload", ""
+    if (kind, name) == ("inventory", "retired"):
+        return "hub.remove", ""
     if kind == "dead" and payload:
         return "hub.replay", name.removesuffix(COPY)
     if kind == "dead" and not name.endswith(COPY):

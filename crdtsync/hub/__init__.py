@@ -22,6 +22,7 @@ if TYPE_CHECKING:
         CanLookUp,
         CanPoll,
         CanReceive,
+        CanRemove,
         CanScan,
         CanStream,
         CanTransact,
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
     )
     from crdtsync.hub.kit.catalogue import Catalogue, Column, ForeignKey, TableDefinition
     from crdtsync.hub.kit.connector_faults import ConnectorBug
+    from crdtsync.hub.kit.hub_objects import HubObject, Use
     from crdtsync.hub.kit.identities import Identity, Mark
     from crdtsync.hub.kit.jsontext import to_json
     from crdtsync.hub.kit.units import Seconds
@@ -61,8 +63,8 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "capabilities": (
-        "CanDescribe", "CanFence", "CanFetch", "CanIdentify", "CanLookUp", "CanPoll", "CanReceive", "CanScan",
-        "CanStream", "CanTransact", "CanTranslateIds", "CanWrite",
+        "CanDescribe", "CanFence", "CanFetch", "CanIdentify", "CanLookUp", "CanPoll", "CanReceive", "CanRemove",
+        "CanScan", "CanStream", "CanTransact", "CanTranslateIds", "CanWrite",
     ),
     "kit.catalogue": ("Catalogue", "Column", "ForeignKey", "TableDefinition"),
     "config": ("load", "parse"),
@@ -71,6 +73,7 @@ _MODULES = {
         "Receipt", "Request", "Result", "TransactionRefused", "Transition", "Unavailable", "Write",
     ),
     "kit.connector_faults": ("ConnectorBug",),
+    "kit.hub_objects": ("HubObject", "Use"),
     "kit.identities": ("Identity", "Mark"),
     "kit.jsontext": ("to_json",),
     "stages.merge.policies": ("Candidate",),
@@ -84,11 +87,11 @@ _MODULES = {
 
 __all__ = [
     "IDLE_SECONDS", "Backlog", "BrokenReference", "CanDescribe", "CanFence", "CanFetch", "CanIdentify", "CanLookUp",
-    "CanPoll", "CanReceive", "CanScan", "CanStream", "CanTransact", "CanTranslateIds", "CanWrite", "Candidate",
-    "CascadedRows", "Catalogue", "Column", "Connector", "ConnectorBug", "Event", "Field", "Flow", "ForeignKey", "Gap",
-    "Hub", "HubConfig", "Identity", "Mark", "Page", "Problem", "Range", "Receipt", "Request", "Result", "Seconds",
-    "System", "Table", "TableDefinition", "TransactionRefused", "Transition", "Unavailable", "WholeRow", "Write",
-    "bucket_of", "load", "parse", "run", "to_json", "whole_value",
+    "CanPoll", "CanReceive", "CanRemove", "CanScan", "CanStream", "CanTransact", "CanTranslateIds", "CanWrite",
+    "Candidate", "CascadedRows", "Catalogue", "Column", "Connector", "ConnectorBug", "Event", "Field", "Flow",
+    "ForeignKey", "Gap", "Hub", "HubConfig", "HubObject", "Identity", "Mark", "Page", "Problem", "Range", "Receipt",
+    "Request", "Result", "Seconds", "System", "Table", "TableDefinition", "TransactionRefused", "Transition",
+    "Unavailable", "Use", "WholeRow", "Write", "bucket_of", "load", "parse", "run", "to_json", "whole_value",
 ]  # fmt: skip
 
 

@@ -19,6 +19,7 @@ from typing import Any, Protocol
 
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.defaults import Defaults
+from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.messages import Event, Page, Problem, Range, Receipt, Request, Result, Write
 from crdtsync.hub.kit.triggers import Triggers
@@ -283,3 +284,22 @@ class CanTranslateIds(Capability, Protocol):
     @abstractmethod
     def has_own_ids(cls, flow: Flow) -> bool:
         """With `Flow.has_local_ids`: whether the connector itself gives the system's id 7 the key `<system>-7`."""
+
+
+class CanRemove(Capability, Protocol):
+    """The connector can take out what the hub has put into the system, for `crdtsync hub remove`.
+
+    Any connector calls `self.stored_inventory.note` before it creates or alters something other than records.  One
+    without this capability says in `HubObject.stays` how a person removes it.
+    """
+
+    @abstractmethod
+    def hub_objects(self, use: Use) -> list[HubObject]:
+        """The hub's objects that the system has now, in the order of their removal.  It changes nothing.
+
+        They include those that the inventory lacks, as far as their names show whose they are.  The connector may have
+        no flows any more.
+        """
+
+    def remove_hub_object(self, found: HubObject) -> None:
+        """Undo one that `hub_objects` has just returned, or delete the hub's `Mark`.  Raises Unavailable."""

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.defaults import Defaults
 from crdtsync.hub.kit.errors import BrokenReference, TransactionRefused, Unavailable
+from crdtsync.hub.kit.hub_objects import HubObject, Inventory, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.messages import (
     Backlog,
@@ -49,8 +50,8 @@ if TYPE_CHECKING:
 # A connector gets all types of its methods from this module.
 __all__ = [
     "IDLE_SECONDS", "Backlog", "BrokenReference", "CascadedRows", "Catalogue", "Connector", "Event", "Flow", "Gap",
-    "Identity", "Mark", "Notes", "Page", "Problem", "Range", "Receipt", "Request", "Result", "System", "Table",
-    "TransactionRefused", "Transition", "Triggers", "Unavailable", "WholeRow", "Write",
+    "HubObject", "Identity", "Mark", "Notes", "Page", "Problem", "Range", "Receipt", "Request", "Result", "System",
+    "Table", "TransactionRefused", "Transition", "Triggers", "Unavailable", "Use", "WholeRow", "Write",
 ]  # fmt: skip
 
 T = TypeVar("T")
@@ -129,6 +130,7 @@ class Connector(Defaults):
         self.system, self.flows, self.folder = system, flows, folder
         self.settings: Any = system.settings
         self.stored_notes = Notes()  # the hub replaces it once the instance is made
+        self.stored_inventory = Inventory()  # likewise; see `CanRemove`
 
     @classmethod
     def defaults(cls, flow: Mapping[str, Any]) -> dict[str, Any]:

@@ -134,6 +134,21 @@ class Catalogue:
             return True
         return any(self._has_keys(bucket, prefix) for prefix in prefixes)
 
+    def former_tables(self, selections: Sequence[Selection]) -> list[str]:
+        """Return a sentence for each of these tables that the hub has kept in step, and no longer does."""
+        former = {bucket: self._former(bucket) for bucket in {each.bucket for each in selections}}
+        return [
+            f"The hub no longer keeps the table {each.table!r} in step, so its records may be out of date."
+            for each in dict.fromkeys(selections)
+            if each.table in former[each.bucket]
+        ]
+
+    def _former(self, bucket: str) -> list[str]:
+        with suppress(BucketNotHeld, msgspec.DecodeError):
+            if isinstance(packed := self._host.register(bucket, descriptions.FORMER), bytes):
+                return msgspec.msgpack.decode(packed, type=list[str])
+        return []
+
     # -- unknown tables
 
     def warnings(self, request: Request, empty: Sequence[Selection]) -> list[str]:

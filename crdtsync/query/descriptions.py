@@ -17,6 +17,7 @@ import msgspec
 
 DESCRIPTIONS = "~hub/sql/tables/"  # + table: its `Description`
 NAMES = "~hub/sql/names"  # the table that each name stands for: its own, and those that it has in its database
+FORMER = "~hub/sql/former"  # a list of the tables that the hub no longer keeps in step
 EMPTY_KEY, NULL_PART = "\\empty", "null"  # as the hub spells keys; see hub/kit/spelling.py
 DURATION = re.compile(r"(?:(-?\d+) days?, )?(\d+):(\d\d):(\d\d(?:\.\d+)?)")
 

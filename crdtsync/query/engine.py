@@ -44,6 +44,7 @@ THREAD = "crdtsync-query"
 FOLLOW_INTERVAL = 1.0  # s between two rounds of the background thread
 RETRY_INTERVAL = 60.0  # s that it waits after the index has failed
 PAUSE = 0.0005  # s between two steps of copying, in which another thread can take the lock
+FORMER_SECONDS = 1.0  # for which a query remembers which of its tables have left the hub
 PLANS_MAX = 128
 TABLES_MAX = (COPIES_MAX - INDEXES_MAX) // 2  # of one query, so that they all fit into the index
 FOREVER = threading.TIMEOUT_MAX / 2
@@ -59,6 +60,8 @@ class _Parsed:
     tables: tuple[TableName, ...]
     written: tuple[Selection, ...]  # the records that have exactly their names
     is_literal: bool = False  # all of those had records in the last run, so the names stand for nothing else
+    former: Sequence[str] = ()  # the warnings about its tables that have left the hub
+    former_until: float = 0.0  # when they are looked up again, which would otherwise slow a quick query down
 
 
 @dataclass(slots=True)
@@ -189,6 +192,8 @@ class Engine:
                 parsed.is_literal = whole is parsed.written and not plan.empty
                 if plan.empty or plan.warnings:
                     rows.warnings = self._catalogue.warnings(request, [whole[at] for at in plan.empty]) + plan.warnings
+                if former := self._former_tables(parsed, whole, plan):
+                    rows.warnings = [*rows.warnings, *former]
                 return rows, version
             except NeedsWide:
                 wide = True
@@ -203,6 +208,12 @@ class Engine:
             finally:
                 if locked:
                     self._lock.release()
+
+    def _former_tables(self, parsed: _Parsed, whole: tuple[Selection, ...], plan: Plan) -> Sequence[str]:
+        """Return the warnings about tables that have left the hub. One without records has a warning already."""
+        if (now := time.monotonic()) >= parsed.former_until:
+            parsed.former, parsed.former_until = self._catalogue.former_tables(whole), now + FORMER_SECONDS
+        return () if len(plan.empty) == len(whole) else parsed.former
 
     def _listed(self, request: Request, whole: tuple[Selection, ...]) -> Rows:
         """Return the result of `describe` for one table, or else of `show tables`."""

@@ -34,7 +34,7 @@ from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
 
-RELEASES = {"0.2.0": "25300da8", "0.3.0": "05d7b637"}
+RELEASES = {"0.2.0": "25300da8", "0.3.0": "05d7b637", "0.4.0": "8e82e4b8"}
 NEW = Path(crdtsync.__file__).parent.parent
 NAMES = ("a", "b", "c")
 PATIENCE = 120

@@ -24,6 +24,7 @@ from crdtsync.hub.runtime.tracing.settings import destination
 from crdtsync.hub.safety.privacy.rules import restrict
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Findings, Flow, HubConfig, Keys, System
 from crdtsync.hub.stages.mapping.validation import load_schema, threshold
+from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.logs.standbys import await_standby
 from crdtsync.hub.store.pii import Cipher
@@ -83,6 +84,7 @@ def connector_with_state(config: HubConfig, system: str, store: State) -> Connec
     connector.stream_position = partial(store.rows.get, f"{POSITIONS}{system}/stream")
     connector.replicated_until = partial(heartbeats.replicated_until, store, connector.system)
     connector.stored_notes = StoredNotes(store, system, connector.system)
+    connector.stored_inventory = StoredInventory(store, system)
     connector.may_roll_back = lambda: store.rows.get(FORMAT_KEY, FORMAT) < 2
     connector.keeps_json_null = lambda flow: copies_json_null(config, flow) and not connector.may_roll_back()
     return connector

@@ -97,6 +97,10 @@ class FileEditor:
     def remove_system(self, name: str) -> None:
         """Remove a system, its flows and what names it.  Entities stay, except those of a section that needs it."""
         self.toml.delete(("systems", name))
+        self.remove_flows_of(name)
+
+    def remove_flows_of(self, name: str) -> None:
+        """Like `remove_system`, but the system keeps its settings."""
         self._remove_from_flows("system", name)
         document = self.toml.read()
         for index, flow in enumerate(document.get("flows", ())):

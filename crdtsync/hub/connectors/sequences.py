@@ -5,11 +5,17 @@ All numbers here count forward: those of a falling sequence are negated.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
+from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.errors import Unavailable
+from crdtsync.hub.kit.hub_objects import SEQUENCE, HubObject
 from crdtsync.hub.spec import Flow
+
+USABLE_SHARE = 0.95  # of a sequence's numbers.  An id beyond that was set by hand, and would leave too few
+BUSY = "A migration has locked a sequence or its table."
 
 
 class Place(NamedTuple):
@@ -70,6 +76,48 @@ def highest_row_sql(sequence: Sequence, table: str, column: str, after: int, unt
     low, high = sorted((sequence.sign * after, sequence.sign * until))
     furthest = f"max({column})" if sequence.sign > 0 else f"0 - min({column})"
     return f"SELECT {furthest} FROM {table} WHERE {column} BETWEEN {low} AND {high}"
+
+
+def lagging_sequences(sequences: Sequences, catalogue: Catalogue, tables: Mapping[str, str]) -> Iterator[HubObject]:
+    """Those that would reach ids which another database has made.  Without the hub they have to go on above them.
+
+    `tables` has the resources that the hub has written, by `Place.table`.  Raises Unavailable.
+    """
+    try:
+        positions = sequences.positions(is_thorough=True) if tables else {}
+        for sequence in sequences.described() if positions else ():
+            ends = {place: _highest_in(catalogue, place) for place in sequence.plain if place.table in tables}
+            places = [place for place, end in ends.items() if end]
+            last = positions[sequence.name].last if sequence.name in positions else None
+            if not places or last is None:
+                continue
+            highest = min(sequence.highest, *filter(None, ends.values()), *(each.highest for each in sequence.limits))
+            if (reached := sequences.highest_row(sequence, places, last, int(highest * USABLE_SHARE))) > last:
+                advice = f"The hub may not set it. Have its owner move it past {sequence.sign * reached}."
+                stays = "" if sequence.may_set else advice
+                yield HubObject(SEQUENCE, sequence.name, tables[places[0].table], former=reached, stays=stays)
+    except Busy:
+        raise Unavailable(BUSY) from None
+
+
+def _highest_in(catalogue: Catalogue, place: Place) -> int:
+    """0 for a column that holds no numbers."""
+    table = catalogue.table(place.table)
+    column = table.column(place.column) if table else None
+    if column is None or column.kind not in ("integer", "decimal"):
+        return 0
+    return int(2 ** (8 * (column.size if column.kind == "integer" and column.size else 8) - 1))
+
+
+def move_past_rows(sequences: Sequences, found: HubObject) -> None:
+    """`found` is from `lagging_sequences`.  Raises Unavailable."""
+    try:
+        positions = sequences.positions(is_thorough=True)
+        for sequence in (each for each in sequences.described() if each.name == found.name):
+            if (positions[sequence.name].last or 0) < found.former:
+                sequences.move(sequence, found.former + (sequence.start - found.former) % sequence.step, None)
+    except Busy:
+        raise Unavailable(BUSY) from None
 
 
 class WritesBesideSequences:

@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.messages import Event, Page, Problem, Range, Receipt, Request, Result, Write
 from crdtsync.hub.kit.triggers import Triggers
@@ -145,3 +146,11 @@ class Defaults:
     @classmethod
     def has_own_ids(cls, flow: Flow) -> bool:
         return False
+
+    # -- CanRemove
+
+    def hub_objects(self, use: Use) -> list[HubObject]:
+        raise NotImplementedError
+
+    def remove_hub_object(self, found: HubObject) -> None:
+        raise NotImplementedError

@@ -24,6 +24,8 @@ from crdtsync.hub.safety.identity.restores import OUTDATED
 from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.stages.merge.undated import UNDATED
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import retirement, usage
+from crdtsync.hub.store.inventory.leftovers import leftovers
 from crdtsync.hub.store.logs import cursors, queues
 from crdtsync.hub.store.logs.cursors import Lag
 from crdtsync.hub.store.logs.reloads import Outcome
@@ -172,8 +174,20 @@ def status(store: State) -> Row:
     if hub.partitions:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])
         _add_shared_streams(found, hub, beats, now)
+    _add_inventory(store, hub, found)
     overall = "failing" if found["problems"] else "degraded" if found["warnings"] else "healthy"
     return {"healthy": not found["problems"], "state": overall, **found}
+
+
+def _add_inventory(store: State, hub: Description, found: Row) -> None:
+    """What has left the file.  Of a hub that has been removed, nothing else matters."""
+    if retirement.is_retired(store):
+        found |= {"problems": [retirement.explanation(store)], "warnings": [], "leftovers": []}
+        return
+    file = store.rows.get(usage.FILE)  # which a partition and an earlier release lack
+    left = leftovers(store, [*hub.flows, *hub.partitioned_flows]) if file else []
+    found["leftovers"] = [each.as_row(file, hub.systems) for each in left]
+    found["warnings"] += [row["text"] for row in found["leftovers"] if row["needs_removal"]]
 
 
 def _first_copy(store: State, hub: Description, beats: dict[str, Row]) -> list[Row]:

@@ -12,6 +12,7 @@
 | `merging`         | on the node that merges: follows services' writes and other nodes' edits    |
 | `requests`        | on that node too: resolves conflicts and erases records, as operators ask   |
 | `progress`        | measures first copies, for the log and the status                           |
+| `inventories`     | compares a database with the inventory, once something has left the file    |
 | `reconfiguration` | adapts the stored state to a changed hub file, or refuses the change        |
 | `upgrade`         | moves the stored state from format 1 to format 2                            |
 

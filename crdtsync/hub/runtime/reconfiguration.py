@@ -18,6 +18,7 @@ from crdtsync.hub.spec import Entity, Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.logs import change_starts, cursors, runs
 from crdtsync.hub.store.records.stored import read_published
 from crdtsync.hub.store.state import State
@@ -31,6 +32,7 @@ def check(pipeline: Pipeline) -> None:
     """Raises ConfigError for a change that the stored records cannot follow.  It must write nothing."""
     config, rows, cipher = pipeline.config, pipeline.state.rows, pipeline.cipher
     pipeline.state.check_format()
+    retirement.refuse_what_was_removed(config.whole, pipeline.state)
     try:
         if cipher is not None:
             cipher.unseal(rows.get(state.KEY_CHECK))

@@ -9,6 +9,7 @@ from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config.derived import held_systems
 from crdtsync.hub.runtime import merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.identities import with_guard
+from crdtsync.hub.runtime.inventories import inventory_takers
 from crdtsync.hub.runtime.partitions import PartitionHost, look_for_strays
 from crdtsync.hub.runtime.progress import copy_meters
 from crdtsync.hub.runtime.roles import MERGE
@@ -75,6 +76,7 @@ class RoleTasks:
         if role in pipeline.config.followed and pipeline.config.partition is None:
             workers.append(MigrationWatcher(ranged, role).worker)
         workers += reference_watchers(ranged, role)
+        workers += inventory_takers(self._context, role)
         workers += copy_meters(ranged, pipeline.routes, role)
         workers += [sequences.worker] if sequences else []
         return with_guard(pipeline, self._context, role, workers, source)

@@ -40,6 +40,7 @@ from crdtsync.hub.stages.inbound.webhooks import WebhookApp
 from crdtsync.hub.stages.partitions import layout
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import retirement, usage
 from crdtsync.hub.store.logs import heartbeats, reloads
 from crdtsync.hub.store.logs.standbys import offer_confirmations
 from crdtsync.hub.store.logs.stats import Totals
@@ -119,6 +120,7 @@ class Hub:
         self._other_hubs = upgrade.OtherHubs(self.pipeline.state)
         self._awaited: list[str] = []  # the nodes that keep the state at an earlier format
         self._is_draining = False  # its tasks are ending for a reload, and its roles stay this node's
+        self._is_retired = False  # `hub remove` has ended its work for good
         self._receivers = Receivers(self.pipeline, self.context.backpressure)
         self._receivers.configure(file)
         self._upkeep = Upkeep(self.pipeline)
@@ -128,7 +130,7 @@ class Hub:
         self._watching = ExitStack()
         try:
             self._watching.enter_context(closing(Changes(store, state.PAUSED, self.context.changed)))
-            for prefix in (added.ADDITIONS, reloads.REQUEST):
+            for prefix in (added.ADDITIONS, reloads.REQUEST, retirement.RETIRED):
                 self._watching.enter_context(closing(Changes(store, prefix, self._reloader.due)))
             self._stop_confirming = offer_confirmations(self.pipeline.state)
             if self.pipeline.spans:
@@ -214,6 +216,7 @@ class Hub:
         pipeline = self.pipeline
         if pipeline.config.partition is None:
             added.note_written_tables(self.config, pipeline.state)
+            usage.note_file(self.config, pipeline.state)
         note_new_references(pipeline.config, pipeline.state)
         note_addresses(pipeline.state, pipeline.routes)
         reconfiguration.publish(pipeline)
@@ -313,7 +316,8 @@ class Hub:
         self._follow_reload()
         self._release(set())
         terms = self._coordination.terms(set(self._held), set(self._released))
-        wanted, alone = set(terms), self._coordination.roles.alone
+        self._is_retired = self._is_retired or retirement.is_retired(self.pipeline.state)
+        wanted, alone = set() if self._is_retired else set(terms), self._coordination.roles.alone
         if alone != self.pipeline.layouts.standing.alone and MERGE in self._held:
             wanted.discard(MERGE)  # to start again with the tasks that several hubs need
         self._release(set(self._held) - wanted)
@@ -376,6 +380,7 @@ class Hub:
             "format": state.FORMAT_MAX,
             "id_blocks": True,  # it can read them; see schema/ids/blocks.py
             "awaited": self._awaited,
+            "retired": self._is_retired,
         }
         if self.config.partition is None:
             beat["reload"] = self._reloader.outcome.as_row()

@@ -88,9 +88,11 @@ class Api:
         real: GraphQLSchema | None,
         rate: float,
         subscriptions: Callable[[], list[Node]],
+        unsubscribe: Callable[[int], None],
     ) -> None:
         shop = self.shop = desk.shop
         self.desk, self.url, self.real, self.subscriptions = desk, url, real, subscriptions
+        self._unsubscribe = unsubscribe
         self.bucket = cost.Bucket(rate)
         self.scopes = list(SCOPES)
         self.protected = ProtectedData()
@@ -152,6 +154,12 @@ class Api:
 
     def webhookSubscriptions(self, info: Any, **page: Any) -> Node:
         return listed(self.subscriptions(), dict)(info, **page)
+
+    def webhookSubscriptionDelete(self, _: Any, id: str) -> Node:
+        if not any(each["id"] == id for each in self.subscriptions()):
+            return {"userErrors": [{"field": ["id"], "message": "Webhook subscription does not exist"}]}
+        self._unsubscribe(int(number(id)))
+        return {"userErrors": []}
 
     def bulkOperationRunQuery(self, _: Any, query: str) -> Node:
         """Exports `productVariants` only, and finishes at once."""

@@ -77,6 +77,7 @@ type Mutation {
   customerCreate(input: CustomerInput!): CustomerCreatePayload
   customerUpdate(input: CustomerInput!): CustomerUpdatePayload
   customerDelete(input: CustomerDeleteInput!): CustomerDeletePayload
+  webhookSubscriptionDelete(id: ID!): WebhookSubscriptionDeletePayload
   bulkOperationRunQuery(query: String!): BulkOperationRunQueryPayload
 }
 
@@ -219,7 +220,8 @@ enum WebhookSubscriptionTopic {
   PRODUCTS_CREATE PRODUCTS_UPDATE PRODUCTS_DELETE INVENTORY_LEVELS_UPDATE ORDERS_CREATE ORDERS_UPDATED ORDERS_CANCELLED
   REFUNDS_CREATE CUSTOMERS_CREATE CUSTOMERS_UPDATE CUSTOMERS_DELETE FULFILLMENT_ORDERS_MOVED RETURNS_PROCESS
 }
-type WebhookSubscription { topic: WebhookSubscriptionTopic!, uri: String! }
+type WebhookSubscriptionDeletePayload { userErrors: [UserError!]! }
+type WebhookSubscription { id: ID!, topic: WebhookSubscriptionTopic!, uri: String! }
 
 type ProductConnection { nodes: [Product!]!, pageInfo: PageInfo! }
 type ProductVariantEdge { node: ProductVariant! }

@@ -20,7 +20,7 @@ from urllib.parse import parse_qsl
 from crdtsync.testing.shopify.api import Api
 from crdtsync.testing.shopify.bills import Bill, Discount
 from crdtsync.testing.shopify.catalogue.desk import CatalogueDesk
-from crdtsync.testing.shopify.model import Metafield, Order, money
+from crdtsync.testing.shopify.model import Metafield, Order, gid, money
 from crdtsync.testing.shopify.order_desk import OrderDesk
 from crdtsync.testing.shopify.schema import VERSION, introspected
 from crdtsync.testing.shopify.shop import Owner, Shop
@@ -64,7 +64,7 @@ class ShopifyStandIn(StandIn):
         self.tokens: dict[str, float] = {}  # those granted for client credentials, and when they expire
         self._shop = Shop(self._notify)
         self._desk = OrderDesk(self._shop)
-        self.api = Api(self._desk, self.url, real, rate, self._subscriptions)
+        self.api = Api(self._desk, self.url, real, rate, self._subscriptions, self._unsubscribe)
         self.admin = CatalogueDesk(self.api.catalogue, self.lock)
         self.catalogue = self.admin.catalogue
         self.broken_images = self.api.catalogue.broken_addresses  # the shop fails to download these addresses
@@ -372,7 +372,13 @@ class ShopifyStandIn(StandIn):
 
     def _subscriptions(self) -> list[dict[str, Any]]:
         topics = sorted(self.topics - {"customers/redact"}) if self.webhook_url else []  # the API does not list that
-        return [{"topic": topic.upper().replace("/", "_"), "uri": self.webhook_url} for topic in topics]
+        ids = {topic: gid("WebhookSubscription", number) for number, topic in enumerate(sorted(TOPICS), 1)}
+        return [
+            {"id": ids[topic], "topic": topic.upper().replace("/", "_"), "uri": self.webhook_url} for topic in topics
+        ]
+
+    def _unsubscribe(self, number: int) -> None:
+        self.topics.discard(sorted(TOPICS)[number - 1])
 
     def _notify(self, topic: str, payload: Callable[[], dict[str, Any]]) -> None:
         if not self.webhook_url or topic not in self.topics:

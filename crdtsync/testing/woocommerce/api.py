@@ -96,6 +96,9 @@ class Api:
                 hook = {hook.id: hook for hook in hooks.by_topic.values()}[call.number]
                 hook.status = body["status"]
                 return Response(200, hooks.shape(hook))
+            case "DELETE", "id" if call.is_forced:
+                topic = {hook.id: hook.topic for hook in hooks.by_topic.values()}[call.number]
+                return Response(200, hooks.shape(hooks.by_topic.pop(topic)))
         return None
 
 

@@ -46,7 +46,9 @@ class Hooks:
         self._holding = threading.Lock()
 
     def add(self, topic: str) -> Webhook:
-        return self.by_topic.setdefault(topic, Webhook(len(self.by_topic) + 1, topic))
+        return self.by_topic.setdefault(
+            topic, Webhook(max((hook.id for hook in self.by_topic.values()), default=0) + 1, topic)
+        )
 
     def create(self, topic: str, url: str, secret: str) -> Webhook:
         """As through the API."""

@@ -6,7 +6,19 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.commands.hub import conflicts, dlq, flows, history, plan, records, reload, setup, verify, views
+from crdtsync.cli.commands.hub import (
+    conflicts,
+    dlq,
+    flows,
+    history,
+    plan,
+    records,
+    reload,
+    remove,
+    setup,
+    verify,
+    views,
+)
 from crdtsync.cli.groups import write_sections
 from crdtsync.errors import ExtraMissing
 
@@ -36,6 +48,9 @@ SECTIONS = {
         "backfill": "Read or deliver all records of a flow again.",
         "forget": "Erase a person's data everywhere.",
     },
+    "Leave": {
+        "remove": "Take out a table, a system or the whole hub. The rows stay.",
+    },
 }
 
 
@@ -59,7 +74,7 @@ class HubGroup(click.Group):
 COMMANDS = (
     setup.init, setup.check, plan.plan, flows.status, flows.backfill, flows.pause, flows.resume, views.events,
     conflicts.conflicts, dlq.dlq, records.why, history.history, history.undo, verify.verify, records.reconcile,
-    records.forget, views.report, views.view, reload.reload,
+    records.forget, views.report, views.view, reload.reload, remove.remove,
 )  # fmt: skip
 
 
@@ -68,6 +83,6 @@ def command() -> None:
     """Set up, watch and correct the hub, which keeps your systems in step.
 
     \f
-    `crdtsync start DIR --hub FILE` runs a hub. Only init, check, plan and reconcile need the file; the other commands
-    work through any node of the cluster.
+    `crdtsync start DIR --hub FILE` runs a hub. Only init, check, plan, reconcile and remove need the file; the other
+    commands work through any node of the cluster.
     """

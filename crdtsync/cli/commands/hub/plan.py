@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import logging
-import shutil
-import tempfile
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -16,10 +14,10 @@ import click
 from crdtsync.cli.commands.hub.common import Row, plural, progress_bar
 from crdtsync.cli.commands.hub.effects import effect_lines
 from crdtsync.cli.hub_file import load_hub_file
-from crdtsync.cli.options import ADMIN_SOCKET, FilePath, Remote, connection_options, output_option
+from crdtsync.cli.options import FilePath, Remote, connection_options, output_option
+from crdtsync.cli.stopped_nodes import opened_copies
 from crdtsync.daemon.escape import safe
-from crdtsync.errors import StoreInUse, Unreachable
-from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
+from crdtsync.errors import Unreachable
 
 INCOMPLETE, WAITS = 1, 3  # exit codes
 OBJECTS_NAMED = 10  # of a schema.  More are counted by their kinds
@@ -55,31 +53,19 @@ def plan(remote: Remote, file: Path, first_start: bool) -> int:
 
 def _nodes(remote: Remote, stack: ExitStack) -> list[Any]:
     """None if no node was named, and none answers at the default address."""
-    from crdtsync.storage.directory import Directory, check_marker
+    from crdtsync.storage.directory import check_marker
 
     if len(remote.nodes) == 1 and (path := Path(remote.nodes[0])).is_dir():
         if not check_marker(path):
             return []
-        try:
-            with closing(Directory(path, create=False)):  # which keeps the node from starting meanwhile
-                return [_opened_copy(each, stack) for each in (path, *sorted(path.glob(f"{WORKERS_FOLDER}/[0-9]*")))]
-        except StoreInUse:
-            pass  # the node runs
+        if (copies := opened_copies(path, stack)) is not None:
+            return copies
     try:
         return [stack.enter_context(remote.client())]
     except Unreachable:
         if remote.named:
             raise
         return []
-
-
-def _opened_copy(path: Path, stack: ExitStack) -> Any:
-    """A plan must change nothing, but opening a store writes to it, and may migrate its format."""
-    import crdtsync
-
-    copy = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="crdtsync-plan-")), "store")
-    shutil.copytree(path, copy, ignore=shutil.ignore_patterns(ADMIN_SOCKET, WORKERS_FOLDER))
-    return stack.enter_context(crdtsync.open(copy))
 
 
 def _lines(found: Row) -> Iterator[str]:
@@ -102,6 +88,7 @@ def _lines(found: Row) -> Iterator[str]:
         for system in found["systems"]
         for text in system[kind]
     ]
+    remarks += [f"Note: {each['text']}" for each in found["leftovers"]]
     yield from map(safe, ["", *remarks] if remarks else [])
     yield from ("", *_email_lines(found), _summary(found))
 

@@ -16,7 +16,7 @@ from crdtsync.hub.connectors.debezium.decoder import Decoder, Message
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.http.gate import Gate
 from crdtsync.hub.connectors.kafka import avro, decoding
-from crdtsync.hub.connectors.kafka.client import ClientSettings
+from crdtsync.hub.connectors.kafka.client import ClientSettings, group_objects
 from crdtsync.hub.connectors.kafka.group_reader import new_reader
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
 from crdtsync.hub.connectors.kafka.share_reader import SharedTopics
@@ -105,6 +105,7 @@ class Debezium(Connector, SharesStream, CanStream, CanReceive):
         return [problem for topic in self.settings.topics for problem in self.reader.problems(topic)]
 
     def stream(self, position: Any) -> Iterator[Page]:
+        self.stored_inventory.note(*group_objects(self.settings))
         return self.reader.pages(self.settings.topics, position, self._decode)
 
     def shared_stream(self) -> SharedStream | None:

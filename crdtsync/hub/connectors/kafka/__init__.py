@@ -14,7 +14,7 @@ from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.kafka import avro, decoding, encoding
-from crdtsync.hub.connectors.kafka.client import ClientSettings, Connection
+from crdtsync.hub.connectors.kafka.client import ClientSettings, Connection, group_objects
 from crdtsync.hub.connectors.kafka.group_reader import new_reader
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
 from crdtsync.hub.connectors.kafka.share_reader import SharedTopics
@@ -86,6 +86,7 @@ class Kafka(Connector, SharesStream, CanStream, CanWrite):
         return problems + [problem for encoder in self.encoders.values() for problem in encoder.problems()]
 
     def stream(self, position: Any) -> Iterator[Page]:
+        self.stored_inventory.note(*group_objects(self.settings))
         return self.reader.pages(self._topics(), position, self._decode)
 
     def shared_stream(self) -> SharedStream | None:

@@ -13,6 +13,7 @@ from crdtsync.config import is_loopback
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.kit.hub_objects import HubObject
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
 
@@ -138,3 +139,11 @@ class Connection:
     def failure(self, reason: str = "no broker can be reached") -> Unavailable:
         detail = f" The last connection error was: {self.last_error}" if self.last_error else ""
         return Unavailable(f"Kafka at {self.settings.bootstrap_servers}: {reason}.{detail}")
+
+
+def group_objects(settings: ClientSettings) -> list[HubObject]:
+    """The hub commits offsets only as a member of a group."""
+    stays = "The brokers forget it some time after its last member has left."
+    return (
+        [HubObject("consumer group", settings.group, serves_reading=True, stays=stays)] if settings.join_group else []
+    )

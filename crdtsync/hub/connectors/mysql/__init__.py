@@ -27,6 +27,7 @@
 | `services`                                         | where hosted services have the server's settings           |
 | `identity`                                         | who the database is, its epochs, and the hub's own mark    |
 | `fence`                                            | keeps out a node that has lost its role                    |
+| `removal`                                          | finds and undoes what the hub has put into the database    |
 | `requirements`, `checks`                           | what the hub needs, and `crdtsync hub check`               |
 """
 
@@ -38,9 +39,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from crdtsync.hub.capabilities import CanDescribe, CanFence, CanIdentify, CanScan, CanStream, CanTransact, CanWrite
+from crdtsync.hub.capabilities import (
+    CanDescribe,
+    CanFence,
+    CanIdentify,
+    CanRemove,
+    CanScan,
+    CanStream,
+    CanTransact,
+    CanWrite,
+)
 from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
-from crdtsync.hub.connectors.mysql import horizon, identity, lineage
+from crdtsync.hub.connectors.mysql import horizon, identity, lineage, marks, removal
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
 from crdtsync.hub.connectors.mysql.database import Database, unavailable_on_error
@@ -62,7 +72,9 @@ from crdtsync.hub.connectors.mysql.whole_rows import MySQLRows
 from crdtsync.hub.connectors.mysql.writer import Writer
 from crdtsync.hub.connectors.sql.connector import SqlServer
 from crdtsync.hub.connectors.sql.fences import Fence
+from crdtsync.hub.connectors.sql.own_tables import needed_tables
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
+from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.triggers import KEPT_COLUMNS
 from crdtsync.hub.spec import Flow, System
@@ -70,7 +82,7 @@ from crdtsync.hub.spec import Flow, System
 AnyWriter = TypeVar("AnyWriter", bound=Writer)
 
 
-class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, CanDescribe, CanFence):
+class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, CanDescribe, CanFence, CanRemove):
     Settings = Settings
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
@@ -120,8 +132,18 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
             return identity.identify(self._db, self.system.name, self.flows, self.stream_position())
 
     def leave_mark(self, mark: Mark) -> bool:
+        further = [marks.TABLE] if marks.are_needed(self.flows) else []
+        self.stored_inventory.note(*needed_tables(self.system.name, self.flows, self.term, *further))
         with unavailable_on_error():
             return identity.leave_mark(self._db, mark)
+
+    def hub_objects(self, use: Use) -> list[HubObject]:
+        with unavailable_on_error():
+            return list(removal.objects(self._schema, self.system.name, use))
+
+    def remove_hub_object(self, found: HubObject) -> None:
+        with unavailable_on_error():
+            removal.remove(self._schema, found)
 
     def data_epoch(self, flow: Flow) -> str:
         with unavailable_on_error():

@@ -26,6 +26,7 @@ from crdtsync.hub.connectors.mysql.database import (
     text_literal,
 )
 from crdtsync.hub.connectors.mysql.tables import qualified
+from crdtsync.hub.connectors.sql.tokens import tokens
 from crdtsync.hub.kit.triggers import GuardRefused
 
 LOCK_SECONDS = 2  # the application's statements queue behind the hub while it waits for a table
@@ -53,6 +54,7 @@ class Definition:
     sql_mode: str
     text: str  # CREATE TRIGGER
     collation: str
+    charset: str  # in which the server has got the text
 
     @property
     def body(self) -> str:
@@ -61,6 +63,16 @@ class Definition:
     def creation(self, name: str, body: str, *, after: str) -> str:
         head = f"CREATE DEFINER = {account_of(self.definer)} TRIGGER {quote(name)} {self.timing} {self.event}"
         return f"{head} ON {quote(self.table)} FOR EACH ROW FOLLOWS {quote(after)} {body}"
+
+    def creation_as_spelled(self, *, after: str) -> str:
+        """MariaDB keeps the user's spelling of the statement, and a dump shows it."""
+        head = guards.split(self.text, self.sql_mode)[0]
+        return f"{head.rstrip()} FOLLOWS {quote(after)}{head[len(head.rstrip()) :]}{self.body}"
+
+    def can_be_spelled(self) -> bool:
+        """Not if the text has a place in the order, which may be out of date."""
+        head = tokens(guards.split(self.text, self.sql_mode)[0], guards.lexicon_of(self.sql_mode))
+        return not any(token.word in ("FOLLOWS", "PRECEDES") for token in head)
 
 
 def account_of(name: str) -> str:
@@ -96,8 +108,13 @@ class Replacer:
                 for spare in locked._named(seen.name):
                     original = _original_of(spare)
                     if original and not locked._named(original.name):
-                        locked._create(original, original.name, original.body, after=spare.name)
+                        locked._create(original, original.creation(original.name, original.body, after=spare.name))
                     locked._drop(spare.name)
+
+    def half_replaced(self) -> list[str]:
+        """The names of the triggers that have a spare."""
+        spares = self._stored(f"AND trigger_name LIKE '{guards.SPARE_PREFIX}%'")
+        return [original.name for original in map(_original_of, spares) if original]
 
     def _named(self, name: str) -> list[Definition]:
         return [each for each in self._stored(f"AND trigger_name = {text_literal(name)}") if each.name == name]
@@ -109,28 +126,30 @@ class Replacer:
             name, table, timing, event, definer = row
             with Ignoring(NO_SUCH_TRIGGER, *DENIED):
                 shown = self._db.texts(f"SHOW CREATE TRIGGER {qualified((self._database, name))}")[0]
-                found.append(
-                    Definition(
-                        name, table, timing, event, definer, sql_mode=shown[1], text=shown[2], collation=shown[4]
-                    )
-                )
+                sql_mode, text, charset, collation = shown[1:5]
+                found.append(Definition(name, table, timing, event, definer, sql_mode, text, collation, charset))
         return found
 
     def _replace(self, wanted: Definition) -> None:
         """Creating the spare needs all that the trigger needs, so a refusal comes before anything is dropped."""
         spare = guards.SPARE_PREFIX + xxh3_64_hexdigest(wanted.name.encode())
         opening = SPARE.format(name=wanted.name.encode().hex().upper())
-        self._create(wanted, spare, opening + wanted.body + guards.CLOSING, after=wanted.name)
+        self._create(wanted, wanted.creation(spare, opening + wanted.body + guards.CLOSING, after=wanted.name))
         self._drop(wanted.name)
-        self._create(wanted, wanted.name, wanted.body, after=spare)
+        plain = wanted.creation(wanted.name, wanted.body, after=spare)
+        self._create(wanted, wanted.creation_as_spelled(after=spare) if wanted.can_be_spelled() else plain)
         self._drop(spare)
 
-    def _create(self, like: Definition, name: str, body: str, *, after: str) -> None:
+    def _create(self, like: Definition, statement: str) -> None:
+        """The connection sends UTF-8, so the trigger keeps another character set only where the two agree."""
+        keeps_charset = like.charset in ("utf8", "utf8mb3") or (like.charset == "latin1" and statement.isascii())
+        charset = like.charset if keeps_charset else "utf8mb4"
         modes = f"sql_mode = {text_literal(like.sql_mode)}, collation_connection = {text_literal(like.collation)}"
         self._db.query("SET @crdtsync_mode = @@sql_mode, @crdtsync_collation = @@collation_connection")
-        self._db.query(f"SET {modes}")
-        self._db.query(like.creation(name, body, after=after))
+        self._db.query(f"SET {modes}, character_set_client = {charset}")
+        self._db.query(statement)
         self._db.query("SET sql_mode = @crdtsync_mode, collation_connection = @crdtsync_collation")
+        self._db.query("SET character_set_client = utf8mb4")
 
     def _drop(self, name: str) -> None:
         self._db.query(f"DROP TRIGGER {quote(name)}")

@@ -43,6 +43,7 @@ from crdtsync.hub import (
 from crdtsync.hub.connectors.neo4j import cypher, model, scanning, whole_rows, writer
 from crdtsync.hub.connectors.neo4j.server import Denied, Server, Statement
 from crdtsync.hub.connectors.neo4j.settings import Neo4jOptions, Neo4jSettings
+from crdtsync.hub.kit.hub_objects import HubObject
 
 DEFAULT_PORT = 7687
 
@@ -88,6 +89,8 @@ class Neo4j(Connector, CanScan, CanWrite, CanIdentify, CanLookUp):
 
     def leave_mark(self, mark: Mark) -> bool:
         """A mark is a node with a label of the hub's own."""
+        stays = f"To delete it, run: MATCH (m:_CrdtsyncMark {{hub: '{mark.hub}'}}) DELETE m"
+        self.stored_inventory.note(HubObject("node", "_CrdtsyncMark", stays=stays))
         with self._turn, suppress(Denied):
             self._server.query(cypher.LEAVE_MARK, **asdict(mark))
             return True

@@ -18,6 +18,7 @@ from crdtsync.hub.connectors.opensearch.server import Server
 from crdtsync.hub.connectors.opensearch.settings import INDEX_ADVICE, INDEX_NAME, OpenSearchSettings, index_of
 from crdtsync.hub.connectors.opensearch.writer import Batch, Tombstones
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.hub_objects import HubObject
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow, System
@@ -85,6 +86,8 @@ class OpenSearch(Connector, CanScan, CanWrite, CanIdentify, CanLookUp):
             return self._cluster.identity(sorted({index_of(flow) for flow in self.flows}))
 
     def leave_mark(self, mark: Mark) -> bool:
+        stays = "It has the marks and the tombstones of all hubs that write to this cluster. If none does, delete it."
+        self.stored_inventory.note(HubObject("hidden index", self._tombstones.index, stays=stays))
         with self._requests():
             return self._cluster.leave_mark(mark)
 

@@ -37,6 +37,7 @@
 | `whole_rows`  | reads whole rows with their cascades, and puts them back  |
 | `guards`      | keeps a trigger from running for the hub                  |
 | `user_triggers` | reads the application's triggers, and guards them       |
+| `removal`     | finds and undoes what the hub has put into the database   |
 | `checks`      | `crdtsync hub check`                                      |
 | `advice`      | words its advice for the role and for managed services    |
 """
@@ -51,10 +52,19 @@ from typing import Any
 
 import psycopg2
 
-from crdtsync.hub.capabilities import CanDescribe, CanFence, CanIdentify, CanScan, CanStream, CanTransact, CanWrite
+from crdtsync.hub.capabilities import (
+    CanDescribe,
+    CanFence,
+    CanIdentify,
+    CanRemove,
+    CanScan,
+    CanStream,
+    CanTransact,
+    CanWrite,
+)
 from crdtsync.hub.connector import BrokenReference, Event, Page, Problem, Range, Result, TransactionRefused, Write
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
-from crdtsync.hub.connectors.postgres import checks, fence, identity
+from crdtsync.hub.connectors.postgres import checks, fence, identity, removal
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.completion import await_visibility
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, refusal, unavailable_on_error
@@ -73,14 +83,25 @@ from crdtsync.hub.connectors.postgres.writer import Writer
 from crdtsync.hub.connectors.sequences import WritesBesideSequences
 from crdtsync.hub.connectors.sql.connector import SqlServer
 from crdtsync.hub.connectors.sql.fences import Fence
+from crdtsync.hub.connectors.sql.own_tables import needed_tables
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sql.table_sources import columns_read_as_text, columns_with_json_null
+from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
 
 class Postgres(
-    SqlServer, WritesBesideSequences, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, CanDescribe, CanFence
+    SqlServer,
+    WritesBesideSequences,
+    CanStream,
+    CanScan,
+    CanWrite,
+    CanIdentify,
+    CanTransact,
+    CanDescribe,
+    CanFence,
+    CanRemove,
 ):
     Settings = Settings
 
@@ -91,6 +112,7 @@ class Postgres(
         self.db.set_column = lambda flow, key, column, value: self.set_column(flow, key, column, value)
         self.db.json_nulls, self.db.as_text = self._json_nulls, partial(columns_read_as_text, flows)
         self.publication = Publication(self.db, system.name, [flow for flow in flows if flow.inbound])
+        self.publication.inventory = lambda: self.stored_inventory  # the hub sets that later too
         self._epochs = identity.Epochs(self.db)
         self._passes: dict[str, Snapshot] = {}  # by flow, the last that `read_range` has begun
         self._recognised: set[Server | None] = set()  # those of the positions that hold for this connection
@@ -141,8 +163,17 @@ class Postgres(
             return identity.identify(self.db, self.publication, self.flows, self.stream_position())
 
     def leave_mark(self, mark: Mark) -> bool:
+        self.stored_inventory.note(*needed_tables(self.system.name, self.flows, self.term))
         with unavailable_on_error():
             return identity.leave_mark(self.db, mark)
+
+    def hub_objects(self, use: Use) -> list[HubObject]:
+        with unavailable_on_error():
+            return list(removal.Finder(self.db, self.publication, self.stored_inventory, use).objects())
+
+    def remove_hub_object(self, found: HubObject) -> None:
+        with unavailable_on_error():
+            removal.remove(self.db, self.publication, found)
 
     def data_epoch(self, flow: Flow) -> str:
         with unavailable_on_error():

@@ -7,6 +7,7 @@ import time
 import zlib
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import cached_property
 from typing import NamedTuple, TypeVar
 
@@ -16,6 +17,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres.database import Database, Relation, explain
 from crdtsync.hub.connectors.postgres.rows import Source
+from crdtsync.hub.kit.hub_objects import SLOT, HubObject, Inventory
 from crdtsync.hub.spec import Flow
 
 T = TypeVar("T")
@@ -28,6 +30,18 @@ MEMBERSHIP = """
     WHERE pubname = %s AND (r.oid IS NOT NULL OR EXISTS (
         SELECT FROM pg_publication_tables t WHERE t.pubname = p.pubname AND (schemaname, tablename) = (%s, %s)))
 """
+# A table's name, and its replica identity as ALTER TABLE takes it.
+REPLICA_IDENTITY = """
+    SELECT format('%%I.%%I', nspname, relname), CASE relreplident WHEN 'f' THEN 'FULL' WHEN 'd' THEN 'DEFAULT'
+        ELSE coalesce((SELECT 'USING INDEX ' || quote_ident(x.relname) FROM pg_index
+            JOIN pg_class x ON x.oid = indexrelid WHERE indrelid = c.oid AND indisreplident), 'NOTHING') END
+    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = %s::oid
+"""
+PUBLICATION, ENTRY, IDENTITY = "publication", "entry in the publication", "replica identity of"  # kinds of `HubObject`
+
+
+def entry(publication: str, resource: str, oid: int) -> HubObject:
+    return HubObject(ENTRY, publication, resource, serves_reading=True, former=oid)
 
 
 class Slot(NamedTuple):
@@ -75,20 +89,31 @@ def identity_fixes(db: Database, table: Relation, flow: Flow) -> list[str]:
 
 def identity_fix(table: Relation, keys: Sequence[str]) -> str:
     """The SQL that gives a table a replica identity with these columns."""
+    return f"ALTER TABLE {table.sql} REPLICA IDENTITY {identity_for(table, keys)};"
+
+
+def identity_for(table: Relation, keys: Sequence[str]) -> str:
     index = next((i for i in table.row_keys if i.immediate and set(keys) <= set(i.columns)), None)
-    using = f"USING INDEX {index.sql.rpartition('.')[2]}" if index and not table.partitioned else "FULL"
-    return f"ALTER TABLE {table.sql} REPLICA IDENTITY {using};"
+    return f"USING INDEX {index.sql.rpartition('.')[2]}" if index and not table.partitioned else "FULL"
 
 
 class Publication:
     def __init__(self, db: Database, system: str, flows: Sequence[Flow]) -> None:
         self.db, self.system, self.flows = db, system, flows
-        self.name = db.settings.publication or _name(system)
+        self.default_name = _name(system)
+        self.name = db.settings.publication or self.default_name
+        self.inventory: Callable[[], Inventory] = Inventory  # the connector sets it
 
     @cached_property
     def slot(self) -> str:
         """Slots belong to the server, not to a database, so the default name has the database's in it."""
         return self.db.settings.slot or _name(self.db.connection.info.dbname, self.system)
+
+    def slot_object(self, *, is_new: bool) -> HubObject:
+        """One that the file names is the hub's only if the hub creates it."""
+        is_own = is_new or not self.db.settings.slot
+        stays = f"The hub has no record of having created it. If nothing else reads it, run: {self.drop_slot_sql}"
+        return HubObject(SLOT, self.slot, serves_reading=True, stays="" if is_own else stays)
 
     @property
     def create_sql(self) -> str:
@@ -171,6 +196,7 @@ class Publication:
             raise Unavailable("Two flows name one table in different ways. Give them the same `resource`.")
         if tables:
             self._prepare(list(tables.values()))
+            self._note_entries(tables)
         memberships = {}
         for resource, table in tables.items():
             try:
@@ -198,16 +224,38 @@ class Publication:
         """Whether it has changed anything.  While it waits for the table's lock, the table's users wait behind it."""
         if not (fixes := identity_fixes(self.db, table, flow)):
             return False
+        self._note_identities(table, flow)
         try:
             self.db.query(f"SET LOCAL lock_timeout = '2s'; {' '.join(fixes)}")
         except (errors.InsufficientPrivilege, errors.LockNotAvailable):
             return False
         return True
 
+    def _note_identities(self, table: Relation, flow: Flow) -> None:
+        """If the hub has set one before, the setting from before that counts."""
+        keys, inventory = sql.identifying_columns(flow, table.columns), self.inventory()
+        earlier = {each.name: each.former for each in inventory.objects() if each.kind == IDENTITY and each.former}
+        for part in (table, *self.db.partitions(table)):
+            if lacks_identity(part, keys, is_keyless=flow.is_keyless):
+                ((name, was),) = self.db.query(REPLICA_IDENTITY, part.oid)
+                if name in earlier and earlier[name]["now"] == was:
+                    was = earlier[name]["was"]
+                former = {"oid": part.oid, "was": was, "now": identity_for(part, keys)}
+                inventory.note(HubObject(IDENTITY, name, flow.resource, True, is_shared=True, former=former))
+
+    def _note_entries(self, tables: dict[str, Relation]) -> None:
+        """All of the hub's own publication, and in another those that the hub is about to add."""
+        is_own = self.name == self.default_name
+        ours = (each for each in tables.items() if is_own or not self.membership(each[1]))
+        self.inventory().note(*(entry(self.name, resource, table.oid) for resource, table in ours))
+
     def _prepare(self, tables: Sequence[Relation]) -> None:
         if omission := self.omissions(tables):
             raise Unavailable(omission)
-        if not self.oid():
+        is_missing = not self.oid()
+        if is_missing or self.name == self.default_name:
+            self.inventory().note(HubObject(PUBLICATION, self.name, serves_reading=True, former=True))
+        if is_missing:
             if self.slot_state():
                 self.drop_old_slot()
             self.db.query(self.create_sql)
@@ -253,9 +301,18 @@ class Publication:
             f"Another process reads the slot {self.slot}. Stop it, or set `slot` to a name of this hub's own."
         )
 
+    def _note_slot(self, *, is_new: bool) -> None:
+        """One of an earlier `slot`, or of the database's earlier name, is no longer read."""
+        slots = {each.name: each for each in self.inventory().objects() if each.kind == SLOT}
+        if is_new or self.slot not in slots:
+            slots[self.slot] = self.slot_object(is_new=is_new)
+        self.inventory().note(*(replace(each, is_replaced=name != self.slot) for name, each in slots.items()))
+
     def open_slot(self) -> int:
         """The first LSN that the slot can deliver.  Creates the slot if it is missing or lost."""
-        if state := self.slot_state():
+        state = self.slot_state()
+        self._note_slot(is_new=state is None)
+        if state:
             if not state.lost:
                 return state.confirmed
             self.db.query(self.drop_slot_sql)

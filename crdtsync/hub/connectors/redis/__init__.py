@@ -85,6 +85,7 @@ class Redis(Connector, CanStream, CanScan, CanWrite, CanIdentify, CanLookUp):
     def stream(self, position: Any) -> Iterator[Page]:
         inbound = [flow for flow in self.flows if flow.inbound]
         group = self.settings.group or f"crdtsync-{self.system.name}"
+        self.stored_inventory.note(*(streams.group_object(flow.resource, group) for flow in inbound))
         return streams.Reader(self.client, inbound, group, self.settings.claim_after).pages(position)
 
     def lists_records(self, flow: Flow) -> bool:

@@ -11,6 +11,7 @@ from typing import Any
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.redis.client import PAGE, Client, pack, pairs
+from crdtsync.hub.kit.hub_objects import HubObject
 from crdtsync.hub.runtime.tracing import context
 from crdtsync.hub.spec import Flow
 
@@ -194,3 +195,8 @@ class Reader:
         record.pop(context.PARENT, None)
         record.pop(context.STATE, None)
         return messages.from_value(stream, record, headers, **known)
+
+
+def group_object(stream: str, group: str) -> HubObject:
+    stays = f"Other programs may read with it. If none does, run: XGROUP DESTROY {stream} {group}"
+    return HubObject("consumer group", group, stream, serves_reading=True, stays=stays)

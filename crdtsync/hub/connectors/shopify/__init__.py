@@ -12,12 +12,21 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from crdtsync.hub.capabilities import CanFetch, CanIdentify, CanLookUp, CanPoll, CanReceive, CanScan, CanWrite
+from crdtsync.hub.capabilities import (
+    CanFetch,
+    CanIdentify,
+    CanLookUp,
+    CanPoll,
+    CanReceive,
+    CanRemove,
+    CanScan,
+    CanWrite,
+)
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.connectors.kept_values import KeptValues
 from crdtsync.hub.connectors.shop_catalogue import DEFAULT_MAP, PARENT_MAP, PARENTS, is_catalogue, lock_of
-from crdtsync.hub.connectors.shopify import bulk, checks, queries, settings
+from crdtsync.hub.connectors.shopify import bulk, checks, queries, removal, settings
 from crdtsync.hub.connectors.shopify.api import Api
 from crdtsync.hub.connectors.shopify.catalogue.parents import ParentWriter
 from crdtsync.hub.connectors.shopify.catalogue.writer import CatalogueWriter
@@ -34,6 +43,7 @@ from crdtsync.hub.connectors.shopify.records import WRITABLE, number
 from crdtsync.hub.connectors.shopify.usage import PARENT_FIELDS, Usage
 from crdtsync.hub.connectors.shopify.validation import ONLY_WRITTEN, catalogue_mistakes, mistakes
 from crdtsync.hub.connectors.shopify.webhooks import Webhooks
+from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow, System
@@ -48,7 +58,7 @@ LAST_IN_SECOND = 0.99999
 BULK_FROM = 10_000  # variants
 
 
-class Shopify(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdentify, CanLookUp):
+class Shopify(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdentify, CanLookUp, CanRemove):
     Settings = settings.Settings
     Options = settings.Options
     coarse_versions = True
@@ -105,6 +115,17 @@ class Shopify(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanId
         """A shop never counts as empty: buyers would see what the hub has written to the wrong one."""
         shop = self.api.query(queries.SHOP)["shop"]
         return Identity({"shop": number(shop["id"])}, without_secrets(self.settings.url))
+
+    def hub_objects(self, use: Use) -> list[HubObject]:
+        found = []
+        if use.read and self.settings.signing_secrets:
+            found = removal.subscriptions(self.api, self.system.name) or [removal.UNLISTED_WEBHOOKS]
+        if not set(PRODUCTS).isdisjoint(use.written) and self.reader.catalogue.has_keys():
+            found.append(removal.KEY_DEFINITION)
+        return found
+
+    def remove_hub_object(self, found: HubObject) -> None:
+        removal.unsubscribe(self.api, found)
 
     def receive(self, request: Request) -> Receipt:
         receipt = self.webhooks.receive(request)
@@ -221,6 +242,7 @@ class Shopify(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanId
         def has_product(sku: str) -> bool:
             return any(self.has_record(flow, sku) for flow in self._variation_flows)
 
+        self.stored_inventory.note(removal.KEY_DEFINITION)
         return CatalogueWriter(self.reader, self.stored_notes, has_product)
 
     def _kept(self, flow: Flow) -> KeptValues:

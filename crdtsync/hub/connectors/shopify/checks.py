@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import chain
-from urllib.parse import urlsplit
 
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors.shop_catalogue import PARENTS
@@ -14,6 +13,7 @@ from crdtsync.hub.connectors.shopify.catalogue import checks as catalogue_checks
 from crdtsync.hub.connectors.shopify.installation import ROUTING_SCOPES
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.usage import writes_stock, written_paths
+from crdtsync.hub.connectors.webhook_objects import leads_to
 from crdtsync.hub.spec import Flow
 
 TOPICS = {
@@ -116,7 +116,7 @@ def _subscriptions(reader: Reader, system: str) -> Iterator[Problem]:
     if "products" in usage.inbound and (api.settings.location or usage.levels or usage.all_levels):
         wanted.append("inventory_levels/update")
     nodes = chain(*api.pages(queries.SUBSCRIPTIONS, "webhookSubscriptions")) if wanted else ()
-    present = {node["topic"] for node in nodes if urlsplit(node["uri"]).path.rstrip("/").endswith(f"/hooks/{system}")}
+    present = {node["topic"] for node in nodes if leads_to(node["uri"], system)}
     if missing := [topic for topic in wanted if topic.upper().replace("/", "_") not in present]:
         yield Problem(
             f"No webhook subscription sends {', '.join(missing)} to /hooks/{system}. Subscribe to them, unless the "

@@ -27,7 +27,7 @@ SCOPES = "{ currentAppInstallation { accessScopes { handle } } }"
 WITH_SERVICES = "includeLegacy: true"  # also the locations of fulfillment services
 LOCATIONS = listing("locations", "id name isFulfillmentService", WITH_SERVICES)
 LOCATION_IDS = listing("locations", "id", WITH_SERVICES)  # which read_inventory allows; the rest needs read_locations
-SUBSCRIPTIONS = listing("webhookSubscriptions", "topic uri")
+SUBSCRIPTIONS = listing("webhookSubscriptions", "id topic uri")
 
 
 class VariantQueries:

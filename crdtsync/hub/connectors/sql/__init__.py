@@ -10,7 +10,7 @@
 | `table_sources`, `share_filter`, `log_progress`   | read: rows as events, a partition's rows, the backlog   |
 | `row_owners`, `refusals`                          | write: whose row it is, and which rows are refused      |
 | `multisets`, `row_names`                          | tables without a key                                    |
-| `fences`, `hub_marks`                             | who may write, and the hub's marks                      |
+| `fences`, `hub_marks`, `own_tables`               | who may write, the hub's marks, and its own tables      |
 """
 
 from __future__ import annotations

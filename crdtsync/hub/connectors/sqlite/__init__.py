@@ -22,6 +22,7 @@
 | `multisets.py`    | writes to a table without a key                                     |
 | `renames.py`      | changes keys in place                                               |
 | `ids.py`          | local ids, and the ids that SQLite hands out again                  |
+| `removal.py`      | finds and undoes what the hub has put into the file                 |
 | `write_stamps.py` | the epoch of a file that is only written                            |
 """
 
@@ -33,21 +34,22 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Annotated, Any
 
-from crdtsync.hub.capabilities import CanDescribe, CanIdentify, CanScan, CanStream, CanTransact, CanWrite
+from crdtsync.hub.capabilities import CanDescribe, CanIdentify, CanRemove, CanScan, CanStream, CanTransact, CanWrite
 from crdtsync.hub.connector import Event, Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.sql.connector import SqlConnector
 from crdtsync.hub.connectors.sql.fences import Fence
+from crdtsync.hub.connectors.sql.own_tables import needed_tables
 from crdtsync.hub.connectors.sql.refusals import Refused, Results, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sql.table_sources import columns_with_json_null
-from crdtsync.hub.connectors.sqlite import checks
+from crdtsync.hub.connectors.sqlite import checks, removal
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
-from crdtsync.hub.connectors.sqlite.follower import Follower
+from crdtsync.hub.connectors.sqlite.follower import LOG_REMOVED, Follower
 from crdtsync.hub.connectors.sqlite.identity import FileIdentity
 from crdtsync.hub.connectors.sqlite.ids import SQLiteNumbering
 from crdtsync.hub.connectors.sqlite.multisets import MultisetWriter
@@ -57,6 +59,7 @@ from crdtsync.hub.connectors.sqlite.user_triggers import SQLiteTriggers
 from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
 from crdtsync.hub.connectors.sqlite.writer import Writer, attempt
+from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.json_null import EXACT_FORMS, JSON_NULL, parsed
 from crdtsync.hub.kit.units import Seconds
@@ -75,7 +78,7 @@ class Settings(Table, kw_only=True):
             raise ValueError("`path` must name a database file")
 
 
-class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, CanDescribe):
+class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, CanDescribe, CanRemove):
     Settings = Settings
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
@@ -119,7 +122,20 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
         return self._identity.identify()
 
     def leave_mark(self, mark: Mark) -> bool:
+        self.stored_inventory.note(*needed_tables(self.system.name, self.flows, self.term))
         return self._identity.leave_mark(mark)
+
+    def hub_objects(self, use: Use) -> list[HubObject]:
+        if not self._database.path.exists() and not use.read:  # the hub has not come to create it
+            return []
+        with self._database.reading() as db:
+            return list(removal.objects(db, self.system.name, use))
+
+    def remove_hub_object(self, found: HubObject) -> None:
+        if found in removal.change_log(self.system.name):
+            self.stored_notes.put(LOG_REMOVED, True)
+        with self._database.writing() as db:
+            removal.remove(db, found)
 
     def data_epoch(self, flow: Flow) -> str:
         expected = self._stamps.committed()
@@ -127,8 +143,10 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
             return f"{self._database.path.stat().st_ino}:{self._stamps.epoch(db, flow.resource, expected)}"
 
     def stream(self, position: Any) -> Iterator[Page]:
+        triggers = (removal.triggers_on(self.system.name, flow.resource) for flow in self._inbound)
+        self.stored_inventory.note(*triggers, *removal.change_log(self.system.name))
         follower = Follower(self._database, self.system.name, self._inbound, self.settings.check_interval, self.clock)
-        pages = follower.pages(position, Acknowledgements(self.replicated_until, self.clock))
+        pages = follower.pages(position, Acknowledgements(self.replicated_until, self.clock), self.stored_notes)
         for page in self._counted(pages, lambda _: None):  # a change that was read is committed
             if page.position is not None and self.may_roll_back():
                 page.position = Position.of(page.position).seq
@@ -156,6 +174,8 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
         return found
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        if not self._is_read(flow):
+            self.stored_inventory.note(removal.write_stamps(self.system.name))
         results = results_of(len(writes), partial(self._attempt, flow, writes), {})
         self._parse_json(result.event for result in results if result.event is not None)
         return results

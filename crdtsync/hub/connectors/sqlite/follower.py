@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
-from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page
+from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Notes, Page
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.sqlite.change_table import GAP, NO_GAP, ROW_OPS, ChangeTable, Position, event_of, gap_of
 from crdtsync.hub.connectors.sqlite.database import Busy, Database, Row
@@ -16,6 +16,7 @@ from crdtsync.hub.spec import Flow
 from crdtsync.support.clock import Clock
 
 PRUNE_SECONDS = 1.0
+LOG_REMOVED = "change table removed"  # a note: `hub remove` has done that, so the file has not been restored
 
 
 class Follower:
@@ -33,13 +34,14 @@ class Follower:
         self._is_behind = True
         self._file = FileWatch(database.path)
 
-    def pages(self, stored: Any, acknowledgements: Acknowledgements[Position]) -> Iterator[Page]:
-        yield self._start(None if stored is None else Position.of(stored))
+    def pages(self, stored: Any, acknowledgements: Acknowledgements[Position], notes: Notes) -> Iterator[Page]:
+        yield self._start(None if stored is None else Position.of(stored), was_removed=bool(notes.get(LOG_REMOVED)))
+        notes.put(LOG_REMOVED, None)
         while True:
             self._prune(acknowledgements)
             yield self._next_page()
 
-    def _start(self, position: Position | None) -> Page:
+    def _start(self, position: Position | None, *, was_removed: bool = False) -> Page:
         """Bring the triggers up to date, and find out where to read on."""
         is_first = position is None
         with self._database.writing() as db:
@@ -47,6 +49,8 @@ class Follower:
             installation = Installation(changes, self._flows)
             relation = "continues" if position is None else changes.relation_to(position)
             if position is not None and relation == "continues" and changes.ends_early(position):
+                relation = "lost"
+            if was_removed and relation == "restored":
                 relation = "lost"
             changes.create(0)
             if position is not None and relation == "lost" and not position.epoch:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.tokens import find, tokens
 from crdtsync.hub.connectors.sql.trigger_bodies import body_of
 from crdtsync.hub.connectors.sqlite import guards
-from crdtsync.hub.connectors.sqlite.database import Database
+from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.kit.triggers import Trigger, Triggers
 
 ALL = "SELECT name, lower(tbl_name), sql FROM sqlite_master WHERE type = 'trigger' AND name NOT GLOB 'crdtsync_*'"
@@ -35,16 +35,20 @@ class SQLiteTriggers(Triggers):
         return [_trigger(name, table, definition, names) for name, table, definition in rows]
 
     def set_guard(self, trigger: Trigger, *, is_wanted: bool) -> None:
-        """The triggers of a table fire in an order that depends on their age, so the later ones are renewed too."""
-        change = guards.guarded if is_wanted else guards.unguarded
-        place = "SELECT rowid FROM sqlite_master WHERE type = 'trigger' AND name = ?"
-        query = f"{ALL} AND lower(tbl_name) = ? AND rowid >= ({place}) ORDER BY rowid"
         with self._database.writing() as db:
             if is_wanted:
                 db.execute(guards.CREATE_TABLE)
-            for name, _, definition in db.rows(query, trigger.address, trigger.name):
-                db.execute(f"DROP TRIGGER {quote(name)}")
-                db.execute(change(definition) if name == trigger.name else definition)
+            replace_trigger(db, trigger.name, guards.guarded if is_wanted else guards.unguarded)
+
+
+def replace_trigger(db: Transaction, name: str, change: Callable[[str], str]) -> None:
+    """The triggers of a table fire in an order that depends on their age, so the later ones are renewed too."""
+    query = "SELECT rowid, lower(tbl_name), sql FROM sqlite_master WHERE type = 'trigger' AND name = ?"
+    for place, table, definition in db.rows(query, name):
+        later = db.rows(f"{ALL} AND lower(tbl_name) = ? AND rowid > ? ORDER BY rowid", table, place)
+        for each, _, statement in [(name, table, change(definition)), *later]:
+            db.execute(f"DROP TRIGGER {quote(each)}")
+            db.execute(statement)
 
 
 def _trigger(name: str, table: str, definition: str, resources: dict[str, str]) -> Trigger:

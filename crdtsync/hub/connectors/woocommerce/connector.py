@@ -12,14 +12,23 @@ from contextlib import nullcontext
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
-from crdtsync.hub.capabilities import CanFetch, CanIdentify, CanLookUp, CanPoll, CanReceive, CanScan, CanWrite
+from crdtsync.hub.capabilities import (
+    CanFetch,
+    CanIdentify,
+    CanLookUp,
+    CanPoll,
+    CanReceive,
+    CanRemove,
+    CanScan,
+    CanWrite,
+)
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
 from crdtsync.hub.connectors import shop_catalogue
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.connectors.kept_values import KeptValues, is_two_way
 from crdtsync.hub.connectors.shop_catalogue import PARENTS
+from crdtsync.hub.connectors.webhook_objects import leads_to, webhook_objects
 from crdtsync.hub.connectors.woocommerce import emails, settings, whole_rows
 from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused
 from crdtsync.hub.connectors.woocommerce.cancellations import CancellationWriter
@@ -33,6 +42,7 @@ from crdtsync.hub.connectors.woocommerce.reader import QUERIES, Reader, list_of
 from crdtsync.hub.connectors.woocommerce.shipments import ShipmentWriter, is_unfinished
 from crdtsync.hub.connectors.woocommerce.writer import Writer
 from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow, System
@@ -64,7 +74,7 @@ PING = re.compile(rb"webhook_id=\d+")
 ENTITY = re.compile(r"&(?:amp|lt|gt|quot|#0*39);")  # those that WooCommerce decodes in a secret before it signs
 
 
-class WooCommerce(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdentify, CanLookUp):
+class WooCommerce(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdentify, CanLookUp, CanRemove):
     Settings = settings.Settings
     Options = settings.Options
     coarse_versions = True
@@ -295,9 +305,16 @@ class WooCommerce(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, C
 
     def _webhooks(self) -> list[Item]:
         """The shop's webhooks that lead to this system."""
-        path = f"/hooks/{self.system.name}"
-        hooks = self.api.all("webhooks", {})
-        return [hook for hook in hooks if urlsplit(hook["delivery_url"]).path.rstrip("/").endswith(path)]
+        return [hook for hook in self.api.all("webhooks", {}) if leads_to(hook["delivery_url"], self.system.name)]
+
+    def _as_objects(self, hooks: list[Item]) -> list[HubObject]:
+        return webhook_objects(self.system.name, ((hook["id"], hook["topic"], hook["delivery_url"]) for hook in hooks))
+
+    def hub_objects(self, use: Use) -> list[HubObject]:
+        return self._as_objects(self._webhooks()) if use.read and self.settings.webhook_secret else []
+
+    def remove_hub_object(self, found: HubObject) -> None:
+        self.api.call("DELETE", f"webhooks/{found.former:d}", {"force": "true"})
 
     def _webhook_faults(self) -> Iterator[str]:
         try:
@@ -319,6 +336,7 @@ class WooCommerce(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, C
             hooks = self._webhooks() if self.settings.webhook_secret else []
         except Refused:
             return  # `check` reports it; polling works without
+        self.stored_inventory.note(*self._as_objects(hooks))
         disabled = [hook for hook in hooks if hook["status"] == "disabled"]
         self.warned &= {hook["id"] for hook in disabled}
         for hook in disabled:

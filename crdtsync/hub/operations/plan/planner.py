@@ -23,6 +23,7 @@ from crdtsync.hub.operations.plan.targets import Messages, OneWayWrites, TwoWayW
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.sides import Target, sides_of
 from crdtsync.hub.runtime import reconfiguration
+from crdtsync.hub.runtime.inventories import take_inventory
 from crdtsync.hub.runtime.tasks.worker import message_for
 from crdtsync.hub.safety.gate.addresses import note_addresses
 from crdtsync.hub.safety.identity.checks import doubt
@@ -35,6 +36,8 @@ from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import usage
+from crdtsync.hub.store.inventory.leftovers import leftovers
 
 
 def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done, total: None) -> Row:
@@ -55,11 +58,13 @@ def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done,
         reconfiguration.check(pipeline)
         store_origins(config, copy)
         note_addresses(pipeline.state, pipeline.routes)
+        usage.note_file(config, copy)
         with closing(Systems(pipeline.config, pipeline.state, pipeline.routes)) as systems:
             outcome = Planner(pipeline, previous, systems, progress).run()
+        left = [each.as_row(str(config.path), config.systems) for each in leftovers(copy, config.flows)]
     for system, text in notes:
         outcome.note(system, text)
-    return {"file": str(config.path), "first_start": not previous.has_run, **outcome.as_row()}
+    return {"file": str(config.path), "first_start": not previous.has_run, **outcome.as_row(), "leftovers": left}
 
 
 class Planner:
@@ -125,6 +130,7 @@ class Planner:
             text = f"{reason} The hub would neither read nor write {name}."
             self._outcome.ask(Question("identity", name, "", self._config.redact(text)))
         else:
+            take_inventory(self._config, self._store, self._systems[name].inner)
             self._outcome.systems[name].tables += self._systems.plan_tables(name)
             if any(each.sql for each in self._config.entities.values()) and (flows := model_flows(self._config, name)):
                 describe_tables(self._config, self._store, self._systems[name].inner.catalogue(), flows)

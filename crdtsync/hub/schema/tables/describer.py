@@ -17,8 +17,8 @@ from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.schema.tables import uncopied
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.state import State
-from crdtsync.query.descriptions import DESCRIPTIONS, NAMES
+from crdtsync.hub.store.state import LINKS, State
+from crdtsync.query.descriptions import DESCRIPTIONS, FORMER, NAMES
 
 LOOK_SECONDS = 60.0  # a new column needs no look: it is there as soon as a record has it
 RETRY_SECONDS = 1.0  # at first, while the database is down or lacks a table
@@ -32,6 +32,15 @@ def publish_names(config: HubConfig, store: State) -> None:
         entity = key.removeprefix(DESCRIPTIONS)
         if entity in config.entities and described.model_flow(config, entity) is None:
             store.rows.delete(key)
+    _publish_former_names(config, store)
+
+
+def _publish_former_names(config: HubConfig, store: State) -> None:
+    """The records of an entity stay when the hub stops reading it, so queries have to say that they are old."""
+    linked = (entity for entity, links in store.rows.items(LINKS) if links)
+    former = [entity for entity in linked if not config.whole.flows_about(entity)]
+    if former != store.rows.get(FORMER, []):
+        store.rows.put(FORMER, former)
 
 
 def model_flows(config: HubConfig, system: str) -> list[Flow]:

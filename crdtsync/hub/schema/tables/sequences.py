@@ -22,6 +22,7 @@ from crdtsync.hub.schema.ids.ranges.claims import Claims
 from crdtsync.hub.schema.ids.ranges.copies import Follower, copied_flows
 from crdtsync.hub.schema.ids.ranges.setter import Setter, ranged_flows
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ def set_ranges(node: Node, config: HubConfig) -> None:
     """Before a node reports that it is ready.  A system that does not answer is left to its task."""
     store = State(node, config.hub.bucket)
     store.check_held()
+    retirement.refuse_what_was_removed(config, store)
     config = with_additions(config, store)
     for name, system in config.systems.items():
         if ranged_flows(config, name) and (not system.nodes or node.name in system.nodes):

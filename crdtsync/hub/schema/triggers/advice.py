@@ -85,6 +85,17 @@ def _about_copied_triggers(config: HubConfig, connector: Connector, survey: Surv
                 yield f"The triggers of {origin.name} cannot be copied to {connector.system.name}. {obstacle}"
 
 
+def given_up(system: System, verdict: Verdict, *, is_out: bool) -> str:
+    """About a guard that is needed, and goes because of `guard_triggers = false`."""
+    if not is_out:
+        return f"{subject(system, verdict)} keeps its guard until the pending changes are delivered."
+    return (
+        f"{subject(system, verdict)} has lost its guard, so the writes that would run it again wait. To go on, set "
+        f"guard_triggers = true under [systems.{system.name}], or add triggers.{json.dumps(verdict.trigger.label)} = "
+        '"run" there. To leave, run `crdtsync hub remove`.'
+    )
+
+
 def undecided(system: System, error: Unavailable) -> str:
     return f"The hub cannot tell which triggers in {system.name} need a guard. {error}"
 

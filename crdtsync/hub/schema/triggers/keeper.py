@@ -2,6 +2,9 @@
 
 Its writers call `before_write`, so a trigger that a migration has just made is guarded before it can run for the hub.
 Its task does the same while nothing is written, asks the systems that were down again, and shows the warnings.
+
+With `guard_triggers = false`, a guard that is needed goes only once the pending changes are delivered.  Later writes
+that would set its trigger off wait, so that no effect happens twice.
 """
 
 from __future__ import annotations
@@ -13,7 +16,9 @@ from collections.abc import Collection
 from crdtsync.hub.config.checks import StoredNotes
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.kit.triggers import KEPT_COLUMNS, GuardRefused
+from crdtsync.hub.kit.hub_objects import GUARD, RULE_GUARD, HubObject
+from crdtsync.hub.kit.triggers import KEPT_COLUMNS, GuardRefused, Trigger
+from crdtsync.hub.operations.pending import Drain
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.schema.triggers import advice
@@ -21,6 +26,7 @@ from crdtsync.hub.schema.triggers.sides import fields_in
 from crdtsync.hub.schema.triggers.survey import WITH_TWINS, Survey, is_written_database
 from crdtsync.hub.schema.triggers.verdicts import Verdict
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.store.inventory.objects import StoredInventory
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -36,6 +42,7 @@ RETRY_SECONDS = 5.0  # after a refusal, since each attempt locks a table
 JUDGE_SECONDS = 300.0  # after which the triggers are read again in any case, since columns come and go
 WARNINGS_MAX = 50
 JUDGED = "triggers judged"  # a note
+GIVEN_UP = "guards given up"  # a note: the labels of the triggers that lose a needed guard by `guard_triggers = false`
 
 
 def trigger_keeper(pipeline: Pipeline, context: WorkerContext, system: str) -> TriggerKeeper | None:
@@ -52,6 +59,9 @@ class TriggerKeeper:
         self._look_seconds = 0.0  # that the last look took which found no change
         self._next_look = self._next_judgement = 0.0
         self._holds: dict[str, str] = {}  # by table, why it is not written.  The empty name stands for all
+        self._inventory = StoredInventory(pipeline.state, system)
+        self._drain: Drain | None = None  # while guards wait for it
+        self._is_drained = False
 
     def before_write(self, connector: Connector, resources: Collection[str]) -> None:
         """Raises Unavailable while a write would set off a trigger that lacks its guard."""
@@ -69,9 +79,11 @@ class TriggerKeeper:
             while not worker.stopping:
                 # No writer uses an origin that has failed, so none has to wait for its timeout.
                 has_returned = [each.retry() for each in self._survey.origins if each.failure]
-                connector = worker.connector
+                connector, has_drained = worker.connector, self._drain is not None and not self._drain.look()
                 with self._lock:
-                    self._next_judgement = 0 if any(has_returned) else self._next_judgement
+                    if has_drained:
+                        self._drain, self._is_drained = None, True
+                    self._next_judgement = 0 if any(has_returned) or has_drained else self._next_judgement
                     self._look(connector)
                 worker.succeeded()
                 yield min(max(LOOK_SECONDS, IDLE_REST_FACTOR * self._look_seconds), REST_SECONDS_MAX)
@@ -98,10 +110,13 @@ class TriggerKeeper:
             self._warn([advice.undecided(system, error)])
             return RETRY_SECONDS
         refusals = self._set_guards(connector, verdicts)
+        given_up = self._hold_unguarded_writes(verdicts)
         self._apply_stamps(verdicts, computed)
         self._note(WITH_TWINS, [each.trigger.label for each in verdicts if each.has_twin] or None)
         self._note(JUDGED, True if verdicts and system.guard_triggers else None)
-        self._warn([*refusals, *advice.warnings(system, verdicts, self._survey.reading.lacking_privilege)])
+        others = [each for each in verdicts if each.trigger.label not in given_up]
+        warnings = advice.warnings(system, others, self._survey.reading.lacking_privilege)
+        self._warn([*refusals, *given_up.values(), *warnings])
         return RETRY_SECONDS if refusals else JUDGE_SECONDS
 
     def _set_guards(self, connector: Connector, verdicts: list[Verdict]) -> list[str]:
@@ -112,7 +127,10 @@ class TriggerKeeper:
                 triggers.recover()
         except GuardRefused as error:
             refusals.append(f"A trigger in {self._system.name} is only half replaced. {error}")
-        for verdict, is_wanted in advice.wanted_guards(self._system, verdicts):
+        changes = self._without_those_that_wait(advice.wanted_guards(self._system, verdicts))
+        guarded = [each.trigger for each in verdicts if each.trigger.is_guarded]
+        self._inventory.note(*map(_guard_of, [*guarded, *(each.trigger for each, is_wanted in changes if is_wanted)]))
+        for verdict, is_wanted in changes:
             subject = advice.subject(self._system, verdict)
             try:
                 triggers.set_guard(verdict.trigger, is_wanted=is_wanted)
@@ -120,9 +138,31 @@ class TriggerKeeper:
                 refusals.append(advice.refused(self._system, verdict, str(error), is_wanted=is_wanted))
                 holds |= dict.fromkeys(verdict.set_off_by if is_wanted else (), refusals[-1])
             else:
+                self._inventory.forget(*([] if is_wanted else [_guard_of(verdict.trigger)]))
                 log.info("%s %s.", subject, f"has got a guard: {verdict.reason}" if is_wanted else "has lost its guard")
         self._holds = holds
         return refusals
+
+    def _without_those_that_wait(self, changes: list[tuple[Verdict, bool]]) -> list[tuple[Verdict, bool]]:
+        """Only the main hub knows what all partitions have delivered, so it alone takes a needed guard out."""
+        config = self._pipeline.config
+        needed = {each.trigger.label for each, is_wanted in changes if each.needs_guard and not is_wanted}
+        given_up = {*needed, *(self._notes.get(GIVEN_UP) or ())} if self._system.guard_triggers is False else ()
+        self._note(GIVEN_UP, sorted(given_up) or None)
+        if self._is_drained or not needed:
+            return changes
+        if self._drain is None and config.partition is None:
+            self._drain = Drain(self._pipeline.state, config.whole.entities)
+        return [change for change in changes if change[0].trigger.label not in needed]
+
+    def _hold_unguarded_writes(self, verdicts: list[Verdict]) -> dict[str, str]:
+        """Returns a warning for each trigger that gives up a needed guard, by its label."""
+        labels, warnings = self._notes.get(GIVEN_UP) or (), {}
+        for each in (each for each in verdicts if each.needs_guard and each.trigger.label in labels):
+            is_out = self._is_drained or not each.trigger.is_guarded
+            warnings[each.trigger.label] = advice.given_up(self._system, each, is_out=is_out)
+            self._holds |= dict.fromkeys(each.set_off_by if is_out else (), warnings[each.trigger.label])
+        return warnings
 
     def _computed_only_here(self, connector: Connector) -> dict[str, set[str]]:
         """By flow, the computed fields that are ordinary columns in a two-way copy.  They act like stamps."""
@@ -152,6 +192,10 @@ class TriggerKeeper:
         """The hubs of partitions leave that to the main one."""
         config = self._pipeline.config
         self.worker.warn([config.redact(text) for text in warnings[:WARNINGS_MAX] if config.partition is None])
+
+
+def _guard_of(trigger: Trigger) -> HubObject:
+    return HubObject(RULE_GUARD if trigger.kind == "rule" else GUARD, trigger.name, trigger.table, is_shared=True)
 
 
 def _kind(system_type: str) -> str:

@@ -217,6 +217,7 @@ class PageReader:
             self.reports_backlog = True
             worker.details["backlog"] = dataclasses.asdict(page.backlog)
         self.read_until = max(self.read_until, read_until or 0)
+        worker.details["read_until"] = self.read_until
         worker.context.progress.streams.advance(self._system, self.read_until)
 
 
@@ -258,7 +259,7 @@ class Poller:
         if (yield from self._reader.poll(worker)):
             for each in runs:
                 each.finish(each.attempted_at)
-            self.began_at = began_at
+            self.began_at = worker.details["read_until"] = began_at
             self._began, self._due = now, worker.clock.monotonic() + self._interval
             finished, self._finished = self._finished, Signal()
             finished.set()

@@ -1,1 +1,12 @@
-"""What the hub has put into outside systems, and the decisions that have to outlast a change of its file."""
+"""What the hub has put into outside systems, and the decisions that have to outlast a change of its file.
+
+Before a connector creates or alters anything but records, it notes that in its `stored_inventory`, with the former
+state.  `operations/removal/` has it undo that.  Nothing here holds a secret.
+
+| module       | job                                                                      |
+|--------------|--------------------------------------------------------------------------|
+| `objects`    | the objects in one system                                                |
+| `usage`      | the systems and tables that the hub has used                             |
+| `leftovers`  | the difference between those and the file, for the status and a plan     |
+| `retirement` | keeps a hub that was removed, or a system without its ids, from starting |
+"""

@@ -29,7 +29,10 @@ class Writer:
 
     def write(self, beat: dict[str, Any], *, is_alone: bool) -> None:
         """`is_alone`: no other hub depends on the heartbeat."""
-        workers = {name: each | {"succeeded": bool(each["succeeded"])} for name, each in beat["workers"].items()}
+        workers = {
+            name: each | {"succeeded": bool(each["succeeded"]), "read_until": 0}
+            for name, each in beat["workers"].items()
+        }
         news = codec.pack([self._stats.updates, beat | {"time": 0, "workers": workers}])
         is_recent = 0 <= beat["time"] - self._written_at < IDLE_SHARE * beat["failover_after"]
         if not (is_alone and is_recent and news == self._written):

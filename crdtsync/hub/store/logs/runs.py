@@ -22,6 +22,7 @@ from crdtsync.hub.store.state import State
 log = logging.getLogger("crdtsync.hub")
 
 RUNS = state.ROOT + "runs/"  # + direction/flow: a `Run`
+WANTED = state.ROOT + "runs-wanted/"  # + outbound flow: a time up to which it is to deliver, whatever its schedule
 SKEW_MAX = 3600.0  # s by which the clock of the last run may have been ahead.  More must not put the next one off
 
 
@@ -59,7 +60,9 @@ class Runs:
 
     @property
     def is_due(self) -> bool:
-        return self.last.finished is None or self._clock.time() >= self.last.due
+        if self.last.finished is None or self._clock.time() >= self.last.due:
+            return True
+        return self._direction == "out" and self._rows.get(WANTED + self._flow.name, 0) > self.last.covered
 
     def attempt(self, error: str) -> None:
         """Begin the run that is due, or go on with it.  `error` is that of the attempt before, if it failed."""

@@ -1,0 +1,160 @@
+"""`crdtsync hub remove`."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from crdtsync.cli.commands.hub.common import Row, confirm, plural, yes_option
+from crdtsync.cli.commands.hub.finding import nodes_of
+from crdtsync.cli.hub_file import load_hub_file
+from crdtsync.cli.options import Duration, FilePath, Remote, connection_options
+from crdtsync.cli.output import say
+from crdtsync.daemon.escape import safe
+from crdtsync.errors import StoreInUse
+from crdtsync.hub.operations.errors import NotFound, Rejected
+
+if TYPE_CHECKING:
+    from crdtsync.hub import Hub, HubConfig
+    from crdtsync.hub.store.state import State
+
+    StartHub = Callable[[HubConfig], Hub]
+
+
+@click.command("remove")
+@click.argument("file", type=FilePath(), metavar="FILE")
+@click.option("--table", "tables", multiple=True, metavar="NAME", help="Only this table or entity. Can be repeated.")
+@click.option("--system", "systems", multiple=True, metavar="NAME", help="Only this system. Can be repeated.")
+@click.option("--unused", is_flag=True, help="Only what has left the file, as `hub status` names it.")
+@click.option("--url", "urls", multiple=True, metavar="URL", help="The URL of a database that has left the file.")
+@click.option("--force", is_flag=True, help="Give up what cannot be delivered or reached, or a lost state.")
+@click.option(
+    "--wait", type=Duration(min=0), default=30.0, metavar="SECONDS",
+    help="How long a flow may make no progress before its changes count as undeliverable.  [default: 30]",
+)  # fmt: skip
+@yes_option
+@connection_options
+def remove(remote: Remote, file: Path, wait: float, yes: bool, **asked: Any) -> int:
+    """Take the whole hub, a system or a table out of the sync. The rows stay.
+
+    It shows its plan and asks. Then it delivers what is pending, and undoes what the hub has put into the systems. A
+    table or a system is also taken out of FILE. If it is interrupted, run it again.
+
+    The hub may be running or stopped. Without --node, it looks for the hub's directory beside FILE and in the working
+    directory, and then at the default address.
+
+    The exit code is 1 if the removal is not finished.
+    """
+    from crdtsync.hub.operations.removal import Removal, Request
+
+    config = load_hub_file(file)
+    request = Request(**asked, insecure=bool(remote.security.get("insecure")))
+    with ExitStack() as stack:
+        log = logging.getLogger("crdtsync")
+        stack.callback(log.setLevel, log.level)
+        log.setLevel(logging.ERROR)  # of a hub that runs in this process
+        store, start_hub = _state(config, remote, stack)
+        if store is None and not (request.force and request.is_whole):
+            raise _no_state(remote)
+        removal = Removal(config, store, request, start_hub)
+        plan = removal.plan()
+        if not (plan["systems"] or plan["edits_file"]):
+            click.echo("There is nothing to remove.")
+            return 0
+        click.echo("\n".join(map(safe, _plan_lines(plan, file))))
+        if not yes:
+            confirm("Remove this?")
+        if plan["delivers"]:
+            say("Delivering what is pending.")
+        outcome = removal.carry_out(patience=wait)
+    click.echo("\n".join(map(safe, ["", *_outcome_lines(outcome, is_whole=request.is_whole)])))
+    return 0 if outcome["complete"] else 1
+
+
+def _state(config: HubConfig, remote: Remote, stack: ExitStack) -> tuple[State | None, StartHub | None]:
+    """Return the hub's state if there is one, and for a stopped node a function that runs its hub."""
+    from crdtsync.hub import run
+    from crdtsync.hub.store import state
+    from crdtsync.storage.directory import check_marker
+
+    nodes = remote.nodes if remote.named else nodes_of(config, remote)
+    if len(nodes) > 1 and not remote.named:
+        raise Rejected(f"Several nodes have run this file: {', '.join(nodes)}.", hint="Name one with --node.")
+    directory = Path(nodes[0]) if len(nodes) == 1 and Path(nodes[0]).is_dir() else None
+    if not nodes or (directory is not None and not check_marker(directory)):
+        return None, None
+    node = None if directory is None else _opened(directory, stack)
+    store = state.State(node or stack.enter_context(remote.client(nodes)), config.hub.bucket)
+    if not store.check_format() or store.rows.get(state.CONFIG) is None:
+        return None, None
+    say(f"The hub's state is at {safe(', '.join(nodes))}.")
+    return store, None if node is None else partial(run, node)
+
+
+def _opened(directory: Path, stack: ExitStack) -> Any:
+    """Return None if the node is running."""
+    import crdtsync
+
+    try:
+        node = stack.enter_context(crdtsync.open(directory))
+    except StoreInUse:
+        return None
+    if len(node.members()) > 1:
+        raise Rejected(
+            f"{directory} belongs to a cluster or has workers, so its state alone may be out of date.",
+            hint="Start the nodes, and run this command again.",
+        )
+    return node
+
+
+def _no_state(remote: Remote) -> NotFound:
+    lost = "If it is lost, --force removes the whole hub by the names of its objects."
+    if remote.named:
+        return NotFound(f"No hub has run at {', '.join(remote.nodes)}.", hint=f"Name the hub's directory. {lost}")
+    return NotFound("No node that has run this file was found.", hint=f"Pass its directory with --node DIR. {lost}")
+
+
+def _plan_lines(plan: Row, file: Path) -> Iterator[str]:
+    yield f"This removes {'the whole hub' if plan['whole'] else 'a part of the hub'}. All rows stay."
+    if plan["delivers"]:
+        yield "Pending changes are delivered first."
+    if plan["edits_file"]:
+        yield f"{file} is changed accordingly."
+    for system in plan["systems"]:
+        yield from ("", f"In {system['name']}:")
+        yield from (f"  Remove {label}" for label in system["remove"])
+        yield from _remarks(system)
+        if not (system["remove"] or system["stays"] or system["error"]):
+            yield "  Nothing needs to be undone."
+    yield from ["", *(f"Note: {text}" for text in plan["notes"])] if plan["notes"] else []
+
+
+def _remarks(system: Row) -> Iterator[str]:
+    """Objects with the same reason share a line."""
+    for heading, key in (("Stays", "stays"), ("Not restored exactly", "caveats")):
+        for reason in dict.fromkeys(each["reason"] for each in system[key]):
+            objects = ", ".join(each["object"] for each in system[key] if each["reason"] == reason)
+            yield f"  {heading}: {objects}. {reason}"
+    if system["error"]:
+        yield f"  Error: {system['error']}"
+
+
+def _outcome_lines(outcome: Row, *, is_whole: bool) -> Iterator[str]:
+    yield from (f"Not delivered: {text}" for text in outcome["undelivered"])
+    for system in outcome["systems"]:
+        yield f"Removed from {system['name']}: {plural(len(system['removed']), 'object')}."
+        if system["remove"]:
+            yield f"  Still there: {', '.join(system['remove'])}."
+        yield from _remarks(system)
+    if not outcome["complete"]:
+        yield "The removal is not finished. Correct the error and run this command again, or pass --force to give up."
+    elif is_whole:
+        yield "The hub is removed. You can stop its node, and delete the directory if it holds nothing else of yours."
+    else:
+        yield "Done."

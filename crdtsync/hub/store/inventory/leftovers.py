@@ -1,0 +1,120 @@
+"""What has left the hub's file and has not been removed: the difference between the inventory and the flows."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.hub_objects import SLOT, HubObject
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.store.inventory import usage as usages
+from crdtsync.hub.store.inventory.objects import StoredInventory
+from crdtsync.hub.store.inventory.usage import Usage
+from crdtsync.hub.store.state import State
+
+NAMED_MAX = 12  # tables or objects in one sentence
+SERVERS = ("postgres", "mysql", "mariadb", "")  # the types of system that may need a URL once they have left the file
+
+
+class Needs:
+    """What some flows need in their system, of which the hub has had this `usage`."""
+
+    def __init__(self, flows: Sequence[Flow], usage: Usage) -> None:
+        self._usage, self._ever_used = usage, {each.name for each in usage.tables}
+        self.tables = {each.name: each for each in usages.tables_of(flows)}
+        self.reads = any(flow.inbound for flow in flows)
+
+    def include(self, found: HubObject) -> bool:
+        """A guard can be on a table that no flow has ever had, if a trigger writes to that."""
+        if found.is_replaced:
+            return False
+        if not found.table or not (found.serves_reading or found.table in self._ever_used):
+            return self.reads if found.serves_reading else bool(self.tables)
+        table = self.tables.get(found.table)
+        return table is not None and (table.is_read or not found.serves_reading)
+
+    @property
+    def are_all(self) -> bool:
+        """Whether the hub still uses each table as it ever has, so that nothing can be left over."""
+        ever = (HubObject("", "", each.name, serves_reading=each.is_read) for each in self._usage.tables)
+        return all(map(self.include, ever))
+
+
+@dataclass
+class Leftover:
+    """Of one system."""
+
+    system: str
+    type: str
+    has_left: bool  # the whole system has
+    tables: list[str] = field(default_factory=list)  # that have left the file, while the system is still in it
+    objects: list[HubObject] = field(default_factory=list)  # that no flow needs
+    is_known: bool = True  # false if an earlier release may have left further objects
+
+    @property
+    def needs_removal(self) -> bool:
+        return bool(self.objects) or not self.is_known
+
+    def as_row(self, file: str, systems: Collection[str]) -> dict[str, Any]:
+        """For the status and a plan.  `systems` are those whose settings the file has."""
+        words = ["crdtsync", "hub", "remove", file, *(["--system", self.system] if self.has_left else ["--unused"])]
+        command = shlex.join(words) + (" --url URL" if self.type in SERVERS and self.system not in systems else "")
+        return {
+            "system": self.system,
+            "tables": self.tables,
+            "objects": [each.label for each in self.objects],
+            "needs_removal": self.needs_removal,
+            "command": command,
+            "text": " ".join(self._sentences(command)),
+        }
+
+    def _sentences(self, command: str) -> Iterator[str]:
+        if self.has_left:
+            yield f"The system {self.system} has left the hub file."
+        elif self.tables:
+            yield f"These tables of {self.system} have left the hub file: {_listed(self.tables)}."
+        else:
+            yield f"The hub no longer uses all that it has put into {self.system}."
+        if self.objects:
+            yield f"Still there: {_listed([each.label for each in self.objects])}."
+        if not self.is_known:
+            yield "An earlier release has set it up, so it may still have a replication slot, triggers and tables."
+        if any(each.kind == SLOT for each in self.objects):
+            yield "Nobody reads the slot, so the server keeps its log until the disk is full."
+        url = ", with the URL of its database" if command.endswith(" URL") else ""
+        yield f"{'Undo that edit, or run' if self.needs_removal else 'To confirm that, run'}{url}: {command}"
+
+
+def leftovers(store: State, flows: Sequence[Flow]) -> list[Leftover]:
+    """`flows` are those of the whole file."""
+    by_system = grouped(flows, lambda flow: flow.system)
+    found = (
+        leftover(store, name, usage, by_system.get(name, ()))
+        for name, usage in usages.load_all(store).items()
+        if not usage.is_removed
+    )
+    return [each for each in found if each is not None]
+
+
+def leftover(store: State, system: str, usage: Usage, flows: Sequence[Flow]) -> Leftover | None:
+    """`flows` are those that the system has now."""
+    needs = Needs(flows, usage)
+    inventory, keeps_all_tables = StoredInventory(store, system), bool(flows) and needs.are_all and usage.is_recorded
+    candidates = inventory.objects_without_table() if keeps_all_tables else inventory.objects()
+    objects = [each for each in candidates if not needs.include(each)]
+    if not flows:
+        is_known = usage.is_recorded or bool(objects) or usage.type not in (*SERVERS, "sqlite")
+        return Leftover(system, usage.type, True, objects=objects, is_known=is_known)
+    entities, used = {flow.entity for flow in flows}, {each.table for each in objects}
+    gone = (each for each in usage.tables if each.name and each.name not in needs.tables)
+    tables = [each.name for each in gone if each.entity not in entities or each.name in used]
+    tables += sorted(used - {"", *tables, *needs.tables})
+    return Leftover(system, usage.type, False, tables, objects) if tables or objects else None
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = len(names) - NAMED_MAX
+    return ", ".join(names[:NAMED_MAX]) + (f" and {more:,} more" if more > 0 else "")

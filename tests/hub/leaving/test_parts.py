@@ -1,0 +1,214 @@
+"""A table or a system leaves: by `hub remove`, or by an edit of the file, which the plan and the status then name."""
+
+import shlex
+
+import pytest
+
+import crdtsync.hub
+from crdtsync.errors import ConfigError
+from crdtsync.hub.operations import NotFound, Rejected
+from crdtsync.hub.operations.plan import plan
+from tests.hub.clock import clock
+from tests.hub.helpers import until
+from tests.hub.leaving.removing import allow_pauses, edit, removal, remove, schema, sql_warnings, staying, warnings
+from tests.hub.triggers.shops import STOCK, in_all, lower_stock, sell, settle, shops
+from tests.hub.whole_databases.databases import has, status_of
+
+long = pytest.mark.long
+PEOPLE = (
+    "CREATE TABLE person (id integer PRIMARY KEY, name text)",
+    "CREATE TABLE pet (id integer PRIMARY KEY, owner integer REFERENCES person (id))",
+    "INSERT INTO person VALUES (1, 'Ada')",
+)
+NAMES = "SELECT name FROM person ORDER BY 1"
+
+
+def name_of(database):
+    return database.url.rpartition("/")[2].removesuffix(".db")
+
+
+def is_healthy(running):
+    until(lambda: status_of(running)["state"] == "healthy", 60)
+    return True
+
+
+@long
+def test_a_table_leaves_a_running_hub_and_comes_back_without_doubled_rows(database, write_file, start):
+    (office,), branch = shops(database, "sqlite"), database("sqlite")
+    office.run(*PEOPLE)
+    text = write_file(office, branch)
+    running = start()
+    has(branch, NAMES, [("Ada",)])
+    with pytest.raises(NotFound, match="no table or entity 'people'"):
+        removal(running, tables=["people"])
+    with pytest.raises(Rejected, match="pet refers to person"):
+        removal(running, tables=["person"])
+    office.run("INSERT INTO person (name) VALUES ('Bo')")
+    branch.run("INSERT INTO person (name) VALUES ('Cy')")
+    remove(running, tables=["person", "pet"])
+    assert office.run(NAMES) == branch.run(NAMES) == [("Ada",), ("Bo",), ("Cy",)]
+
+    office.run("INSERT INTO person (name) VALUES ('Di')", "CREATE TABLE later (code text PRIMARY KEY)")
+    has(branch, "SELECT * FROM later", [])
+    settle(office, branch)
+    assert len(branch.run(NAMES)) == 3 and is_healthy(running) and not status_of(running)["leftovers"]
+    assert not office.run("SELECT name FROM sqlite_master WHERE type = 'trigger' AND tbl_name = 'person'")
+    assert "no longer keeps the table 'person'" in sql_warnings(running, "SELECT * FROM person")
+
+    running.stop()
+    running.config.path.write_text(text)
+    running = start()
+    for each in (branch, office):
+        has(each, NAMES, [("Ada",), ("Bo",), ("Cy",), ("Di",)])
+    assert not sql_warnings(running, "SELECT name FROM person")
+
+
+@long
+def test_a_table_that_a_migration_has_brought_stays_out(database, write_file, start):
+    (office,), branch = shops(database, "sqlite"), database("sqlite")
+    write_file(office, branch)
+    running = start()
+    has(branch, STOCK, [(100,)])
+    clock.sleep(5)
+    office.run("CREATE TABLE later (code text PRIMARY KEY)", "INSERT INTO later VALUES ('a')")
+    has(branch, "SELECT * FROM later", [("a",)])
+    remove(running, tables=["later"])
+    office.run("INSERT INTO later VALUES ('b')")
+    running.stop()
+    running = start()
+    clock.sleep(30)
+    assert branch.run("SELECT * FROM later") == [("a",)] and is_healthy(running)
+
+
+@long
+def test_a_system_leaves_and_is_added_again(database, write_file, start):
+    office, branch, till = shops(database, "sqlite", "sqlite", "sqlite")
+    lower_stock(office, branch, till)
+    before, text = schema(till), write_file(office, branch, till)
+    running = start()
+    settle(office, branch, till)
+    sell(till, 8)
+    remove(running, systems=[name_of(till)])
+    assert schema(till) == before and name_of(till) not in running.config.path.read_text()
+    assert in_all(STOCK, office, branch) == [(92,)] and is_healthy(running)
+
+    till.run("UPDATE product SET name = 'Light' WHERE sku = 'lamp'")
+    running.stop()
+    running.config.path.write_text(text)
+    running = start()
+    assert in_all("SELECT name, stock FROM product WHERE sku = 'lamp'", office, branch, till) == [("Light", 92)]
+    assert is_healthy(running)
+
+
+@long
+def test_a_system_that_has_gone_with_its_local_ids_needs_another_name(database, write_file, start):
+    office, branch, till = (database("sqlite") for _ in range(3))
+    office.run(*PEOPLE)
+    text = write_file(office, branch, till)
+    running = start()
+    has(till, NAMES, [("Ada",)])
+    office.run("INSERT INTO person (name) VALUES ('Bo')")
+    till.run("INSERT INTO person (name) VALUES ('Cy')")
+    remove(running, systems=[name_of(till)])
+    running.stop()
+    running.config.path.write_text(text)
+    with pytest.raises(ConfigError, match="Give the system another name"):
+        start()
+    running.config.path.write_text(text.replace(f'"{name_of(till)}"', '"till"').replace(f".{name_of(till)}]", ".till]"))
+    start()
+    till.run("INSERT INTO person (name) VALUES ('Di')")
+    for each in (office, branch, till):
+        has(each, NAMES, [("Ada",), ("Bo",), ("Cy",), ("Di",)])
+
+
+def test_a_file_that_has_left_is_named_until_it_is_removed_or_comes_back(database, write_file, start):
+    office, branch, till = shops(database, "sqlite", "sqlite", "sqlite")
+    before, text = schema(till), write_file(office, branch, till)
+    running = start()
+    settle(office, branch, till)
+    for comes_back in (True, False):
+        edit(running, lambda file: file.remove_system(name_of(till)))
+        allow_pauses()
+        (planned,) = plan(crdtsync.hub.load(running.config.path), running.node)["leftovers"]
+        running = start()
+        assert planned["text"] in warnings(running)
+        assert f"the table crdtsync_{name_of(till)}_changes" in planned["objects"]
+        assert shlex.split(planned["command"])[-2:] == ["--system", name_of(till)]
+        if comes_back:
+            running.stop()
+            running.config.path.write_text(text)
+            running = start()
+        else:
+            remove(running, systems=[name_of(till)])
+        assert is_healthy(running)
+    assert schema(till) == before
+
+
+@long
+def test_postgres_keeps_what_has_left_the_file_until_it_is_asked(database, write_file, start):
+    office, depot, branch = shops(database, "postgres", "postgres", "sqlite")
+    office.run("CREATE TABLE visit (page text)", "ALTER TABLE visit REPLICA IDENTITY NOTHING")
+    depot.run("CREATE TABLE visit (page text)")
+    before = schema(depot)
+    write_file(office, depot, branch)
+    running = start()
+    settle(office, depot, branch)
+    edit(running, lambda file: (file.remove_system(name_of(depot)), file.remove_entity("visit")))
+    running = start()
+    settle(office, branch)
+    assert f"replication slot crdtsync_{name_of(depot)}_" in warnings(running) and "--url URL" in warnings(running)
+    assert f"the entry in the publication crdtsync_{name_of(office)} for visit" in warnings(running)
+
+    for urls, error in (([], "Pass --url"), ([office.url], "is not the system that the hub knows")):
+        assert error in removal(running, systems=[name_of(depot)], urls=urls).plan()["systems"][0]["error"]
+    remove(running, unused=True, urls=[office.url, depot.url])
+    assert schema(depot) == before and is_healthy(running)
+    assert office.run("SELECT relreplident FROM pg_class WHERE relname = 'visit'") == [("n",)]
+    assert office.run("SELECT tablename FROM pg_publication_tables ORDER BY 1") == [("product",), ("sale",)]
+    office.run("UPDATE visit SET page = ''")
+    settle(office, branch)
+
+
+@long
+def test_a_users_own_slot_and_publication_stay(database, write_file, start, tmp_path):
+    office, branch = shops(database, "postgres", "sqlite")
+    office.run("CREATE PUBLICATION mine FOR TABLE product")
+    office.run("SELECT pg_create_logical_replication_slot('mine', 'pgoutput')")
+    before, text = schema(office), write_file(office, branch)
+    (tmp_path / "hub.toml").write_text(text.replace('"postgres"', '"postgres"\nslot = "mine"\npublication = "mine"'))
+    running = start()
+    settle(office, branch)
+    assert list(staying(remove(running))) == ["the replication slot mine"]
+    assert schema(office) == before
+
+
+@long
+def test_a_slot_that_the_file_has_replaced_is_named_and_dropped(database, write_file, start):
+    office, branch = shops(database, "postgres", "sqlite")
+    write_file(office, branch)
+    running = start()
+    settle(office, branch)
+    edit(running, lambda file: file.toml.set(("systems", name_of(office), "slot"), "second"))
+    running = start()
+    until(lambda: f"replication slot crdtsync_{name_of(office)}_" in warnings(running))
+    remove(running, unused=True)
+    assert office.run("SELECT slot_name FROM pg_replication_slots WHERE database = current_database()") == [("second",)]
+
+
+@long
+def test_a_copy_that_is_no_longer_read_loses_its_triggers_and_can_be_read_again(database, write_file, start):
+    office, branch = shops(database, "sqlite", "sqlite")
+    text = write_file(office, branch)
+    running = start()
+    settle(office, branch)
+    running.stop()
+    running.config.path.write_text(text.replace('"both"', '"in"', 1).replace('"both"', '"out"'))
+    running = start()
+    assert f"crdtsync_{name_of(branch)}_changes" in warnings(running)
+    remove(running, unused=True)
+    assert not branch.run("SELECT name FROM sqlite_master WHERE name LIKE '%changes%'") and is_healthy(running)
+    running.stop()
+    running.config.path.write_text(text)
+    running = start()
+    settle(office, branch)
+    assert is_healthy(running)
