@@ -143,7 +143,7 @@ HUB_LAYERS = [
     "operations.plan.scratch operations.plan.systems operations.plan.local_ids operations.plan.kinds",
     "operations.setup.existing_rows",
     "schema.new_tables",
-    "operations.setup.draft",
+    "operations.setup.draft operations.setup.later_subjects operations.setup.revised_text operations.setup.revision",
     "runtime.upkeep",
     "safety.verification",
     "runtime",
