@@ -69,7 +69,7 @@ def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | Non
     if report is None:
         return None
     gap = verifications.open_gap(store, reader.name)
-    if report.question is not None:
+    if report.question is not None and report.question.conflict:
         state, detail = "decision", f"See: crdtsync hub conflicts show {report.question.conflict}"
     elif report.error:
         state, detail = "failed", report.error

@@ -166,8 +166,9 @@ class Reconciler:
         gap = verifications.open_gap(self._store, side.flow.name)
         if report := verifications.load_report(self._store, side.flow.name, side.route.fingerprint):
             side.adapted.update(report.adapted)
-        if fix and gap is not None and "restored" in gap.kinds:
-            outcome.note(f"Nothing was repaired, because {side.flow.system} was restored. {DECIDE}")
+        if fix and gap is not None and gap.may_have_gone_back and side.flow.inbound:
+            what = "was restored" if "restored" in gap.kinds else "has emptied or replaced the table"
+            outcome.note(f"Nothing was repaired, because {side.flow.system} {what}. {DECIDE}")
             fix = False
         removed: list[Mismatch] = []  # whose repair deletes rows.  They are judged together
         for page, mismatches in comparison.listed():

@@ -46,4 +46,3 @@ def test_an_allowance_covers_only_its_own_cause_and_no_doubt():
     assert judge(flow, Harm("repair", 500, 400), {"repair"}).action == "pass"
     assert judge(flow, Harm("repair", 500, 400), {"event"}).action == "ask"
     assert judge(flow, Harm("repair", 500, 500, doubt="The table is empty."), {"repair"}).action == "ask"
-    assert judge(flow, Harm("reload", 500, 400), {"reload"}).action == "delay"

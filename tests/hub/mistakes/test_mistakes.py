@@ -17,7 +17,7 @@ RELOAD_PAUSE = 5  # s, which is longer than the hub waits for a truncated table 
 
 
 def keep_the_records(conflict):
-    assert conflict["kind"] == "deletions", conflict
+    assert conflict["kind"] in ("deletions", "restore"), conflict
     return "hub"
 
 
@@ -178,19 +178,15 @@ def test_an_older_dump_lacks_the_newer_rows(site):
 
 
 def test_an_older_dump_has_older_values(site):
-    """The hub takes the dump's rows as edits.  An undo takes those back.  TRUNCATE commits before the load."""
+    """TRUNCATE commits before the load."""
     dump = output_of(site.postgres.bin / "pg_dump", "--data-only", "--table=visit", site.erp.url)
     site.work(60)
     with site.application.only_adding():
         with site.application.paused():
             site.settle()
-            since = next_second()
             load_into_postgres(site, site.erp, b"TRUNCATE visit;\n" + dump)
-            until = next_second()
-        (conflict,) = site.await_questions("deletions")
+        site.await_questions("restore")
         site.stays_unhealthy()
-        site.hub.resolve(conflict, "hub")
-        undo(site, "--system", "erp", "--entity", "visit", "--since", since, "--until", until)
         site.settle(keep_the_records)
 
 

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from crdtsync.hub.store.state import State
 
 QUEUE = ("id", "priority", "deadline", "level", "kind", "entity", "key", "field", "sides")
+REMEMBERED = ("flow", "kind", "effect", "by", "time", "reason", "conflict")
 DETAILS = (
     "id", "status", "kind", "flow", "partition", "cause", "entity", "key", "field", "policy", "value", "winner", "time",
     "priority", "deadline", "level", "closed", "by", "reason", "correlation",
@@ -168,6 +169,39 @@ def resolve(
     row = actions.resolve(store, id, by=by or user(), reason=reason, cipher=cipher, wait=wait, always=always, **choice)
     Printer(output).one(row, [_outcome(row)])
     return 3 if row["status"] == "open" else 0
+
+
+@conflicts.command("remembered")
+@with_whole_hub
+@list_output_option
+def list_remembered(store: State, output: str) -> None:
+    """List the answers that were given with --always. Each holds for one flow and one kind of event."""
+    from crdtsync.hub.operations.remembered import remembered_answers
+
+    rows = remembered_answers(store)
+    if output != "table" or not rows:
+        print_rows(output, rows, REMEMBERED, "The hub remembers no answer.")
+        return
+    for row in rows:
+        place = f", partition {row['partition']}" if "partition" in row else ""
+        say(safe(f"{row['flow']} {row['kind']}{place}: {row['effect']}"))
+        if row["by"]:
+            say(safe(f"  {row['by']}, {row['time']}: {row['reason']}"))
+    say()
+    say("To be asked again: crdtsync hub conflicts withdraw FLOW KIND")
+
+
+@conflicts.command("withdraw")
+@click.argument("flow")
+@click.argument("kind", required=False, default="")
+@with_whole_hub
+@output_option
+def withdraw(store: State, output: str, flow: str, kind: str) -> None:
+    """Withdraw an answer that was given with --always, so that the hub asks again. Without KIND, all of the flow's."""
+    from crdtsync.hub.operations import remembered
+
+    kinds = list(dict.fromkeys(row["kind"] for row in remembered.withdraw(store, flow, kind)))
+    Printer(output).one({"flow": flow, "kinds": kinds}, [safe(f"Withdrawn for {flow}: {', '.join(kinds)}.")])
 
 
 def _outcome(row: Row) -> str:

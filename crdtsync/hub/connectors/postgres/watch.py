@@ -46,7 +46,8 @@ class Watch:
         gaps = [*self._note_blocked(), *self._note_tables(memberships)]
         if is_loaded:
             self.note_restore()
-            return [Gap("The publication and its tables were created again, as by loading a dump.", "restored")]
+            reason = "The publication and its tables were created again, as by loading a dump."
+            return [Gap(reason, "restored", is_replaced=True)]  # their rows may still be coming
         return gaps
 
     def note_restore(self) -> None:

@@ -13,7 +13,7 @@
 | `gate`       | lets a batch of writes through, or withholds some                           |
 | `claims`     | the rows that are not the hub's, or whose writes wait                       |
 | `cascades`   | counts the rows that foreign keys would take along with deletions           |
-| `allowances` | the kinds of deletion that a person has allowed from then on                |
+| `allowances` | the answers that a person has given for later cases too                     |
 | `addresses`  | notices that a flow has another table or key than before                    |
 | `survey`     | notes the rows that a target has before the hub's first write               |
 | `gatekeeper` | the task of one system, which runs the following two                        |

@@ -50,7 +50,7 @@ class Verdict:
     reason: str = ""  # a sentence, unless it passes
 
 
-def judge(flow: Flow, harm: Harm, allowed: Container[Cause] = ()) -> Verdict:
+def judge(flow: Flow, harm: Harm, allowed: Container[str] = ()) -> Verdict:
     """`allowed` are the causes whose deletions a person has allowed for this flow."""
     if harm.foreign and (flow.existing == "ask" or harm.cause == "changed file"):
         return Verdict("ask", "The hub has not written these rows, and they differ from its records.")
@@ -59,7 +59,7 @@ def judge(flow: Flow, harm: Harm, allowed: Container[Cause] = ()) -> Verdict:
     if harm.doubt:
         return Verdict("ask", harm.doubt)
     if harm.cause in allowed:
-        return Verdict("delay", "The load may not be complete.") if harm.cause == "reload" else Verdict()
+        return Verdict()
     if harm.rows <= harm.vouched and not (harm.cascaded or harm.reported):
         return Verdict()
     if harm.cause == "event":

@@ -20,5 +20,7 @@ the background within a budget.  After a gap, one runs at once and at full speed
 | `repairs`     | takes in missed edits, and has records delivered again              |
 | `attempts`    | remembers the differences that a repair has not cured               |
 | `questions`   | asks a person, and remembers the answer                             |
+| `loads`       | how long the rows that a load has left out may still come           |
+| `rollbacks`   | tells an older dump from a reload or a migration                    |
 | `tally`       | counts what a pass finds                                            |
 """

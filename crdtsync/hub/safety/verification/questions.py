@@ -1,10 +1,12 @@
 """Asks a person about a source's missing or reverted records, in one conflict for each flow.
 
-The gate's policy decides which missing records may be deleted without that.
+The gate's policy decides which missing records may be deleted without that.  So does an answer that a person has given
+for always, if it is about the same kind of event.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection
 from typing import Literal
 
@@ -17,15 +19,20 @@ from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.safety.gate import allowances, cascades
 from crdtsync.hub.safety.gate.effects import Effect
 from crdtsync.hub.safety.gate.policy import Cause, Harm, Verdict, judge
+from crdtsync.hub.safety.verification.loads import Load
 from crdtsync.hub.spec import STORE, HubConfig
 from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report
+from crdtsync.hub.store.logs.allowance import Allowance
+from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report, Rollback
 from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
 
 Answer = Literal["", "follow", "keep"]
 KINDS: tuple[flow_conflicts.Kind, ...] = ("deletions", "restore", "gap")
 EXAMPLES_MAX = 5
+WENT_BACK = "The table has gone back to an earlier state, as when an older dump is loaded."
 
 
 class Questions:
@@ -44,7 +51,7 @@ class Questions:
         self._config, self._routes, self._store, self._side, self._flow = config, routes, store, side, side.flow
         self._gap, self._earlier = gap, earlier
         self._gap_id, self._kinds = (gap.id, gap.kinds) if gap else ("", [])
-        self.is_restore = "restored" in self._kinds
+        self.is_restore = self._was_restored = "restored" in self._kinds  # the first also after an older dump
         self.is_failover = "failover" in self._kinds
         has_lost_writes = gap is not None and "lost" in gap.kinds and not gap.is_log_whole
         self.has_lost_changes = not self.is_restore and (self.is_failover or has_lost_writes)
@@ -54,8 +61,14 @@ class Questions:
         if earlier is not None and earlier.gap == self._gap_id:
             winner = flow_conflicts.winner_of(store, earlier.conflict)
             self.answer = "" if not winner else "follow" if winner == self._flow.system else "keep"
-        if earlier is not None and flow_conflicts.is_for_always(store, earlier.conflict):
-            allowances.allow(store, self._flow, side.route.fingerprint, earlier.cause)
+        self._remember_answer()
+        self._allowed = allowances.allowed(store, self._flow, side.route.fingerprint)
+        self._load = None
+        if gap is not None and (gap.loaded_at or gap.is_reload):
+            is_usual = not (self._was_restored or self.is_failover or self._has_changed)
+            self._load = Load(self._flow, gap, report, self._allowed if is_usual else {}, store.clock.time())
+        self._offer: Allowance | None = None
+        self._waits_until = 0.0  # without a conflict, for the rest of a reload
         self._reverted = Effect(STORE, self._flow.entity, "change")
         self._vanished = Effect(STORE, self._flow.entity, "delete")
         self._outside = 0  # of the vanished ones, those that have only left the flow's filter
@@ -63,8 +76,30 @@ class Questions:
         self._uncounted: list[str] = []  # the keys whose cascades matter only to a new conflict
         self._verdict, self._digest = Verdict(), ""  # see `Question.missing`
 
+    def _remember_answer(self) -> None:
+        earlier = self._earlier
+        if earlier is None or (row := flow_conflicts.answered_for_always(self._store, earlier.conflict)) is None:
+            return
+        if offer := earlier.offer or _offer_for(earlier.cause):
+            allowances.allow(self._store, self._flow, self._side.route.fingerprint, offer, row)
+
+    @property
+    def may_be_empty(self) -> bool:
+        """Whether a listing without any row is to be believed."""
+        return self.is_cascade or (self._load is not None and self._load.may_stay_empty)
+
+    @property
+    def expects_rows(self) -> bool:
+        """Whether a reload is about to bring the missing rows back."""
+        return self._gap is not None and self._gap.is_reload and not (self.is_restore or "held" in self._kinds)
+
+    @property
+    def reload_pause(self) -> float:
+        """See `Report.reload_pause`."""
+        return self._load.pause if self._load else 0
+
     def _cause_of(self, gap: OpenGap | None) -> Cause:
-        if "held" in self._kinds or self.is_cascade:
+        if ("held" in self._kinds and "emptied" not in self._kinds) or self.is_cascade:
             return "event"
         if self._has_changed:
             return "changed file"
@@ -74,23 +109,42 @@ class Questions:
         for key in keys:
             self._reverted.add(key)
 
-    def about_missing(self, vanished: list[str], outside: list[str], table_rows: int, doubt: str) -> Answer:
+    def about_load(self, rollback: Rollback, has_changed_rows: bool, missing: list[str] | None, listed: int) -> None:
+        """Take what the rows of an emptied or replaced table show.  If they have gone back, they wait for a person."""
+        assert self._load is not None
+        self._load.note(rollback, None if missing is None else len(missing))
+        self._offer = self._load.offer(len(missing or ()), listed)
+        self.is_restore |= has_changed_rows and self._load.needs_answer_for_rollback
+
+    def about_missing(self, vanished: list[str], outside: list[str], listed: int, doubt: str) -> Answer:
         """What to do about the records that a system no longer has, or whose rows have left the flow's filter.
 
-        Without an answer, they are held.  `doubt` is why the listing may not prove that.  Raises Unavailable.
+        Without an answer, they are held.  `doubt` is why the listing, which has `listed` rows, may not prove that.
+        Raises Unavailable.
         """
         flow, earlier, keys = self._flow, self._earlier, [*vanished, *outside]
         if self.answer and earlier is not None and len(keys) <= earlier.records + flow.deletes_max:
             return self.answer
         if not (flow.deletes or self.is_restore) or (self.is_cascade and not doubt and earlier is None):
             return "follow"
-        doubt = doubt or self._doubt()
+        self._offer = self._load.offer(len(keys), listed) if self._load else _offer_for(self._cause)
+        allowance = self._load.allowance_for(self._offer) if self._load and self._offer else None
+        doubt = doubt or self._doubt(allowance, len(keys))
         reached = [] if doubt else self._count_cascades(keys)
-        harm = Harm(self._cause, table_rows, len(keys), sum(each.rows for each in reached), doubt=doubt)
-        verdict = judge(flow, harm, allowances.allowed(self._store, flow, self._side.route.fingerprint))
-        self._digest = state.digest(sorted(keys)) if verdict.action == "delay" else ""
-        if verdict.action == "pass" or (verdict.action == "delay" and self._has_waited()):
-            return "follow"
+        now = self._store.clock.time()
+        if self._load is not None and allowance is not None and not doubt:
+            verdict, due = Verdict(), self._load.deletes_at(allowance, cascades=bool(reached))
+            if due <= now:
+                log.info("%s: a remembered answer (%s) deletes records: %d", flow.name, allowance.kind, len(keys))
+                return "follow"
+        else:
+            cascaded = sum(each.rows for each in reached)
+            verdict = self._judge(Harm(self._cause, listed + len(vanished), len(keys), cascaded, doubt=doubt))
+            self._digest = state.digest(sorted(keys)) if verdict.action == "delay" else ""
+            if verdict.action == "pass" or (verdict.action == "delay" and self._has_waited()):
+                return "follow"
+            due = self._load.asks_at if self._load and not self._was_restored else 0
+        self._waits_until = due if due > now else 0
         self._verdict, self._outside = verdict, self._outside + len(outside)
         self._cascades += reached
         self._uncounted += keys if doubt else []
@@ -98,13 +152,23 @@ class Questions:
             self._vanished.add(key)
         return ""
 
+    def _judge(self, harm: Harm) -> Verdict:
+        """However few rows an older dump lacks, they do not go without an answer."""
+        verdict = judge(self._flow, harm, () if harm.cause == "reload" else self._allowed)
+        if verdict.action != "ask" and self._load is not None and self._load.needs_answer_for_rollback:
+            return Verdict("ask", WENT_BACK)
+        return verdict
+
     def _count_cascades(self, keys: list[str]) -> list[Effect]:
         return cascades.in_other_systems(self._config, self._store, self._routes, self._side.route, keys)
 
-    def _doubt(self) -> str:
-        """What speaks against the deletions, whatever their number."""
+    def _doubt(self, allowance: Allowance | None, missing: int) -> str:
+        """What speaks against the deletions, whatever the policy says.  `allowance` is an answer about such loads."""
         if self.is_restore:
-            return "The system was restored."
+            return "The system was restored." if self._was_restored else WENT_BACK
+        if allowance is not None:
+            too_many = f"They are more than the {allowance.rows_max or 0:,} that a remembered answer covers."
+            return "" if allowance.covers(missing) else too_many
         if "held" in self._kinds:
             return "They exceed the flow's limit for reported deletions."
         if self._has_changed:
@@ -124,26 +188,44 @@ class Questions:
     def ask(self) -> Question | None:
         """At the end of the pass, bring the flow's conflict up to date.  Returns what waits for a person now."""
         held, earlier = self._reverted.rows + self._vanished.rows, self._earlier
-        if held and earlier is not None and self._still_covers(earlier, held):
-            return replace(earlier, gap=self._gap_id)
+        is_waiting = self._waits_until > 0
+        if held and earlier is not None and not is_waiting and self._still_covers(earlier, held):
+            return self._with_load(replace(earlier, gap=self._gap_id))
+        self._remember_answer()  # it may have come during this pass
         for row in flow_conflicts.open_conflicts_of(self._store, self._flow.name, *KINDS):
             reason = "A new conflict replaces it." if held else f"{self._flow.system} agrees with the hub again."
+            reason = "The table is being loaded again." if is_waiting else reason
             flow_conflicts.lapse(self._store, row["id"], reason)
         if not held:
             return None
+        if is_waiting:
+            return self._with_load(Question("", held, self._gap_id, self._cause, self._waits_until))
         passes_at = self._store.clock.time() + self._flow.reload_wait if self._verdict.action == "delay" else 0
-        return Question(self._open(passes_at), held, self._gap_id, self._cause, passes_at, self._digest)
+        offer = None if self._was_restored or self._cause == "changed file" else self._offer
+        conflict = self._open(passes_at, offer.sentence(self._flow.system) if offer else "")
+        return self._with_load(
+            Question(conflict, held, self._gap_id, self._cause, passes_at, self._digest, offer=offer)
+        )
+
+    def _with_load(self, question: Question) -> Question:
+        if (load := self._load) is None:
+            return question
+        return replace(question, since=load.since, lacking=load.lacking, rollback=load.rollback)
 
     def _still_covers(self, earlier: Question, held: int) -> bool:
         row = self._store.rows.get(state.OPEN_CONFLICTS + earlier.conflict)
         if row is None:  # an answer that came during this pass is for the next one
             is_answered = bool(flow_conflicts.winner_of(self._store, earlier.conflict))
             return is_answered and not self.answer and earlier.gap == self._gap_id
+        if earlier.offer and self._offer and not earlier.offer.is_like(self._offer):
+            return False
+        if self._load is not None and 2 * held < earlier.records:  # it was asked early in the load
+            return False
         if self._digest or earlier.missing:  # with other records, the wait begins again
             return self._digest == earlier.missing
         return held <= earlier.records + self._flow.deletes_max and (row["kind"] == "restore") == self.is_restore
 
-    def _open(self, passes_at: float) -> str:
+    def _open(self, passes_at: float, always: str) -> str:
         flow, system, why = self._flow, self._flow.system, self._verdict.reason
         try:
             self._cascades += self._count_cascades(self._uncounted) if self._uncounted else []
@@ -154,6 +236,7 @@ class Questions:
         cause = f"{self._gap.reason} " if self._gap else ""
         rest = f"write them to {system}" if self._side.writer else f"leave {system}, which is only read, as it is"
         if self.is_restore:
+            why = why or ("" if self._was_restored else WENT_BACK)
             found = (
                 f"Records that differ there: {self._reverted.rows:,}. Records that are gone: {self._vanished.rows:,}."
             )
@@ -161,7 +244,7 @@ class Questions:
             keep = f"Keep the records as the hub has them, and {rest}."
             reason = f"{cause}{found} Among their keys: {examples}."
             return flow_conflicts.open_conflict(
-                self._store, flow, "restore", reason, follow=follow, keep=keep, why=why, effects=effects
+                self._store, flow, "restore", reason, follow=follow, keep=keep, always=always, why=why, effects=effects
             )
         if passes_at:
             why += f" Unanswered, they go at {instant(passes_at)} (`reload_wait`), unless more rows come back."
@@ -172,7 +255,7 @@ class Questions:
             f"{cause}{self._missing()} Among their keys: {examples}.",
             follow=f"Follow {system}: delete these records everywhere.",
             keep=f"Keep the records, and {rest}.",
-            always=allowances.offer(flow, self._cause),
+            always=always,
             why=why,
             effects=effects,
         )
@@ -183,3 +266,7 @@ class Questions:
         if self._outside:
             sentences.append(f"Records whose rows the flow no longer selects: {self._outside:,}.")
         return " ".join(sentences)
+
+
+def _offer_for(cause: Cause) -> Allowance | None:
+    return Allowance(cause) if cause in ("event", "repair", "reload") else None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections import Counter, deque
 from typing import NamedTuple
 
@@ -11,6 +12,7 @@ from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass, may_be_under_way
 from crdtsync.hub.safety.verification.questions import Questions
+from crdtsync.hub.safety.verification.rollbacks import LoadedTable
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.logs.verifications import Question
 from crdtsync.hub.store.records.places import Places
@@ -19,10 +21,15 @@ from crdtsync.hub.store.records.work import Work
 
 WAITING_PAGES_MAX = 8  # whose mismatches wait for the stream, before the pass waits too
 DEFERRED_MAX = 500  # missed edits that wait for the end of the listing, which shows whether their keys are unique
+LOADED_ROWS_MAX = 5000  # that differ after a load, and wait until they show whether it is an older dump
 WRITE_DATING_SLACK = 5.0  # s by which a system may date the hub's write too early
 LOST_OR_DELETED = (
     "The hub has just created these rows there, and the log that would show what became of them is gone. Either "
     "somebody has deleted them, or the writes were lost."
+)
+NEWCOMER = (
+    "The table was loaded from an older dump, and has given this new row the key of a record that the dump lacks. "
+    "A person has kept that record, which replaces the row. Insert the row again under another key."
 )
 
 
@@ -45,6 +52,8 @@ class SourcePass(Pass):
         self._outside_rows = Counter[str]()
         self._left_filter: list[Mismatch] = []  # of those, the ones whose records have no other row
         self._has_met_rename = False  # of a record whose row differs
+        self._is_load_unjudged = job.gap is not None and job.gap.loaded_at > 0
+        self._newcomers: set[str] = set()  # see `rollbacks.Finding`
 
     def run(self) -> Steps[Question | None]:
         if self._job.gap is not None:
@@ -56,6 +65,7 @@ class SourcePass(Pass):
         if self._job.gap is not None and self._comparison.unjudged:
             self.tally.add_drift(1, "a record could not be compared, since its key was being changed.")
             self.repairs.has_queued = True  # so that another pass follows
+        self.tally.reload_pause = self._questions.reload_pause
         return self._questions.ask()
 
     def _finish_moves(self) -> Steps[None]:
@@ -88,6 +98,8 @@ class SourcePass(Pass):
         while waiting:
             yield from self._judge(waiting.popleft())
         self.tally.records -= self.tally.foreign
+        if self._job.gap is not None and self._job.gap.loaded_at:
+            self._judge_load((yield from self._missing_keys()))
         if self._missed or self._outside:
             self._take_deferred()
 
@@ -109,9 +121,28 @@ class SourcePass(Pass):
             else:
                 self._missed.append(each)
         self._deliver_again(undelivered)
-        if len(self._missed) > DEFERRED_MAX:
+        if self._is_load_unjudged and len(self._missed) > LOADED_ROWS_MAX:
+            self._judge_load(None)
+        if len(self._missed) > DEFERRED_MAX and not self._is_load_unjudged:
             self._take(self._missed)
             self._missed = []
+
+    def _missing_keys(self) -> Steps[list[str]]:
+        yield from self._timing.catch_up(self._clock.time())  # their deletions may be on the way
+        keys = []
+        for mismatches in self._comparison.absent():
+            keys += [each.key for each in mismatches if each.link.exists]
+            yield from self._rest(asked_system=False)
+        return keys
+
+    def _judge_load(self, missing: list[str] | None) -> None:
+        """Call it before any row is taken.  The keys of the `missing` records are known once the listing has ended."""
+        assert self._job.gap is not None
+        table = LoadedTable(self._comparison, self._job.gap, self._missed, missing or ())
+        finding = table.judge(self._job.pipeline.change_log.entries(self._flow.entity))
+        self._is_load_unjudged, self._newcomers = False, finding.newcomers
+        has_changed_rows = any(self._is_reverted(each) for each in self._missed if each.differences)
+        self._questions.about_load(finding.rollback, has_changed_rows, missing, self._comparison.read)
 
     def _is_undelivered(self, mismatch: Mismatch, suspects: _Suspects) -> bool:
         """A write from before the read that the row lacks was lost in the gap, even if later changes are under way."""
@@ -178,6 +209,8 @@ class SourcePass(Pass):
         """The rows that are new since a restore.  The others wait for a person, or are overruled as one has decided."""
         reverted = [each for each in missed if self._is_reverted(each)]
         if self._questions.answer == "keep":
+            newcomers = (each.event for each in reverted if each.event and each.key in self._newcomers)
+            self.repairs.take([dataclasses.replace(event, error=NEWCOMER) for event in newcomers])
             self.repairs.overrule(reverted)
         else:
             self._questions.hold_reverted([each.key for each in reverted])
@@ -232,9 +265,9 @@ class SourcePass(Pass):
         """With the rows that have left the filter, whose records the targets lose too."""
         comparison, tally, flow = self._comparison, self.tally, self._flow
         outside = [each.key for each in self._left_filter]
-        if vanished and not doubt and (comparison.read or not self._questions.is_cascade):
+        if vanished and not doubt and (comparison.read or not self._questions.may_be_empty):
             doubt = comparison.doubt_about_absence()
-        answer = self._questions.about_missing(list(vanished), outside, comparison.read + len(vanished), doubt)
+        answer = self._questions.about_missing(list(vanished), outside, comparison.read, doubt)
         if answer == "keep":
             self.repairs.overrule(self._left_filter)
             for keys in chunks(vanished, KEYS_AT_ONCE):
@@ -243,7 +276,7 @@ class SourcePass(Pass):
         tally.records += len(vanished)
         if not answer:
             tally.different += len(vanished) + len(outside)
-            if not (self._job.gap and self._job.gap.is_reload):  # which is about to bring the rows back
+            if not self._questions.expects_rows:
                 self.repairs.note_absence(vanished)
             return
         self._take(self._left_filter)

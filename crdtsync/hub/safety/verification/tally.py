@@ -27,6 +27,7 @@ class Tally:
     foreign: int = 0
     repaired: int = 0
     example: str = ""
+    reload_pause: float = 0
 
     def add_drift(self, number: int, example: str) -> None:
         self.different += number

@@ -15,6 +15,7 @@ from crdtsync.hub.operations.sides import Side, sides_of
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
+from crdtsync.hub.safety.gate import allowances
 from crdtsync.hub.safety.identity.restores import why_writes_wait
 from crdtsync.hub.safety.verification.budget import Budget, Pace
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
@@ -86,6 +87,7 @@ class Verifier:
     def _schedule_for(self, side: Side, deliveries: Mapping[str, Delivery], default_every: float) -> Schedule:
         flow = side.flow
         report = verifications.begin_report(self._store, flow.name, side.route.fingerprint)
+        allowances.drop_lapsed(self._store, flow, side.route.fingerprint)
         every = default_every if flow.verify_every is None else flow.verify_every
         if not every and (report.error or report.drift):  # no pass would ever clear them
             verifications.store_report(self._store, flow.name, report := replace(report, error="", drift=0))
@@ -169,7 +171,8 @@ class Verifier:
         gap, question = verifications.open_gap(self._store, schedule.flow.name), schedule.report.question
         if gap is not None and (question is None or question.gap != gap.id):
             return self._has_calmed_down(schedule, gap)
-        is_answered = question is not None and self._store.rows.get(state.OPEN_CONFLICTS + question.conflict) is None
+        conflict = question.conflict if question is not None else ""
+        is_answered = bool(conflict) and self._store.rows.get(state.OPEN_CONFLICTS + conflict) is None
         has_waited = question is not None and 0 < question.passes_at <= self._clock.time()
         if is_answered or has_waited or schedule.purpose is Purpose.CONFIRM_AT_FULL_SPEED:
             return True
@@ -269,7 +272,8 @@ class Verifier:
             question = yield from current.run()
             current.retry_refused_writes()
             drift_would_stay = current.tally.drift > 0 and not schedule.every
-            to_confirm = (current.repairs.has_queued or drift_would_stay) and question is None
+            may_have_left_rows = gap is not None and gap.loaded_at > 0  # that were loaded during the pass
+            to_confirm = (current.repairs.has_queued or drift_would_stay or may_have_left_rows) and question is None
             schedule.after_pass(to_confirm=to_confirm, was_urgent=is_urgent, had_gap=gap is not None)
             self._finish(schedule, current.tally, question, gap)
         except Abandoned:
@@ -298,6 +302,7 @@ class Verifier:
             repaired=before.repaired + tally.repaired,
             adapted=sorted(schedule.side.adapted),
             question=question,
+            reload_pause=max(before.reload_pause, tally.reload_pause),
             error="",
             unlisted="",
         )

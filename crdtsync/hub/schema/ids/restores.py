@@ -2,8 +2,9 @@
 
 Such a row is paired with a key of its own.  The lost record then has no id there, and gets another if it is kept.
 
-A table that was emptied may also be reloaded with the same records.  There a row is the old record if its `match`
-fields are unchanged, or without those, most of its values.
+A table that was emptied or replaced may also be reloaded with the same records.  There a row is the old record if its
+`match` fields are unchanged, or without those, most of its values.  The load may be an older dump, so a value that the
+record has had before counts as unchanged.
 
 If the log is gone too, no insert shows a new row.  A row whose id is above those of all that the restore has kept is
 then new only if the record has never had its `match` fields, or without those, most of its values.  Any other row
@@ -34,13 +35,12 @@ NEWCOMERS = "The database was restored, and has given new rows the ids of lost o
 
 
 def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
-    """Which of `restored` and `emptied` has happened to a table since it was last brought in line."""
+    """Which of `restored`, `emptied` and `replaced` has happened to a table since it was last brought in line."""
     stored = verifications.open_gap(store, table.reader)
-    kinds = {
-        *(stored.kinds if stored else ()),
-        *(gap.kind for gap in gaps if gap.resource in ("", table.flow.resource)),
-    }
-    return {kind for kind in ("restored", "emptied") if kind in kinds}
+    own = [gap for gap in gaps if gap.resource in ("", table.flow.resource)]
+    kinds = {*(stored.kinds if stored else ()), *(gap.kind for gap in own)} & {"restored", "emptied"}
+    is_replaced = (stored is not None and stored.is_replaced) or any(gap.is_replaced for gap in own)
+    return {*kinds, "replaced"} if is_replaced else {*kinds}
 
 
 def pair_newcomers(
@@ -49,6 +49,8 @@ def pair_newcomers(
     """`events` are a page of the log, each also with the hub's keys.  Returns whether it had a newcomer."""
     flow, work = pairs.flow, Work(store)
     prefix, seen, found = state.link_prefix(flow.entity, flow.link), set[str](), []
+    suspects, states = [], dict[str, list[Snapshot]]()  # the latter by the key of a record
+    is_load = "emptied" in kinds or "replaced" in kinds
     for event, row in events:
         if event.resource != flow.resource or (key := str(row.data.get(pairs.column))) in seen:
             continue
@@ -58,12 +60,17 @@ def pair_newcomers(
         link = work.link(work.record(flow.entity, key), prefix)
         if not (link.known.get(EXISTS) and link.version < event.version):
             continue
-        if "emptied" in kinds:
+        if is_load:
             is_new = not _is_same_row(config, flow, _likeness(config, flow, [link.known], row.data))
         else:
             is_new = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
         if is_new:
-            id, since = int(event.data[pairs.column]), int(event.version)
+            suspects.append((int(event.data[pairs.column]), int(event.version), key, row.data))
+            states[key] = [link.known]
+    if is_load:
+        _add_earlier_states(store, flow, states)
+    for id, since, key, data in suspects:
+        if not is_load or not _is_same_row(config, flow, _likeness(config, flow, states[key], data)):
             found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
     pairs.add(found)
     return bool(found)
@@ -91,9 +98,8 @@ def pair_unlogged_newcomers(
                 if not exists:
                     deleted.add(key)
     suspects = [each for each in sorted(suspects, reverse=True) if each[0] > highest_kept]
-    for entry in ChangeLog(store).entries(flow.entity) if suspects else ():
-        if entry.change.key in states and entry.change.old:
-            states[entry.change.key].append(entry.change.old)
+    if suspects:
+        _add_earlier_states(store, flow, states)
     found = []
     for id, since, key, data in suspects:
         if not states[key]:
@@ -108,6 +114,13 @@ def pair_unlogged_newcomers(
             found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
     pairs.add(found)
     return bool(found)
+
+
+def _add_earlier_states(store: State, flow: Flow, states: dict[str, list[Snapshot]]) -> None:
+    """Add the values that the change log has for these records."""
+    for change in ChangeLog(store).changes(flow.entity) if states else ():
+        if change.key in states and change.old:
+            states[change.key].append(change.old)
 
 
 def _likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dict[str, Any]) -> dict[str, bool]:

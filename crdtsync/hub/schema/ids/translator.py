@@ -128,7 +128,7 @@ class Translator(Connector):
     def _pair_unlogged_newcomers(self) -> bool:
         found = False
         for entity, table in self._tables.local.items():
-            if restores.setbacks(self._store, table, ()) != {"restored"} or not table.is_read:
+            if restores.setbacks(self._store, table, ()) - {"replaced"} != {"restored"} or not table.is_read:
                 continue
             pairs = self._tables.pairs(entity) if self._tables.db.has_table(table.flow.resource) else None
             if pairs is not None and pairs.table is not None:

@@ -13,7 +13,7 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `echoes`         | leaves out of an echo what may have happened in a gap of the log  |
 | `missed_edits`   | marks the edits that may have been made within a gap of the log   |
 | `slow_reads`     | leaves out of a poll what the hub has replaced since it began     |
-| `restores`       | leaves out what a restore has reverted, until a person decides    |
+| `restores`       | leaves what a restore or a load may have reverted to verification |
 | `settled`        | a compiled shortcut for settled records                           |
 | `aliases`        | finds records by a system's own ids, for events that carry no key |
 """

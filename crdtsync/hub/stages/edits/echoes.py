@@ -77,7 +77,7 @@ def certain_part(echo: Snapshot, link: Link, record: Record, gap: OpenGap) -> Sn
 
     def is_certain(name: str) -> bool:
         written = link.written.get(name)
-        if name == EXISTS or name not in link.known or (written is None and "restored" not in gap.kinds):
+        if name == EXISTS or name not in link.known or (written is None and not gap.may_have_gone_back):
             return True
         if 0 < gap.state_time < link.doubted.get(name, NEVER):  # the log has shown the level since the gap
             return True

@@ -1,4 +1,7 @@
-"""Protects the hub's copy of a system that was restored, while the decision about it waits for a person.
+"""Protects the hub's copy of a system that was restored, or of a table that may be getting an older dump.
+
+Nothing that is loaded into an emptied or replaced table changes a known record.  Verification compares the whole table
+first, and then takes the rows or asks a person.
 
 A restore sets sequences back, so a new row can get the key of one that the restore has removed.
 
@@ -18,6 +21,7 @@ from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
+from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
 
@@ -26,9 +30,9 @@ EARLIER_VALUES_MAX = 1_000_000  # that are remembered, the latest first
 
 
 def is_undecided(work: Work, route: Route) -> bool:
-    """Whether the system of a flow was restored, and has not been brought in line since."""
+    """Whether the system of a flow was restored or its table loaded again, and has not been brought in line since."""
     gap = verifications.open_gap(work.state, route.flow.name)
-    return gap is not None and "restored" in gap.kinds
+    return gap is not None and gap.may_have_gone_back
 
 
 class Restores:
@@ -36,8 +40,9 @@ class Restores:
 
     def __init__(self, route: Route) -> None:
         self._route = route
-        self._earlier: set[int] = set()  # hashes of the values that records have had
-        self._earlier_since = 0.0  # the gap for which they were read
+        self._since = 0.0  # the time of the restore or the load
+        self._earlier: set[int] | None = None  # hashes of the values that records have had
+        self._loaded: set[int] = set()  # and of those that a load has brought
 
     def screen(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Snapshot | None:
         """The part of a row that the restore cannot have reverted, or None if it has brought all of it back.
@@ -45,16 +50,19 @@ class Restores:
         Raises Invalid if it is a new row, which would overwrite another one.
         """
         gap = verifications.open_gap(work.state, self._route.flow.name)
-        if gap is None or "restored" not in gap.kinds:
-            self._earlier, self._earlier_since = set(), 0
+        since = max(gap.since, gap.loaded_at) if gap is not None and gap.may_have_gone_back else 0
+        if since != self._since:
+            self._since, self._earlier, self._loaded = since, None, set()
+        if gap is None or not since:
             return snapshot
         link, event = work.link(record, self._route.link_prefix), arrival.event
         reused = REUSED + state.digest(self._route.link_prefix, record.key)
         if arrival.origin.attempts:  # a person has replayed it
             work.late[reused] = None
             return snapshot
-        # The inserts into a table that was emptied are a reload, which brings the same records again.
-        is_new_row = (event.type == "insert" and "emptied" not in gap.kinds) or work.get(reused) == gap.since
+        if event.type == "insert" and gap.loaded_at and arrival.origin.kind != "scan":
+            return self._unchanged_part(work, record, snapshot, gap) if self._route.exact else snapshot
+        is_new_row = (event.type == "insert" and not gap.loaded_at) or work.get(reused) == gap.since
         if is_new_row and link.known.get(EXISTS) and not snapshot.items() <= link.known.items():
             work.late[reused] = gap.since
             raise Invalid(
@@ -65,12 +73,23 @@ class Restores:
             return snapshot
         if event.type == "update" and _has_come_back(record, link):
             return None
-        self._read_earlier_values(work, gap.since)
+        if self._earlier is None:
+            self._earlier = set(deque(self._earlier_values(work), EARLIER_VALUES_MAX))
         return {name: value for name, value in snapshot.items() if not self._is_reverted(record, link, name, value)}
 
-    def _read_earlier_values(self, work: Work, since: float) -> None:
-        if since != self._earlier_since:
-            self._earlier, self._earlier_since = set(deque(self._earlier_values(work), EARLIER_VALUES_MAX)), since
+    def _unchanged_part(self, work: Work, record: Record, row: Snapshot, gap: OpenGap) -> Snapshot | None:
+        """Return what may be taken of a row that is loaded.  That is all of it if the table has never had its key."""
+        known = work.link(record, self._route.link_prefix).known
+        if EXISTS not in known or row.items() <= known.items():
+            return row
+        if not gap.has_logged_rows:
+            verifications.note_logged_rows(work.state, self._route.flow.name)
+        if not known[EXISTS]:
+            return None
+        changed = {name for name, value in row.items() if known.get(name, value) != value}
+        if len(self._loaded) < EARLIER_VALUES_MAX:
+            self._loaded.update(_hash(record.key, name, row[name]) for name in changed)
+        return {name: value for name, value in row.items() if name not in changed}
 
     def _earlier_values(self, work: Work) -> Iterator[int]:
         """Only the conflict log has an edit that lost before the record got it."""
@@ -85,8 +104,9 @@ class Restores:
         """Once an event since the restore has shown the field, its changes are edits."""
         if link.known.get(name, UNKNOWN) in (value, UNKNOWN):
             return False
-        is_unseen = link.synced <= self._earlier_since or name in link.versions or name in link.pending
-        return is_unseen and _hash(record.key, name, value) in self._earlier
+        is_unseen = link.synced <= self._since or name in link.versions or name in link.pending
+        hashed = _hash(record.key, name, value)
+        return is_unseen and (hashed in self._loaded or hashed in (self._earlier or ()))
 
 
 def _has_come_back(record: Record, link: Link) -> bool:

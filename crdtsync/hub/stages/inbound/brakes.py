@@ -27,6 +27,7 @@ from crdtsync.hub.store.state import BRAKES, State
 
 WINDOW_SECONDS = 60
 RECOUNT_SHARE = 0.1  # of the table.  After so many further deletions, the system's rows are counted again
+ALL_ROWS_SHARE = 0.99  # of the table.  A `DELETE` without `WHERE` misses the rows that are being inserted
 
 
 class _Page(NamedTuple):
@@ -78,6 +79,14 @@ class Brake:
         """Whether only the share has stopped the deletions, and their transaction may yet bring the rows back."""
         return not self._rows_are_records and not 0 < self.flow.explicit_deletes_max < self._deletions
 
+    @property
+    def has_seen_all_rows_go(self) -> bool:
+        """Whether the burst has emptied the table, which is then treated as after a TRUNCATE."""
+        count = self._count
+        if count is None or not self._rows_are_records:
+            return False
+        return max(count.lost, self._deletions) >= ALL_ROWS_SHARE * count.table_rows
+
     def is_deletion(self, event: Event) -> bool:
         if event.own or event.erase or self.flow.resource not in ("", event.resource):
             return False
@@ -126,8 +135,11 @@ class Brake:
             self._count = None
             return ""
         allowed = allowances.allowed(self._store, flow, self._fingerprint)
-        table_rows, lost = self._loss(net) if weighs_share and "event" not in allowed else (0, 0)
-        return judge(flow, Harm("event", table_rows, lost, reported=reported), allowed).reason
+        if "event" in allowed and (allowed["event"].is_from_earlier_release or not self._rows_are_records):
+            return ""
+        table_rows, lost = self._loss(net) if weighs_share else (0, 0)
+        is_emptied = 0 < table_rows <= lost
+        return judge(flow, Harm("event", table_rows, lost, reported=reported), () if is_emptied else allowed).reason
 
     def _loss(self, net: int) -> tuple[int, int]:
         """(the rows that the table had, how many fewer it has now)"""

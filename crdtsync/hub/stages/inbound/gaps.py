@@ -63,7 +63,7 @@ class Gaps:
                     gap.kind,
                     reason,
                     at_takeover=at_takeover,
-                    is_reload=gap.is_replaced,
+                    is_replaced=gap.is_replaced,
                     is_log_whole=gap.is_log_whole,
                 )
             elif not (is_backfilled or flow.dry_run):
@@ -129,7 +129,7 @@ class Gaps:
         reason: str,
         *,
         at_takeover: bool = False,
-        is_reload: bool = False,
+        is_replaced: bool = False,
         is_log_whole: bool = False,
     ) -> None:
         with self._lock:
@@ -140,7 +140,7 @@ class Gaps:
                 kind,
                 reason,
                 at_takeover=at_takeover,
-                is_reload=is_reload,
+                is_replaced=is_replaced,
                 is_log_whole=is_log_whole,
             )
 
@@ -178,6 +178,8 @@ class Gaps:
                     continue
                 if reason := brake.weigh(events):
                     self._hold(flow.resource, "lost" if brake.is_guessing else "held", reason)
+                    if brake.has_seen_all_rows_go:
+                        self._hold(flow.resource, "emptied", f"{flow.system} has deleted all rows of {flow.resource}.")
                     events = [event for event in events if not brake.is_deletion(event)]
         return events
 

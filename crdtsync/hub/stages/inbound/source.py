@@ -200,9 +200,9 @@ class Source:
         for event in events:
             event.resource, event.id = flow.resource or event.resource, ""
             event.correlation = verifications.CORRELATION
-            if gap and event.deleted:
-                event.transaction = gap.transaction  # so that one undo takes all of a reload back
-            elif state_time:
+            if gap and gap.loaded_at:  # so that one undo takes all of a reload back
+                event.transaction = gap.transaction or f"load-{gap.id}"
+            if state_time and not event.deleted:
                 event.time = state_time
         self._intake.apply(events, Origin("scan", self._clock.time(), flow.name, baseline=not state_time))
 

@@ -110,6 +110,7 @@ def winner_of(store: State, id: str) -> str:
     return row["winner"] if row is not None and row["status"] == "resolved" else ""
 
 
-def is_for_always(store: State, id: str) -> bool:
-    """Whether the answer is to hold from now on."""
-    return bool(store.rows.get(state.CLOSED_CONFLICTS + id, {}).get("is_always"))
+def answered_for_always(store: State, id: str) -> Row | None:
+    """Return a conflict if its answer is to hold from now on."""
+    row: Row = store.rows.get(state.CLOSED_CONFLICTS + id, {})
+    return row if row.get("is_always") else None

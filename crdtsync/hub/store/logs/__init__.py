@@ -12,6 +12,7 @@
 | `runs`         | when each flow with a `schedule` is due, and how its last run went    |
 | `heartbeats`   | what the hubs that could take a system over have received             |
 | `reloads`      | the request to read the hub file again, and each hub's outcome        |
+| `allowance`    | what an answer with `--always` covers                                 |
 | `stats`        | counters and latencies since this node's hub started                  |
 | `metrics`      | the same for each minute, in the store                                |
 """

@@ -9,9 +9,11 @@ from typing import Literal
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from crdtsync.hub.safety.gate.policy import Cause
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.state import State
 
 CORRELATION = "verification"  # of the edits that a pass has found
@@ -19,6 +21,8 @@ CORRELATION = "verification"  # of the edits that a pass has found
 # See `Gap`.  `held`: the hub has held deletions back.
 GapKind = Literal["lost", "failover", "emptied", "cascaded", "restored", "held"]
 HIDING_EDITS = frozenset(("lost", "failover", "restored"))  # the kinds after which any value may differ
+# Whether a load has undone the table's latest changes.  `exact`: it has set rows back, and has hardly anything new.
+Rollback = Literal["", "partial", "exact"]
 
 
 class OpenGap(Struct):
@@ -33,6 +37,14 @@ class OpenGap(Struct):
     state_time: float = 0  # if the hub was restored: when its state was last current
     transaction: str = ""  # that has emptied and refilled the table, and so has deleted the rows that it lacks
     is_log_whole: bool = False  # none of them has swallowed a write; see `Gap.is_log_whole`
+    loaded_at: float = 0  # when the hub last heard that the table was emptied or replaced, if it was
+    is_replaced: bool = False  # by another table
+    has_logged_rows: bool = False  # the log has shown loaded rows that differ from their records
+
+    @property
+    def may_have_gone_back(self) -> bool:
+        """Whether rows may show an earlier state.  A table that is loaded again may be getting an older dump."""
+        return "restored" in self.kinds or self.loaded_at > 0
 
     @property
     def hides_edits(self) -> bool:
@@ -40,14 +52,18 @@ class OpenGap(Struct):
 
 
 class Question(Struct):
-    """A conflict in which a verification has asked a person."""
+    """A conflict in which a verification has asked a person, or a wait for the rest of a reload."""
 
-    conflict: str  # its id
+    conflict: str  # its id; empty for such a wait
     records: int  # how many it is about
     gap: str  # the id of the gap that was open when they were last counted, if any
     cause: Cause = "repair"
     passes_at: float = 0  # without an answer, if it ever does
     missing: str = ""  # then a digest of the keys of the missing records
+    since: float = 0  # after a load: when it last made progress
+    lacking: int = 0  # the records that were missing then
+    offer: Allowance | None = None  # what an answer with `always` allows
+    rollback: Rollback = ""
 
 
 class Report(Struct):
@@ -69,6 +85,7 @@ class Report(Struct):
     epoch: str | None = None  # see `CanWrite.data_epoch`
     former: str = ""  # with `has_changed`, the fingerprint at that pass
     recovered: float = 0  # when a pass last closed a gap that may have hidden edits
+    reload_pause: float = 0  # the longest time, in s, after which rows that a load had left out have come back
 
 
 def open_gap(store: State, flow: str) -> OpenGap | None:
@@ -83,7 +100,7 @@ def note_gap(
     reason: str,
     *,
     at_takeover: bool = False,
-    is_reload: bool = False,
+    is_replaced: bool = False,
     is_log_whole: bool = False,
     state_time: float = 0,
 ) -> None:
@@ -93,7 +110,10 @@ def note_gap(
         reason = earlier.reason
     kinds = sorted({*earlier.kinds, kind})
     gap = OpenGap(store.clock.unique_id(), kinds, reason[:1000], earlier.since, earlier.at_takeover or at_takeover)
-    gap.is_reload = earlier.is_reload or is_reload or kind == "emptied"
+    is_load = is_replaced or kind == "emptied"
+    gap.is_reload, gap.is_replaced = earlier.is_reload or is_load, earlier.is_replaced or is_replaced
+    gap.loaded_at = store.clock.time() if is_load else earlier.loaded_at
+    gap.has_logged_rows = earlier.has_logged_rows
     gap.is_log_whole = earlier.is_log_whole and (is_log_whole or kind not in HIDING_EDITS)
     gap.state_time = earlier.state_time or state_time
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
@@ -104,6 +124,12 @@ def note_refill(store: State, flow: str, transaction: str) -> None:
     if (gap := open_gap(store, flow)) is not None:
         gap.is_reload, gap.transaction = False, transaction
         store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
+
+
+def note_logged_rows(store: State, flow: str) -> None:
+    """The log shows rows that are loaded into the flow's table.  Hold the pipeline's lock."""
+    if (gap := open_gap(store, flow)) is not None:
+        store.rows.put(state.GAPS + flow, msgspec.to_builtins(replace(gap, has_logged_rows=True)))
 
 
 def load_report(store: State, flow: str, fingerprint: str) -> Report | None:

@@ -1,0 +1,41 @@
+"""Lists and withdraws the answers that a person has given with `always`."""
+
+from __future__ import annotations
+
+from crdtsync.hub.operations.description import describe
+from crdtsync.hub.operations.errors import NotFound
+from crdtsync.hub.operations.partitions import in_partition, partitions_with
+from crdtsync.hub.operations.reading import Row, instant
+from crdtsync.hub.safety.gate import allowances
+from crdtsync.hub.store.state import State
+
+
+def remembered_answers(store: State) -> list[Row]:
+    """Return a row for each flow and kind of event.  One that a partition remembers has that `partition`."""
+    hub = describe(store)
+    rows: list[Row] = [
+        {
+            "flow": flow.name, "kind": each.kind, "effect": each.sentence(flow.system), "by": each.by,
+            "time": instant(each.time or None), "reason": each.reason, "conflict": each.conflict,
+        }
+        for flow in hub.flows
+        if flow.inbound
+        for each in allowances.stored(store, flow.name)
+    ]  # fmt: skip
+    for number in partitions_with(hub, ""):
+        rows += [row | {"partition": number} for row in in_partition(store, number, remembered_answers)]
+    return rows
+
+
+def withdraw(store: State, flow: str, kind: str = "") -> list[Row]:
+    """Forget a flow's answer for one kind of event, or for all.  Returns them.  Raises NotFound if there is none."""
+    rows = remembered_answers(store)
+    if not (found := [row for row in rows if row["flow"] == flow and kind in ("", row["kind"])]):
+        others = ", ".join(dict.fromkeys(f"{row['flow']} {row['kind']}" for row in rows))
+        what = f"no answer of the kind {kind!r}" if kind else "no answer"
+        raise NotFound(f"The hub remembers {what} for the flow {flow!r}.", hint=f"It remembers: {others or 'none'}.")
+    allowances.withdraw(store, flow, [row["kind"] for row in found])
+    store.node.sync()
+    for number in {row["partition"] for row in found if "partition" in row}:
+        in_partition(store, number, withdraw, flow, kind)
+    return found

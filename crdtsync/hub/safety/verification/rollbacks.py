@@ -1,0 +1,179 @@
+"""Finds out whether a table that was emptied or replaced has gone back to an earlier state, as by an older dump.
+
+The log of such a load looks like that of a nightly reload or of a migration.  Only the rows tell them apart: a dump
+undoes every change since the moment at which it was taken.  So the change log is read backwards, one transaction at a
+time, in search of a moment after which the table has undone far more changes than it has kept.
+
+- Only the table's own earlier changes count as kept.  Another system's may have been written to it after the load,
+  unless a part of the same transaction is undone.
+- Missing rows alone prove nothing if most of the others have new values.
+- A row that is absent says nothing about its older changes, since the load may not be complete.
+- If the log has none of the loaded rows, as after a swap, a row says nothing either once an update has shown an
+  earlier value in it.  The update itself may have set that.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
+from typing import Any, Literal, NamedTuple
+
+from crdtsync.hub.operations.comparison import Comparison, Mismatch
+from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.stages.mapping.sameness import same
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.logs.change_log import Change, Entry
+from crdtsync.hub.store.logs.verifications import OpenGap, Rollback
+
+STEPS_MAX = 200_000  # changes of single fields that are looked at, the latest first
+LEAD = 4  # times as many changes are undone as speak against a rollback
+
+Outcome = Literal["set back", "returned", "removed", "kept", "unknown"]
+
+
+class _Step(NamedTuple):
+    """A change of one field, or of a record's existence.  Unless the record differs now, values are hashes."""
+
+    transaction: str | float
+    is_own: bool  # the table's system has made it
+    is_earlier: bool  # than the load, as far as the hub can tell
+    key: str
+    name: str
+    old: Any
+    new: Any
+
+
+class Finding(NamedTuple):
+    rollback: Rollback
+    newcomers: set[str]  # the keys of the latest records that the load has removed, and that new rows have taken since
+
+
+class LoadedTable:
+    """`differing` are its rows that the hub has yet to take, and `missing` the keys of the records that it lacks.
+
+    The `comparison` has found them, and may be incomplete.
+    """
+
+    def __init__(
+        self, comparison: Comparison, gap: OpenGap, differing: Sequence[Mismatch], missing: Iterable[str]
+    ) -> None:
+        self._comparison, self._side, self._gap, self._missing = comparison, comparison.side, gap, set(missing)
+        self._rows: dict[str, dict[str, Any]] = {}  # by key, the stored form of the values that differ
+        self._mostly_differing: set[str] = set()
+        self._silent: set[str] = set()  # the keys of the rows that say nothing
+        for each in differing:
+            if not gap.has_logged_rows and _was_shown_by_update(each, gap):
+                self._silent.add(each.key)
+            elif each.link.known and each.event is not None:
+                self._add(each)
+
+    def _add(self, mismatch: Mismatch) -> None:
+        key, link = mismatch.key, mismatch.link
+        assert mismatch.event is not None
+        try:
+            values = self._side.route.mapper.fields.comparable(key, self._side.values(mismatch.event) or {}, link.known)
+        except (Invalid, ValueError):
+            return
+        if not link.exists:
+            self._rows[key] = {**values, EXISTS: True}
+            return
+        self._rows[key] = {each.field: values[each.field] for each in mismatch.differences if each.field in values}
+        if 2 * len(self._rows[key]) >= len(values):
+            self._mostly_differing.add(key)
+
+    def judge(self, log: Iterable[Entry]) -> Finding:
+        """`log` has the entity's changes, oldest first."""
+        if not (self._rows or self._missing):
+            return Finding("", set())
+        steps = deque((step for entry in log for step in self._steps(entry)), STEPS_MAX)
+        steps.reverse()
+        absent = set(self._comparison.unlisted(list({step.key for step in steps})))
+        differences = sum(1 if EXISTS in row else len(row) for row in self._rows.values())
+        newcomers = self._newcomers(steps, absent)
+        taken = {step.key for step in steps if step.is_own and not step.is_earlier and step.name != EXISTS}
+        is_mostly_new = 2 * len(taken | self._rows.keys()) > self._comparison.read
+        rollback: Rollback = ""
+        for counts in self._moments(steps, absent | newcomers | self._silent):
+            undone = counts["set back"] + counts["returned"] + counts["removed"]
+            unexplained = differences - counts["set back"] - counts["returned"]
+            rewrites = counts["set back"] or (counts["returned"] and counts["removed"])
+            if rewrites and undone > LEAD * (counts["kept"] + unexplained):
+                rollback = "exact"
+                break
+            if undone > LEAD * counts["kept"] and (undone > counts["removed"] or not is_mostly_new):
+                rollback = "partial"
+        return Finding(rollback, newcomers)
+
+    def _steps(self, entry: Entry) -> Iterator[_Step]:
+        change = entry.change
+        is_own, is_earlier = change.system == self._side.flow.system, entry.committed < self._gap.loaded_at
+        start = (change.transaction or change.time, is_own, is_earlier, change.key)
+        if change.kind in ("create", "rename"):
+            yield _Step(*start, EXISTS, False, True)
+        elif change.kind == "delete":
+            yield _Step(*start, EXISTS, True, False)
+        for name, old, new in self._values(change):
+            is_needed = name in self._rows.get(change.key, ())
+            if change.kind == "update" or is_needed:
+                yield _Step(*start, name, *((old, new) if is_needed else (hash(repr(old)), hash(repr(new)))))
+
+    def _values(self, change: Change) -> Iterator[tuple[str, Any, Any]]:
+        """(name, old, new).  A field that a migration has added has no old value."""
+        if change.kind in ("update", "delete") and change.movement is None:
+            yield from ((name, old, (change.new or {}).get(name)) for name, old in (change.old or {}).items())
+
+    def _moments(self, steps: Iterable[_Step], unseen: set[str]) -> Iterator[Counter[Outcome]]:
+        """For the moment before each transaction, the latest first: what has become of the changes since then.
+
+        `unseen` are the keys of the records whose loaded rows are not known.
+        """
+        latest: dict[tuple[str, str], Any] = {}
+        outcomes: dict[tuple[str, str], Outcome] = {}
+        counts, former = Counter[Outcome](), Counter[str]()  # the latter: by key, a returned row's values that it had
+        for _, transaction in groupby(steps, lambda step: step.transaction):
+            found: list[tuple[_Step, Outcome]] = []
+            for step in transaction:
+                place, row = (step.key, step.name), self._rows.get(step.key, {})
+                if EXISTS in row and step.name != EXISTS:
+                    former[step.key] += step.name in row and same(row[step.name], step.old)
+                    continue
+                is_unchanged = latest.setdefault(place, step.new) == step.old
+                found.append((step, "unknown" if is_unchanged else self._outcome(step, unseen, former[step.key])))
+            is_partly_undone = any(outcome not in ("kept", "unknown") for _, outcome in found)
+            for step, outcome in found:
+                place, is_certain = (step.key, step.name), is_partly_undone or (step.is_own and step.is_earlier)
+                outcome = outcome if is_certain else "unknown"
+                counts[outcomes.get(place, "unknown")] -= 1
+                counts[outcome] += 1
+                outcomes[place] = outcome
+            yield counts
+
+    def _outcome(self, step: _Step, unseen: set[str], former_values: int) -> Outcome:
+        row = self._rows.get(step.key, {})
+        if step.name == EXISTS and step.old:  # it was deleted
+            return "returned" if EXISTS in row and 2 * former_values >= len(row) else "unknown"
+        if step.name == EXISTS and step.key in self._missing:
+            return "removed"
+        if step.name in row:
+            return "set back" if same(row[step.name], step.old) else "unknown"
+        return "unknown" if step.key in unseen else "kept"
+
+    def _newcomers(self, steps: Sequence[_Step], absent: set[str]) -> set[str]:
+        """A dump sets the table's counter back, so the next rows get the keys of the first records that it lacks."""
+        found, with_old_values = set[str](), set[str]()
+        for step in steps:
+            row = self._rows.get(step.key, {})
+            if step.name != EXISTS:
+                with_old_values.update([step.key] if step.name in row and same(row[step.name], step.old) else ())
+            elif step.key in self._mostly_differing and step.key not in with_old_values:
+                found.add(step.key)
+            elif step.new and step.is_earlier and step.key not in absent:
+                return found
+        return set()  # every row differs, so the load has brought them
+
+
+def _was_shown_by_update(mismatch: Mismatch, gap: OpenGap) -> bool:
+    """Whether `stages/edits/restores.py` has left a differing field out of an update."""
+    link = mismatch.link
+    return link.synced >= gap.loaded_at and any(each.field in link.versions for each in mismatch.differences)

@@ -1,0 +1,277 @@
+"""Nightly work asks at most once, and an older dump changes nothing elsewhere before a person has answered."""
+
+from functools import partial
+
+import pytest
+
+from crdtsync.hub.operations import remembered, views
+from crdtsync.hub.operations.errors import NotFound
+from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.safety.gate import allowances
+from crdtsync.hub.safety.verification import loads, verifier
+from tests.hub.clock import clock
+from tests.hub.gate.loads import ITEMS, Shop, rows
+from tests.hub.gate.site import effects
+from tests.hub.helpers import until
+from tests.hub.whole_databases.databases import has
+
+long = pytest.mark.long
+
+
+@pytest.fixture
+def shop(database, hub, tmp_path, monkeypatch):
+    """`shop(kind)` has an office of that kind, and a branch in SQLite."""
+    made = []
+
+    def make(kind="sqlite"):
+        monkeypatch.setattr(verifier, "QUIET_SECONDS", 1)
+        monkeypatch.setattr(loads, "PAUSE_SECONDS", 3)
+        made.append(Shop(hub, tmp_path, database(kind, "office"), database("sqlite", "branch")))
+        return made[-1]
+
+    yield make
+    for each in made:
+        each.stop()
+
+
+def is_untouched_until_asked(shop, job):
+    before = shop.branch.run(ITEMS)
+    shop.night(job)
+    question = shop.question()
+    assert shop.branch.run(ITEMS) == before
+    return question
+
+
+# -- nightly work
+
+
+@pytest.mark.parametrize(("kind", "two_way"), [("sqlite", False), pytest.param("postgres", True, marks=long)])
+def test_an_answer_about_emptying_a_table_lasts_until_it_is_withdrawn(shop, kind, two_way):
+    shop = shop(kind).begin(120, two_way=two_way)
+    assert "is emptied, its records are deleted" in is_untouched_until_asked(shop, shop.empty)["always"]
+    shop.answer(always=True)
+    shop.await_equal()
+    shop.start()
+    shop.night(lambda: shop.insert(rows(range(201, 321))))
+    shop.night(shop.empty)
+    shop.await_equal()
+    assert len(shop.questions()) == 1
+    (answer,) = remembered.remembered_answers(shop.store)
+    assert (answer["kind"], answer["by"], answer["reason"]) == ("truncate", "dana", "The nightly job")
+    with pytest.raises(NotFound):
+        remembered.withdraw(shop.store, answer["flow"], "swap")
+    remembered.withdraw(shop.store, answer["flow"])
+    shop.night(lambda: shop.insert(rows(range(401, 521))))
+    is_untouched_until_asked(shop, shop.empty)
+
+
+@pytest.mark.parametrize(
+    ("kind", "job", "two_way"),
+    [
+        ("sqlite", "reload", False),
+        pytest.param("postgres", "reload", True, marks=long),
+        pytest.param("mariadb", "swap", True, marks=long),
+    ],
+)
+def test_a_nightly_load_asks_once_and_again_if_it_stays_empty(shop, kind, job, two_way):
+    shop = shop(kind).begin(120, two_way=two_way)
+    load = getattr(shop, job)
+    for night in 1, 2, 3:
+        shop.night(partial(load, rows((id for id in range(1, 121) if id % 24 != night), 10 + night)))
+        if night == 1:
+            shop.answer(always=True)
+        shop.await_equal()
+    assert len(shop.questions()) == 1
+    assert "empt" in is_untouched_until_asked(shop, lambda: load([]))["always"]
+
+
+@long
+@pytest.mark.parametrize(
+    "slip",
+    [
+        lambda shop: shop.reload(rows(range(1, 71))),
+        lambda shop: shop.swap(rows(range(1, 111))),
+        lambda shop: shop.office.run("DELETE FROM item WHERE id > 5"),
+        lambda shop: shop.reload(rows(range(1, 116))),
+    ],
+    ids=["half a load", "another table in its place", "a purge", "yesterday's values"],
+)
+def test_an_answer_about_reloads_covers_no_other_slip(shop, slip):
+    shop = shop().begin(120)
+    shop.night(lambda: shop.reload(rows(range(1, 116))))
+    shop.answer(always=True)
+    shop.await_equal()
+    shop.night(lambda: shop.reload(rows(range(1, 116), 11)))
+    shop.await_equal()
+    is_untouched_until_asked(shop, lambda: slip(shop))
+
+
+@long
+def test_an_answer_covers_no_other_table(shop):
+    shop = shop().begin(120)
+    shop.night(lambda: shop.insert([(id, "Hello") for id in range(1, 121)], "note"))
+    shop.night(shop.empty)
+    shop.answer(always=True)
+    shop.await_equal()
+    shop.empty("note")
+    shop.question("note")
+    assert shop.branch.run("SELECT count(*) FROM note") == [(122,)]
+
+
+@long
+@pytest.mark.parametrize("is_from_earlier_release", [False, True])
+def test_an_answer_about_purges_covers_all_rows_only_if_it_did_so_when_it_was_given(shop, is_from_earlier_release):
+    shop = shop().begin(400)
+    shop.office.run("DELETE FROM item WHERE id > 150")
+    shop.answer(always=True)
+    shop.await_equal()
+    if is_from_earlier_release:
+        ((name, stored),) = shop.store.rows.items(allowances.ALLOWED)
+        shop.store.rows.put(allowances.ALLOWED + name, {"event": stored["event"]["digest"]})
+        assert [row["kind"] for row in remembered.remembered_answers(shop.store)] == ["event"]
+        shop.night(shop.empty)
+        shop.await_equal()
+    else:
+        is_untouched_until_asked(shop, shop.empty)
+
+
+@long
+def test_a_slow_reload_asks_only_in_the_first_night(shop):
+    shop = shop().begin(120)
+    shop.branch.run(
+        "CREATE TABLE review (id int PRIMARY KEY, item int REFERENCES item ON DELETE CASCADE)",
+        "INSERT INTO review SELECT id, id FROM item",
+    )
+    asked = []
+    for night in 1, 2:
+        shop.empty()
+        for first in range(1, 121, 30):
+            clock.sleep(8)
+            shop.insert(rows(range(first, first + 30), 10 + night))
+        shop.await_equal()
+        asked.append(shop.questions())
+    assert asked[0] == asked[1] != []
+    assert shop.branch.run("SELECT count(*) FROM review") == [(120,)]
+
+
+@long
+def test_a_table_that_is_reset_every_night_asks_once(shop):
+    shop = shop().begin(120)
+    for night in 1, 2:
+        shop.night(lambda: shop.office.run("UPDATE item SET price = 5 WHERE id < 9", "DELETE FROM item WHERE id = 9"))
+        shop.night(lambda: shop.reload(rows(range(1, 121))))
+        if night == 1:
+            assert "earlier state" in shop.question()["always"]
+            shop.answer(always=True)
+        shop.await_equal()
+    assert len(shop.questions()) == 1
+
+
+# -- migrations
+
+
+@pytest.mark.parametrize("kind", ["sqlite", pytest.param("mariadb", marks=long)])
+def test_a_copy_that_takes_a_tables_place_asks_nothing(shop, kind):
+    shop = shop(kind).begin(20, two_way=True)
+    shop.night(lambda: shop.office.run("DELETE FROM item WHERE id = 3", "UPDATE item SET price = 5 WHERE id = 1"))
+    shop.night(lambda: shop.swap([(id, name.upper(), price) for id, name, price in shop.office.run(ITEMS)]))
+    shop.await_equal()
+    shop.night(lambda: shop.office.run("UPDATE item SET price = 6 WHERE id = 1"))
+    shop.swap(shop.office.run(ITEMS))
+    if kind == "mariadb":  # its log shows that the application has set the value back, and not the swap
+        shop.office.run("UPDATE item SET price = 5 WHERE id = 1")
+    shop.night(lambda: shop.office.run("UPDATE item SET name = 'Desk' WHERE id = 2"))
+    shop.await_equal()
+    assert not shop.questions()
+
+
+# -- older dumps
+
+
+def dump_and_work(shop, how, programs=None):
+    load = shop.dump(how, programs)
+    shop.office.run(
+        "UPDATE item SET name = 'Desk', price = 99 WHERE id = 1",
+        "DELETE FROM item WHERE id = 2",
+        "INSERT INTO item (id, name, price) VALUES (21, 'Mat', 3)",
+    )
+    shop.await_equal()
+    return load
+
+
+@pytest.mark.parametrize(
+    ("kind", "how", "two_way", "side"),
+    [
+        ("sqlite", "table", True, "hub"),
+        *(
+            pytest.param(*case, marks=long)
+            for case in [
+                ("sqlite", "database", True, ""),
+                ("sqlite", "file", True, "hub"),
+                ("mariadb", "table", False, ""),
+                ("postgres", "table", True, "hub"),
+                ("postgres", "data", True, ""),
+                ("mariadb", "slow", True, "hub"),
+                ("postgres", "database", True, "hub"),
+            ]
+        ),
+    ],
+)
+def test_an_older_dump_waits_for_a_person(shop, request, kind, how, two_way, side):
+    shop = shop(kind).begin(20, two_way=two_way, serial=True)
+    load = dump_and_work(shop, how, request.getfixturevalue("postgres_server").bin if kind == "postgres" else None)
+    later = shop.branch.run(ITEMS)
+    load()
+    older = shop.office.run(ITEMS)
+    until(lambda: effects(shop.question()) == [("item", "change", 2), ("item", "delete", 1)], 90)
+    assert (shop.question()["kind"], shop.branch.run(ITEMS)) == ("restore", later)
+    shop.answer(side)
+    shop.await_equal()
+    assert sorted(row[1:] for row in shop.branch.run(ITEMS)) == sorted(row[1:] for row in (later if side else older))
+
+
+@long
+@pytest.mark.parametrize("two_way", [False, True])
+def test_a_dump_that_is_replayed_over_the_tables_brings_no_deleted_row_back_elsewhere(shop, two_way):
+    shop = shop().begin(20, two_way=two_way, serial=True)
+    assert is_untouched_until_asked(shop, dump_and_work(shop, "over"))["kind"] == "restore"
+    shop.answer("hub" if two_way else "")
+    shop.await_equal()
+    assert len(shop.branch.run(ITEMS)) == (20 if two_way else 21)
+
+
+@long
+def test_an_older_dump_that_only_lacks_a_few_rows_waits_without_end(shop):
+    shop = shop().begin(20)
+    load = shop.dump("table")
+    shop.night(lambda: shop.insert(rows([21])))
+    question = is_untouched_until_asked(shop, load)
+    assert (question["kind"], "Unanswered" in question["why"]) == ("deletions", False)
+
+
+@long
+def test_new_writes_flow_beside_an_older_dump_and_outlast_the_answer(shop):
+    shop = shop("mariadb").begin(20, two_way=True)
+    shop.night(lambda: shop.insert(rows([30])))
+    dump_and_work(shop, "table")()
+    shop.office.run("INSERT INTO item VALUES (21, 'Newcomer', 7)")
+    shop.question()
+    shop.office.run("UPDATE item SET price = 50 WHERE id = 1")
+    has(shop.branch, "SELECT name, price FROM item WHERE id IN (1, 2, 21) ORDER BY id", [("Desk", 50), ("Mat", 3)])
+    shop.start()
+    Reconciler(shop.store, shop.running.config).with_store(shop.question()["sides"][0]["system"], fix=True)
+    shop.answer("hub")
+    has(shop.office, "SELECT name, price FROM item WHERE id IN (1, 2, 21) ORDER BY id", [("Desk", 50), ("Mat", 3)])
+    until(lambda: ["Newcomer" in str(letter) for letter in views.dead_letters(shop.store)] == [True])
+
+
+@long
+def test_an_older_dump_is_found_if_the_hub_was_stopped_since_it_was_taken(shop):
+    shop = shop().begin(20)
+    shop.stop()
+    load = shop.dump("table")
+    shop.office.run("UPDATE item SET price = 99 WHERE id = 1")
+    load()
+    shop.start()
+    assert shop.question()["kind"] == "restore"
+    has(shop.branch, "SELECT price FROM item WHERE id = 1", [(99,)])
