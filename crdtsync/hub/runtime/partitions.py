@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync import errors
 from crdtsync.hub.kit.shares import partition_of
-from crdtsync.hub.operations import actions, status, verify, views, why
+from crdtsync.hub.operations import actions, remembered, status, verify, views, why
 from crdtsync.hub.operations.partitions import answer, call_name, in_partition
 from crdtsync.hub.runtime.reconfiguration import has_values
 from crdtsync.hub.runtime.tasks.steps import Steps
@@ -40,6 +40,8 @@ OPERATIONS: dict[str, Callable[..., object]] = {
         status.status,
         verify.verify_own,
         why.why,
+        remembered.remembered_answers,
+        remembered.withdraw,
         actions.pause,
         actions.resume,
         actions.backfill,
