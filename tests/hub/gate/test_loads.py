@@ -212,7 +212,7 @@ def dump_and_work(shop, how, programs=None):
                 ("postgres", "table", True, "hub"),
                 ("postgres", "data", True, ""),
                 ("mariadb", "slow", True, "hub"),
-                ("postgres", "database", True, "hub"),
+                ("postgres", "slow", True, "hub"),
             ]
         ),
     ],

@@ -29,6 +29,7 @@ from crdtsync.hub.store.records.generated_keys import note_generated_keys
 log = logging.getLogger("crdtsync.hub")
 
 POLL_SPACING = 0.5  # s at least between polls on demand
+KEYS_SECONDS = 15.0  # between two looks at the tables, while the status warns of a missing unique index
 
 Method = Literal["stream", "poll"]
 
@@ -55,6 +56,7 @@ class PageReader:
         self._unsynced: set[Method] = set()  # those whose last page may not be on disk
         self._is_unreplicated = False  # the stream has brought events since a standby last confirmed
         self.read_until = 0.0  # every change that the system made before this time has come through the stream
+        self._keys_checked_at = 0.0
         self.restarts = Restarts(pipeline.clock)
         self.reports_backlog = collect is not None  # so an empty page without one does not mean that it has caught up
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
@@ -106,6 +108,7 @@ class PageReader:
                 if method == "stream":
                     self._note_progress(worker, page, until)
                     self.restarts.note_streamed(restarts)
+                    self._recheck_keys(worker)
                 # A poll without a new position starts again after a failure, and may fail at the same later page.
                 if method == "stream" or page.position is not None or not worker.failures:
                     worker.succeeded()
@@ -142,6 +145,13 @@ class PageReader:
         if method == "stream" and worker.connector.can("transaction"):
             lock, boundaries = self._pipeline.lock, self._pipeline.boundaries
             self._transactions = WholeTransactions(lock, boundaries, self._system, self._intake)
+        self._check_keys(worker)
+        if (position := self._store.rows.get(self._position_key(method))) is None and method == "stream":
+            self._intake.gaps.note_missing_position()
+        return position
+
+    def _check_keys(self, worker: Worker) -> None:
+        self._keys_checked_at = self._pipeline.clock.monotonic()
         ambiguous, routes = note_generated_keys(self._store, worker.connector), self._pipeline.routes.values()
         moved = {route.flow.entity for route in routes if route.moves_rows and route.flow.system != self._system}
         worker.details["warnings"] = [
@@ -150,9 +160,11 @@ class PageReader:
             for flow in ambiguous
             if flow.entity in moved
         ]
-        if (position := self._store.rows.get(self._position_key(method))) is None and method == "stream":
-            self._intake.gaps.note_missing_position()
-        return position
+
+    def _recheck_keys(self, worker: Worker) -> None:
+        """A dump creates a table's indexes after its rows, and no event says so."""
+        if worker.details.get("warnings") and self._pipeline.clock.monotonic() > self._keys_checked_at + KEYS_SECONDS:
+            self._check_keys(worker)
 
     def _position_key(self, method: Method) -> str:
         return f"{state.POSITIONS}{self._system}/{method}"
