@@ -280,11 +280,12 @@ PHASES_INTRO = """\
 Each direction of a flow has a `phase`, and a `waiting_for` while something holds it up. Both are in the JSON of
 [`hub status`](operations.md#status) and in the [metrics](../metrics.md).
 The command's text and the console show the wait.
+The waits of derived entities are under `derived`, and show in their flows too.
 
 ## Phases
 
 A flow is in the first phase that applies.
-While it is paused or the hub is stopped, only its stored progress counts, so it may not show as `preparing`.
+While it is paused or the hub is stopped, it keeps the phase that it has reached.
 """
 
 WAITS_INTRO = """\

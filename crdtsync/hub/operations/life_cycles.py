@@ -1,14 +1,19 @@
-"""Adds to the flows in the status what each waits for, and its phase; see `runtime/lifecycle`."""
+"""Adds to the status what each flow and derived entity waits for, and each flow's phase; see `runtime/lifecycle`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Set
 
+from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.operations.description import Description, FlowInfo
+from crdtsync.hub.operations.health import verified_flow
 from crdtsync.hub.operations.reading import Row, instant
-from crdtsync.hub.runtime.lifecycle.copies import COPIED
+from crdtsync.hub.runtime.lifecycle.copies import COPIED, is_read
 from crdtsync.hub.runtime.lifecycle.phases import Facts, phase_of
 from crdtsync.hub.runtime.lifecycle.waits import Waiting
+from crdtsync.hub.runtime.roles import MERGE
+from crdtsync.hub.safety.gate.addresses import holds_records
+from crdtsync.hub.safety.gate.claims import Claims
 from crdtsync.hub.safety.identity.restores import OUTDATED
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import State
@@ -32,7 +37,7 @@ class LifeCycles:
     """Serves one reading of the status."""
 
     def __init__(self, store: State, hub: Description, tasks: dict[str, dict[str, Row]], asked: Set[str]) -> None:
-        """`tasks` has for each system the tasks of the node that runs it.  `asked` are the flows with a question."""
+        """`tasks` has for each role the tasks of the node that holds it.  `asked` are the flows with a question."""
         self._store, self._hub, self._tasks, self._asked = store, hub, tasks, asked
         self._now = store.clock.time()
         self._copied_at = max((task["succeeded"] for task in self._copying_tasks()), default=0.0)
@@ -40,10 +45,24 @@ class LifeCycles:
     def add_to(self, row: Row, flow: FlowInfo) -> None:
         """Give a flow's row its `waiting_for` and `phase`, and degrade it if it has waited for too long."""
         waiting = None if row["state"] == "paused" else self._wait_of(flow, row["direction"])
-        row["waiting_for"] = None if waiting is None else describe_wait(waiting, self._now, self._copied_at)
+        row["waiting_for"] = self._described(waiting)
         row["phase"] = phase_of(self._facts(row, flow), waiting.reason.condition.phase if waiting else None).value
         if waiting is not None and row["waiting_for"]["overdue"]:
             row["degraded"].append(f"It has waited since {row['waiting_for']['since']}. {waiting.reason.sentence}")
+
+    def derived(self) -> list[Row]:
+        """Return a row for each derived entity, with what its computation waits for."""
+        return [
+            {"name": verified_as(entity), "entity": name, "waiting_for": self._described(self._wait_of_query(name))}
+            for name, entity in self._hub.entities.items()
+            if entity.sql
+        ]
+
+    def _described(self, waiting: Waiting | None) -> Row | None:
+        return None if waiting is None else describe_wait(waiting, self._now, self._copied_at)
+
+    def _wait_of_query(self, entity: str) -> Waiting | None:
+        return Waiting.of_task(self._tasks[MERGE].get(f"derived/{entity}", {}))
 
     def _copying_tasks(self) -> Iterator[Row]:
         """Those that scan, and those of the flows that are before the end of their first copy."""
@@ -61,22 +80,39 @@ class LifeCycles:
         return copied_as != flow.fingerprint
 
     def _wait_of(self, flow: FlowInfo, direction: str) -> Waiting | None:
-        """The oldest among the flow's tasks."""
+        """The oldest among the flow's tasks.  A flow that delivers a derived entity also waits with that."""
         tasks = self._tasks[flow.system]
         names = [queues.outbox(flow.name)] if direction == "out" else [f"{kind}/{flow.system}" for kind in READERS]
         waits = (Waiting.of_task(tasks[name]) for name in names if name in tasks)
-        return min(filter(None, waits), key=lambda each: each.since, default=None)
+        return min(filter(None, waits), key=lambda each: each.since, default=None) or self._wait_of_query(flow.entity)
+
+    def _is_scanned(self, flow: FlowInfo) -> bool:
+        has_task = f"scan/{flow.system}" in self._tasks[flow.system]  # release 0.4 does not publish `can_scan`
+        return bool(flow.backfill and self._hub.systems[flow.system].get("can_scan", has_task))
+
+    def _is_new(self, row: Row, flow: FlowInfo) -> bool:
+        """Whether no hub has run the outbound flow yet."""
+        return row["lag"] is None and self._store.rows.get(COPIED + flow.name) is None
+
+    def _has_begun_to_write(self, row: Row, flow: FlowInfo) -> bool:
+        """Of a flow before the end of its first copy.  If no task says so, what comes before that copy does."""
+        if row["state"] not in ("stopped", "paused"):
+            return bool(row["state"] != "waiting")
+        if flow.two_way:
+            reader = verified_flow(self._hub, flow)
+            return not self._is_scanned(reader) or is_read(self._store, reader.name, reader.fingerprint)
+        survey = Claims(self._store, flow).survey()
+        return not holds_records(flow) or (survey is not None and survey.is_done)
 
     def _facts(self, row: Row, flow: FlowInfo) -> Facts:
         verification = row["verification"]["state"] if row["verification"] else ""
         is_copying = row["backfill"] is not None and row["backfill"]["state"] == "running"
         if row["direction"] == "in":
-            is_scanned = flow.backfill and f"scan/{flow.system}" in self._tasks[flow.system]
-            has_begun = row["backfill"] is not None or not is_scanned
+            has_begun = row["backfill"] is not None or not self._is_scanned(flow)
             has_backlog = row["lag"] or (row["source_backlog"] or {}).get("size")
         else:
             lacks_copy = self._lacks_first_copy(flow)
-            has_begun = not (lacks_copy and row["state"] == "waiting")
+            has_begun = self._has_begun_to_write(row, flow) if lacks_copy else not self._is_new(row, flow)
             has_backlog, is_copying = row["lag"], is_copying or lacks_copy
         return Facts(
             has_question=flow.name in self._asked or verification == "decision",

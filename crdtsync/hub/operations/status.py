@@ -110,7 +110,7 @@ def _with_listed_rows(store: State) -> State:
 
 
 def status(store: State) -> Row:
-    """Nodes, systems, flows (one row for each direction), first copies, conflicts and dead letters.
+    """Nodes, systems, flows (one row for each direction), derived entities, first copies, conflicts and dead letters.
 
     `problems` are why data does not move, and make `healthy` false.  `warnings` stop nothing else, but some need a
     person.  `state` is `failing` with a problem, `degraded` with a warning, and otherwise `healthy`.  A hub that has
@@ -134,7 +134,7 @@ def status(store: State) -> Row:
         undated += row.get("reason") == UNDATED
         if row["kind"] in health.QUESTIONS:
             asked[row["flow"]].append(row)
-        doubts += [f"{row['reason']} See: crdtsync hub conflicts show {row['id']}"] if row["kind"] == "identity" else []
+        doubts += [row] if row["kind"] == "identity" else []
     lags = outbound_lags(store, hub.flows)
     systems, flows = [], []
     for name, system in hub.systems.items():
@@ -149,20 +149,23 @@ def status(store: State) -> Row:
             if flow.outbound:
                 row = _outbound(store, flow, beat, lags.get(flow.name))
                 flows.append(row | {"dead_letters": letters[flow.name, "delivery"]})
-    _add_health(store, hub, beats, flows, asked, losses)
+    life_cycles = _life_cycles(store, hub, beats, asked, doubts)
+    _add_health(store, hub, beats, flows, asked, losses, life_cycles)
     reported = health.add_reports(flows, reports, letters)
     found = {
         "bucket": store.name,
         "nodes": [_node(name, beat) for name, beat in beats.items()],
         "systems": systems,
         "flows": flows,
+        "derived": life_cycles.derived(),
         "first_copy": _first_copy(store, hub, beats),
         "open_conflicts": len(conflicts),
         "overdue_conflicts": sum(deadline < now for _, deadline in conflicts),
         "conflicts_by_entity": dict.fromkeys(hub.entities, 0) | Counter(entity for entity, _ in conflicts),
         "dead_letters": letters.total(),
     }
-    problems = doubts + _too_old(store, beats) + _problems(hub, beats, flows)
+    problems = [f"{row['reason']} See: crdtsync hub conflicts show {row['id']}" for row in doubts]
+    problems += _too_old(store, beats) + _problems(hub, beats, flows)
     warnings = _warnings(found, beats, reported) + _outdated(store, hub) + hub.risks
     if disputed:
         warnings.append(
@@ -224,6 +227,15 @@ def _add_shared_streams(found: Row, hub: Description, beats: dict[str, Row], now
             found["problems"].append(f"{row['name']} (in): {stream['error']}")
 
 
+def _life_cycles(
+    store: State, hub: Description, beats: dict[str, Row], asked: dict[str, list[Row]], doubts: list[Row]
+) -> LifeCycles:
+    """`doubts` are the open conflicts about who a system is, which concern all its flows."""
+    tasks = {role: beats.get(runner_of(beats, role), {}).get("workers", {}) for role in (*hub.systems, MERGE)}
+    in_doubt = {row["sides"][0]["system"] for row in doubts}
+    return LifeCycles(store, hub, tasks, {*asked, *(flow.name for flow in hub.flows if flow.system in in_doubt)})
+
+
 def _add_health(
     store: State,
     hub: Description,
@@ -231,6 +243,7 @@ def _add_health(
     flows: list[Row],
     asked: dict[str, list[Row]],
     losses: list[Row],
+    life_cycles: LifeCycles,
 ) -> None:
     """Give each flow's row its `verification`, `schedule`, `phase` and `waiting_for`, and why it is `degraded`.
 
@@ -240,8 +253,6 @@ def _add_health(
     workers = {name for beat in beats.values() for name in beat["workers"]}
     polled = {name: each.get("poll_interval", 0) for name, each in hub.systems.items() if f"poll/{name}" in workers}
     polled |= {flow.system: math.inf for flow in hub.flows if flow.inbound and flow.schedule}
-    tasks = {name: beats.get(runner_of(beats, name), {}).get("workers", {}) for name in hub.systems}
-    life_cycles = LifeCycles(store, hub, tasks, asked.keys())
     for row in flows:
         flow = specs[row["name"]]
         sources = [each.system for each in hub.flows_about(flow.entity) if each.inbound]
@@ -379,6 +390,9 @@ def _warnings(found: Row, beats: dict[str, Row], reports: int) -> list[str]:
     for beat in (beat for beat in beats.values() if beat["state"] == "running"):
         warnings += [text for worker in beat["workers"].values() for text in worker.get("warnings", ())]
     warnings += _refused_files(beats) + differing_files(beats)
+    for row in found["derived"]:
+        if (wait := row["waiting_for"]) is not None and wait["overdue"]:
+            warnings.append(f"{row['entity']} has waited since {wait['since']}. {wait['reason']}")
     if paused := dict.fromkeys(row["name"] for row in found["flows"] if row["state"] == "paused"):
         warnings.append(f"Paused: {', '.join(paused)}.")
     if found["overdue_conflicts"]:

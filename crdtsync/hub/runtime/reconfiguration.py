@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
@@ -116,7 +117,12 @@ def publish(pipeline: Pipeline) -> None:
     for flow in flows:
         flow["movements"] = flow["movements"] and {"field": flow["movements"]["field"]}  # 0.2.0 refuses later keys
     systems = {
-        name: {"type": system.type, "nodes": system.nodes, "poll_interval": float(system.poll_interval)}
+        name: {
+            "type": system.type,
+            "nodes": system.nodes,
+            "poll_interval": float(system.poll_interval),
+            "can_scan": connector_can(config, name, "scan"),
+        }
         for name, system in config.systems.items()
     }
     if rows.get(state.FORMAT_KEY) is None:

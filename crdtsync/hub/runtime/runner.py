@@ -16,6 +16,9 @@ from crdtsync.hub.config import added, load
 from crdtsync.hub.runtime import reconfiguration, upgrade
 from crdtsync.hub.runtime.coordination import coordination_for
 from crdtsync.hub.runtime.identities import expect_witnesses, follow_systems
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
+from crdtsync.hub.runtime.lifecycle.waits import WaitTracker
 from crdtsync.hub.runtime.partitions import PartitionHost
 from crdtsync.hub.runtime.receivers import Receivers
 from crdtsync.hub.runtime.reloading import checks
@@ -121,6 +124,7 @@ class Hub:
         self._awaited: list[str] = []  # the nodes that keep the state at an earlier format
         self._is_draining = False  # its tasks are ending for a reload, and its roles stay this node's
         self._is_retired = False  # `hub remove` has ended its work for good
+        self._drain = WaitTracker(self.pipeline.clock)  # of the tasks in `_released`
         self._receivers = Receivers(self.pipeline, self.context.backpressure)
         self._receivers.configure(file)
         self._upkeep = Upkeep(self.pipeline)
@@ -352,6 +356,13 @@ class Hub:
             self._released = {
                 role: workers for role, workers in self._released.items() if not all(each.join(0) for each in workers)
             }
+        self._drain.note(self._reason_to_drain() if self._released else None)
+
+    def _reason_to_drain(self) -> Reason:
+        condition = conditions.RELOAD if self._is_draining else conditions.HANDOVER
+        if ending := self._ending():
+            return (conditions.REMOVAL if self._is_retired else condition).about(f"the task {ending[0].name}")
+        return condition.about("the last task" if self.partitions is None else "the last partition")
 
     def _agree_on_format(self, *, merging: bool) -> int:
         """The format of the state.  The node that merges raises it once every hub can read the latest."""
@@ -389,6 +400,10 @@ class Hub:
     def workers(self) -> dict[str, dict[str, Any]]:
         """The state of each task on this node, by names such as `stream/erp` and `out/cache.product`."""
         of_roles = {worker.name: worker.status() for workers in list(self._held.values()) for worker in workers}
+        if (drain := self._drain.current) is not None:
+            draining = {"state": "waiting", "waiting_for": drain.as_row()}
+            released = (worker for workers in list(self._released.values()) for worker in workers)
+            of_roles |= {worker.name: worker.status() | draining for worker in released}
         return of_roles | self._coordination.workers() | self._reloader.workers()
 
 

@@ -62,6 +62,9 @@ def _waits(found: dict[str, Any]) -> Iterator[tuple[tuple[str, ...], float]]:
     for row in found["flows"]:
         if (wait := row["waiting_for"]) is not None:
             yield (row["name"], row["direction"], wait["condition"]), wait["age"]
+    for row in found["derived"]:
+        if (wait := row["waiting_for"]) is not None:
+            yield (row["name"], "in", wait["condition"]), wait["age"]
 
 
 def _source_delay(row: dict[str, Any]) -> float | None:

@@ -129,7 +129,7 @@ def test_a_new_query_waits_for_its_new_sources(hub, systems, names):
         "brands": (["id"], "select _key as id, name from brand"),
     }
     running = hub(hub_file(derived, (*TABLES, "brand")))
-    until(lambda: "names waits for" in said(running))
+    until(lambda: status(running.pipeline.state)["derived"][0]["waiting_for"])
     systems["erp"].down = False
     until(lambda: systems["out"].get("A", "name", "names") == "Acme")
     assert not any(write.deleted for write in systems["out"].writes)

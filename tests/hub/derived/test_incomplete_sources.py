@@ -6,7 +6,9 @@ from contextlib import nullcontext
 import pytest
 
 from crdtsync.hub.connector import Page
+from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime import merging
+from crdtsync.hub.runtime.lifecycle import conditions
 from tests.hub.derived.queries import entity
 from tests.hub.derived.test_hub import said
 from tests.hub.fakes import Log
@@ -56,10 +58,18 @@ def derived_changes(running):
     return [(change.kind, change.key) for change in running.pipeline.change_log.changes("reorder")]
 
 
-def test_the_first_start_waits_for_the_backfills(hub, erp):
+def awaited(running):
+    wait = status(running.pipeline.state)["derived"][0]["waiting_for"]
+    return wait and (wait["condition"], wait["subject"])
+
+
+def test_the_first_start_waits_for_the_backfills(hub, erp, monkeypatch):
     running = hub(hub_file())
     until(lambda: "product:low" in running.node and "product:plenty" in running.node)
-    until(lambda: "reorder waits for the backfill of stock" in said(running) or derived_changes(running))
+    until(lambda: awaited(running) == ("backfill", "erp.stock.stock") or derived_changes(running))
+    assert not said(running)
+    monkeypatch.setitem(conditions.CONDITIONS, "backfill", conditions.BACKFILL._replace(limit=0))
+    until(lambda: "reorder has waited since" in said(running))
     erp.may_scan.set()
     until(lambda: "reorder:low" in running.node)
     assert derived_changes(running) == [("create", "low")]
@@ -73,6 +83,7 @@ def test_a_transaction_is_waited_for(hub, erp, monkeypatch):
     erp.in_transaction = True
     erp.delete("plenty", "stock")
     until(lambda: "the end of a transaction" in said(running) or "reorder:plenty" in running.node)
+    until(lambda: awaited(running) == ("transaction", "reorder"))
     erp.put("moved", "stock", sku="plenty", quantity=9)
     erp.put("low", "stock", quantity=7)
     until(lambda: "stock:moved" in running.node)

@@ -4,10 +4,12 @@ import pytest
 
 from crdtsync.devtools.hub_sim.scenario import Violation
 from crdtsync.devtools.hub_sim.waits import check_waits
+from crdtsync.errors import WaitTimeout
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.waits import Waiting, WaitTracker
+from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
 from tests.hub.losses.site import execute, flow, rows
 
@@ -64,6 +66,43 @@ def test_the_heartbeat_of_an_earlier_release_has_no_reason(site, stuck):
     site.store.rows.put(state.HEARTBEATS + "a", beat)
     row = row_of(site, "branch", "out")
     assert (row["state"], row["waiting_for"]) == ("waiting", None)
+
+
+def test_a_stopped_hub_shows_how_far_its_flows_have_come(site, stuck):
+    store = site.store
+    before = {(row["system"], row["direction"]): row["phase"] for row in status(store)["flows"]}
+    site.stop()
+    assert {(row["system"], row["direction"]): row["phase"] for row in status(store)["flows"]} == before
+    assert (before["erp", "in"], before["branch", "in"], before["branch", "out"]) == ("following", *["preparing"] * 2)
+
+
+def test_a_reload_names_the_task_that_holds_it_up(site):
+    site.database("erp"), site.database("branch")
+    site.start(flow("erp", "in") + flow("branch", "out"))
+    site.time.may_step = lambda task: task.name != "stream/erp"
+    with pytest.raises(WaitTimeout):
+        site.hubs["a"].reload(site.hubs["a"].config, timeout=3)
+    row = row_of(site, "branch", "out")
+    assert (row["phase"], row["waiting_for"]["subject"], row["degraded"]) == ("draining", "the task stream/erp", [])
+    site.until(lambda: row_of(site, "branch", "out")["degraded"], 70)
+    site.time.may_step = lambda task: True
+    site.until(lambda: row_of(site, "branch", "out")["phase"] == "following" and not site.status())
+
+
+def test_a_check_within_a_write_shows_as_a_wait_and_not_as_a_failure(site, monkeypatch):
+    def hold(*_):
+        raise conditions.MustWait(conditions.RESTART.about("branch"))
+
+    erp, branch = site.database("erp"), site.database("branch")
+    site.start(flow("erp") + flow("branch"))
+    with monkeypatch.context() as patch:
+        patch.setattr(Source, "require_no_unread_restart", hold)
+        execute(erp, LAMP)
+        site.until(lambda: (row_of(site, "branch", "out")["waiting_for"] or {"age": 0})["age"] > 15)
+        row = row_of(site, "branch", "out")
+        assert (row["state"], row["error"], row["waiting_for"]["condition"]) == ("waiting", "", "restart")
+        assert status(site.store)["healthy"]
+    site.until(lambda: rows(branch) == rows(erp) and row_of(site, "branch", "out")["state"] == "running")
 
 
 def test_a_copy_that_makes_progress_keeps_only_the_waits_for_copies_in_time():

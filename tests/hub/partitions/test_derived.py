@@ -162,7 +162,7 @@ def test_the_first_start_waits_for_the_backfill_of_every_partition(erp, hub, mon
 
     monkeypatch.setattr(Log, "scan", scan_late)
     running = hub(file())
-    until(lambda: "It waits for the backfill of stock" in said(running) or changes(running))
+    until(lambda: "The backfill of erp.stock" in said(running) or changes(running))
     assert not changes(running)
     may_scan.set()
     until(lambda: units(running) == dict.fromkeys(KEYS, 1))
@@ -190,7 +190,7 @@ def test_a_successor_that_is_behind_deletes_nothing(erp, hub, monkeypatch, is_ve
     scan, may_scan = Log.scan, threading.Event()
     monkeypatch.setattr(Log, "scan", lambda *arguments: may_scan.wait(60) and scan(*arguments))
     running.partitions._given_up.clear()
-    until(lambda: "It waits for the lost changes of erp.stock" in said(running) or "new" not in units(running))
+    until(lambda: "A gap in the log of erp.stock" in said(running) or "new" not in units(running))
     may_scan.set()
     if not is_verified:
         erp.put(new, quantity=5)

@@ -100,7 +100,8 @@ def _is_notable(flow: Row) -> bool:
 
 def _closing_lines(found: Row) -> Iterator[str]:
     """What flows wait for, the first copy's progress, what is wrong, and the verdict."""
-    if waiting := [row for row in found["flows"] if row["waiting_for"]]:
+    derived = [row | {"direction": "in"} for row in found["derived"]]
+    if waiting := [row for row in (*derived, *found["flows"]) if row["waiting_for"]]:
         yield from lines_of(map(_wait_row, waiting), WAIT_COLUMNS)
         yield ""
     if found["first_copy"]:
@@ -166,7 +167,7 @@ def _health_row(row: Row) -> Row:
 
 
 def _flow_row(row: Row) -> Row:
-    state = {"open": "breaker open", "waiting": "waits to read first"}.get(row["state"], row["state"])
+    state = "breaker open" if row["state"] == "open" else row["state"]
     if state == "running" and row["degraded"]:
         state = "degraded"
     progress, backfill = row["backfill"], None

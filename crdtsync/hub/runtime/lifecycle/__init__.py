@@ -9,5 +9,6 @@
 
 - A part that can hold a task up offers a `Check`, which returns a `Reason` or None.  The task is built with its checks.
 - A task is `waiting` only with a reason, which it gives to `Worker.wait_for`.  The heartbeat carries it to the status.
+- A check that is repeated within a write raises `MustWait`, which counts as such a wait.
 - A failure is no wait: it has an error and a backoff.  A pause is none either, since it awaits nothing.
 """

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import NamedTuple
 
+from crdtsync.hub.kit.errors import Unavailable
 from crdtsync.hub.runtime.lifecycle.phases import Phase
 
 MINUTE, HOUR = 60.0, 3600.0
@@ -49,6 +50,21 @@ class Reason(NamedTuple):
 Check = Callable[[], Reason | None]
 
 
+class MustWait(Unavailable):
+    """Ends a write for a reason that has shown only once it was under way.  The task then waits, and has not failed."""
+
+    def __init__(self, reason: Reason) -> None:
+        super().__init__(reason.sentence)
+        self.reason = reason
+
+
+def reason_behind(error: BaseException | None) -> Reason | None:
+    """Return the reason of a `MustWait`, also if other errors were raised from it."""
+    while isinstance(error, Unavailable) and not isinstance(error, MustWait):
+        error = error.__cause__
+    return error.reason if isinstance(error, MustWait) else None
+
+
 def first_reason(checks: Iterable[Check]) -> Reason | None:
     """Return the reason of the first check that has one."""
     for check in checks:
@@ -86,6 +102,16 @@ TABLES = _define(
 )
 PARTITIONS = _define(
     "partitions", "Not every partition takes the stream of {subject} yet.", Awaited.HUB, None, Phase.PREPARING
+)
+
+RELOAD = _define(
+    "reload", "The hub takes a changed file as soon as {subject} has stopped.", Awaited.HUB, MINUTE, Phase.DRAINING
+)
+HANDOVER = _define(
+    "handover", "The node gives its role up as soon as {subject} has stopped.", Awaited.HUB, MINUTE, Phase.DRAINING
+)
+REMOVAL = _define(
+    "removal", "The hub is removed as soon as {subject} has stopped.", Awaited.HUB, MINUTE, Phase.DRAINING
 )
 
 # -- before a flow writes
@@ -133,6 +159,13 @@ LOG = _define(
     HOUR,
     Phase.CATCHING_UP,
 )
+RESTART = _define(
+    "restart",
+    "{subject} has restarted or failed over. Writes go on once its log has been read.",
+    Awaited.SYSTEM,
+    HOUR,
+    Phase.CATCHING_UP,
+)
 GAP = _define("gap", "A gap in the log of {subject} has not been verified yet.", Awaited.HUB, None, Phase.RECOVERING)
 SCHEDULED_POLL = _define("scheduled_poll", "The run reads {subject} before it writes.", Awaited.SYSTEM, HOUR)
 
@@ -154,6 +187,14 @@ DOCUMENT = _define(
     Awaited.FLOW,
     HOUR,
 )
+
+# -- before a derived entity is computed.  It also waits for `backfill`, `gap` and `transaction`
+
+COLUMNS = _define("columns", "The hub has not read the columns of {subject} yet.", Awaited.SYSTEM, 15 * MINUTE)
+COMPUTATION = _define("computation", "The derived entity {subject} has not been computed yet.", Awaited.HUB, None)
+MERGING = _define("merging", "The earlier edits of {subject} have not been merged yet.", Awaited.HUB, 15 * MINUTE)
+LATEST_CHANGES = _define("latest_changes", "The latest changes of {subject} have not arrived.", Awaited.SYSTEM, None)
+PARTITION_RECORDS = _define("partition_records", "A partition that {subject} reads does not answer.", Awaited.HUB, None)
 
 # -- within a batch
 

@@ -10,6 +10,7 @@ class Phase(StrEnum):
     """A flow is in the first of these that applies."""
 
     NEEDS_PERSON = "needs_person"
+    DRAINING = "draining"
     RECOVERING = "recovering"
     PREPARING = "preparing"
     COPYING = "copying"
@@ -19,6 +20,7 @@ class Phase(StrEnum):
 
 MEANINGS = {
     Phase.NEEDS_PERSON: "a question about the flow or its system is open; see `crdtsync hub conflicts list`",
+    Phase.DRAINING: "its tasks are finishing what is under way, for a reload, a handover or the hub's removal",
     Phase.RECOVERING: "a gap in a log, or a restore, has not been verified yet",
     Phase.PREPARING: "it has not begun its first copy, or the hub is still getting its system ready",
     Phase.COPYING: "its first copy or a later backfill is under way",
@@ -42,6 +44,7 @@ def phase_of(facts: Facts, of_wait: Phase | None) -> Phase:
     """Return the flow's phase.  `of_wait` is that of the condition for which it waits, if it does."""
     applies = {
         Phase.NEEDS_PERSON: facts.has_question,
+        Phase.DRAINING: False,  # only a wait says so
         Phase.RECOVERING: facts.has_gap,
         Phase.PREPARING: not facts.has_begun,
         Phase.COPYING: facts.is_copying,

@@ -8,6 +8,8 @@ from typing import Any, NamedTuple
 from crdtsync.hub.runtime.lifecycle.conditions import CONDITIONS, Awaited, Condition, Reason
 from crdtsync.support.clock import Clock
 
+ATTEMPTS_APART_MAX = 10.0  # s
+
 
 class Waiting(NamedTuple):
     """One wait.  The times are in seconds since 1970."""
@@ -43,6 +45,7 @@ class WaitTracker:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self.current: Waiting | None = None
+        self._repeated: tuple[Waiting, float] | None = None  # the last of `note_again`, and when that was called
 
     def note(self, reason: Reason | None) -> None:
         """The wait goes on while its condition stays the same.  A new subject counts as progress."""
@@ -53,6 +56,15 @@ class WaitTracker:
             now = self._clock.time()
             goes_on = before is not None and before.reason.condition is reason.condition
             self.current = Waiting(reason, before.since if before and goes_on else now, now)
+
+    def note_again(self, reason: Reason) -> Waiting:
+        """Note a reason that shows anew with each attempt.  The wait goes on if the last attempt has met it too."""
+        now = self._clock.time()
+        waiting, noted_at = self._repeated or (None, 0.0)
+        if waiting is None or waiting.reason != reason or now - noted_at > ATTEMPTS_APART_MAX:
+            waiting = Waiting(reason, now, now)
+        self.current, self._repeated = waiting, (waiting, now)
+        return waiting
 
     def note_progress(self) -> None:
         if (current := self.current) is not None:

@@ -18,7 +18,7 @@ from crdtsync.hub.kit.connector_faults import ConnectorBug, describe
 from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.kit.waiting import is_stopping
 from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason, first_reason
+from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason, first_reason, reason_behind
 from crdtsync.hub.runtime.lifecycle.waits import WaitTracker
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.hub.safety.identity.guard import Guard
@@ -271,9 +271,12 @@ class Worker(Task):
         return message_for(self.context.config, self.system, error)
 
     def failed(self, error: Exception) -> float:
-        """Count and log a failure.  Returns how long to wait."""
+        """Count and log a failure, or show a `MustWait` as a wait.  Returns how long to wait."""
         if self.is_in_doubt:  # the status reports that once, and no backoff should follow the answer
             return WAKE
+        if (reason := reason_behind(error)) is not None:
+            since, self.state = self.waits.note_again(reason).since, "waiting"
+            return min(max(WAKE, (self.clock.time() - since) / 2), REST)
         flow = self.flows[0] if self.flows else DEFAULTS
         message = self.message_for(error)
         self.failures += 1

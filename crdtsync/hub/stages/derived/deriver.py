@@ -8,6 +8,7 @@ from typing import Any
 
 from crdtsync.errors import QueryError
 from crdtsync.hub.config.derived import fingerprint
+from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.copies import COMPUTED, was_computed
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
@@ -127,8 +128,8 @@ class Deriver:
                 is_busy = self._verification.advance(derivation)
         self._doubts = [f"{self._entity} may be wrong. {text}" for text in derivation.unknown_fields()]
         self._doubts += derivation.uncomputed()
-        self._report()
         self._worker.succeeded()
+        self._report()
         return is_busy
 
     def _note_recomputed(self, erasures: list[Any]) -> None:
@@ -148,4 +149,9 @@ class Deriver:
         elif seconds > BEHIND_SECONDS:
             warnings.append(f"{entity} has been behind its sources for {seconds:,.0f} s.{cause}")
         self._worker.details = {"warnings": warnings}
+        if self._awaited or not self._is_whole:
+            condition = conditions.PARTITION_RECORDS if self._awaited else conditions.TRANSACTION
+            self._worker.waits.note_again(condition.about(entity))
+        else:
+            self._worker.waits.note(None)
         return self._worker.stopping

@@ -13,13 +13,15 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.config.derived import partitioned_sources, sources_of
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Check
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
 from crdtsync.hub.stages.derived.sources import RECORDS_AT_ONCE, LogLost, Position, Records, Source
-from crdtsync.hub.stages.derived.waiting import Condition, completeness
+from crdtsync.hub.stages.derived.waiting import completeness, until, wait_out
 from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.stages.partitions import remote
 from crdtsync.hub.stages.partitions.exchange import Exchange
@@ -51,13 +53,10 @@ def serve(pipeline: Pipeline, exchange: Exchange, derived: str, worker: Worker) 
     sources, progress = sources_of(config, derived), worker.context.progress
     own = [name for name in partitioned_sources(config.whole, derived) if name in config.entities]
     with exchange.serving_outlet(config.partition, derived, outlet):
-        for awaited, is_done in (
-            each for source in own for each in _recovery(pipeline, progress, source, sources[source], started)
-        ):
-            outlet.awaited = awaited
-            while not (worker.stopping or is_done()):
-                yield WAKE / 4
-        outlet.awaited = ""
+        for source in own:
+            for check in _recovery(pipeline, progress, source, sources[source], started):
+                yield from wait_out(check, worker)
+        outlet.has_recovered = True
         worker.succeeded()
         while not worker.stopping:
             yield WAKE
@@ -65,11 +64,11 @@ def serve(pipeline: Pipeline, exchange: Exchange, derived: str, worker: Worker) 
 
 def _recovery(
     pipeline: Pipeline, progress: Progress, entity: str, columns: list[str], started: float
-) -> Iterator[Condition]:
+) -> Iterator[Check]:
     """The stream comes before the gaps, since its first parcel tells a partition that it has lost changes."""
     for flow in _readers(pipeline, entity):
         yield _stream(progress, flow, started)
-        yield f"the lost changes of {flow.name}", partial(_has_all_changes, pipeline, flow)
+        yield until(partial(_has_all_changes, pipeline, flow), conditions.GAP.about(flow.name))
     yield from completeness(pipeline, progress, entity, columns)
 
 
@@ -77,8 +76,9 @@ def _readers(pipeline: Pipeline, entity: str) -> list[Flow]:
     return [flow for flow in pipeline.config.flows_about(entity) if flow.inbound and not flow.dry_run]
 
 
-def _stream(progress: Progress, flow: Flow, moment: float) -> Condition:
-    return f"the latest changes of {flow.system}", lambda: progress.streams.has_reached(flow.system, moment)
+def _stream(progress: Progress, flow: Flow, moment: float) -> Check:
+    reason = conditions.LATEST_CHANGES.about(flow.system)
+    return until(lambda: progress.streams.has_reached(flow.system, moment), reason)
 
 
 def _has_all_changes(pipeline: Pipeline, flow: Flow) -> bool:
@@ -91,7 +91,7 @@ def _has_all_changes(pipeline: Pipeline, flow: Flow) -> bool:
 class Outlet:
     def __init__(self, pipeline: Pipeline, worker: Worker) -> None:
         self._pipeline, self._worker = pipeline, worker
-        self.awaited = "its start"  # until it answers
+        self.has_recovered = False  # until then it answers nothing
 
     def read(self, question: list[Any]) -> list[Any] | None:
         """An `Answer` to a `Question`, or None if the log does not go on from its position.  Raises Unavailable."""
@@ -108,17 +108,17 @@ class Outlet:
         return list(Answer(changed, source.position, source.is_behind, is_whole, listed))
 
     def _check_ready(self, asked: Question) -> None:
-        if self.awaited:
-            raise Unavailable(f"It waits for {self.awaited}.")
+        if not self.has_recovered:
+            waiting = self._worker.waits.current
+            raise Unavailable("It is starting." if waiting is None else waiting.reason.sentence)
         if self._worker.stopping:
             raise Unavailable("It has stopped on its node.")
         if asked.entity not in self._pipeline.config.entities:
             raise Unavailable("Its node has another hub file.")
         for flow in _readers(self._pipeline, asked.entity):
             resumed_at = self._pipeline.clock.time() - asked.ages.get(flow.system, math.inf)
-            awaited, is_done = _stream(self._worker.context.progress, flow, resumed_at)
-            if not is_done():
-                raise Unavailable(f"It waits for {awaited}.")
+            if (reason := _stream(self._worker.context.progress, flow, resumed_at)()) is not None:
+                raise Unavailable(reason.sentence)
 
 
 class PartitionUnavailable(Unavailable):

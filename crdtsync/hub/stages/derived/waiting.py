@@ -10,38 +10,48 @@ from collections.abc import Callable, Iterator
 from crdtsync.hub.config import described
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.derived import sources_of
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason
 from crdtsync.hub.runtime.lifecycle.copies import is_read
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
 
-Condition = tuple[str, Callable[[], bool]]  # what is awaited, and whether it has come
-
 
 def wait_for_sources(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None]:
     """Until the entities that it builds on have all their records, or the worker is stopped."""
-    columns = sources_of(pipeline.config, entity)
+    columns, worker.details = sources_of(pipeline.config, entity), {}
     for source in _sources(pipeline, entity):
-        for awaited, is_done in completeness(pipeline, worker.context.progress, source, columns.get(source, [])):
-            worker.details = {"warnings": [f"{entity} waits for {awaited}."]}
-            while not (worker.stopping or is_done()):
-                yield WAKE / 4
+        for check in completeness(pipeline, worker.context.progress, source, columns.get(source, [])):
+            yield from wait_out(check, worker)
 
 
-def completeness(pipeline: Pipeline, progress: Progress, source: str, columns: list[str]) -> Iterator[Condition]:
+def wait_out(check: Check, worker: Worker) -> Steps[None]:
+    """Show the worker as waiting until the check has no reason, or the worker is stopped."""
+    while not worker.stopping and (reason := check()) is not None:
+        worker.wait_for(reason)
+        yield WAKE / 4
+    worker.wait_for(None)
+
+
+def until(is_done: Callable[[], bool], reason: Reason) -> Check:
+    return lambda: None if is_done() else reason
+
+
+def completeness(pipeline: Pipeline, progress: Progress, source: str, columns: list[str]) -> Iterator[Check]:
     """What an entity needs to have all its records, with these columns.  Await each before taking the next."""
     readers = (flow for flow in pipeline.config.flows_about(source) if flow.inbound and not flow.dry_run)
     flows = [flow.name for flow in readers if flow.backfill and connector_can(pipeline.config, flow.system, "scan")]
-    yield f"the backfill of {source}", lambda: all(_is_complete(pipeline, flow) for flow in flows)
-    yield f"the columns of {source}", lambda: _is_described(pipeline, source, columns)
+    yield lambda: next((conditions.BACKFILL.about(flow) for flow in flows if not _is_complete(pipeline, flow)), None)
+    yield until(lambda: _is_described(pipeline, source, columns), conditions.COLUMNS.about(source))
     since = pipeline.clock.monotonic()
     if pipeline.config.entities[source].sql:
-        yield f"{source} to be computed", lambda: progress.derived.has_reached(source, since)
+        yield until(lambda: progress.derived.has_reached(source, since), conditions.COMPUTATION.about(source))
         return
-    yield f"the writes to {source} to be merged", lambda: source not in progress.unfollowed
+    yield until(lambda: source not in progress.unfollowed, conditions.MERGING.about(source))
     if not pipeline.layouts.standing.alone:  # another node may have made the backfill
-        yield f"the edits of {source} to be merged", lambda: progress.merged_links.has_reached(source, since)
+        yield until(lambda: progress.merged_links.has_reached(source, since), conditions.MERGING.about(source))
 
 
 def _sources(pipeline: Pipeline, entity: str) -> list[str]:

@@ -10,7 +10,7 @@ from functools import partial
 
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.connector import Event
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.runtime.tasks.steps import Steps
@@ -124,11 +124,11 @@ class Source:
     def require_no_unread_restart(self, flow: Flow) -> None:
         """Call it for a two-way write once that has its connection, which may be newer than the last check.
 
-        Raises Unavailable, as a connection from before the restart would.
+        Raises MustWait, since a connection from before the restart would have failed.
         """
         is_guarded = "stream" in self.workers and self._can_find_missed_edits(self._reader_of(flow))
         if is_guarded and self.restarts.is_unread(self._pages.read_until):
-            raise Unavailable(f"{flow.system} has restarted or failed over. Writes go on once its log has been read.")
+            raise conditions.MustWait(conditions.RESTART.about(flow.system))
 
     def _can_find_missed_edits(self, reader: Route) -> bool:
         return reader.exact and reader.flow.name in self.verified

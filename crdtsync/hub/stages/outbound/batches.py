@@ -10,8 +10,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, S
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass, field
 
-from crdtsync.hub.connector import Connector, Result, Unavailable
-from crdtsync.hub.runtime.lifecycle.conditions import Reason
+from crdtsync.hub.connector import Connector, Result
+from crdtsync.hub.runtime.lifecycle.conditions import MustWait, Reason
 from crdtsync.hub.stages.core.pages import Item
 from crdtsync.hub.stages.outbound.delivery import Delivery, Postponement
 from crdtsync.hub.stages.outbound.dues import Due
@@ -58,11 +58,11 @@ class Part:
     def plan(self, keys: Sequence[str], rows: RowSource | None, *, force: bool) -> list[Item]:
         """Plan records that a batch turns out to need, and return the new items.
 
-        Raises Unavailable if they cannot be planned yet, since a batch that is being written cannot wait.
+        Raises MustWait if they cannot be planned yet, since a batch that is being written cannot be postponed.
         """
         planned = self._plan(keys, rows, force=force)
         if isinstance(planned, Postponement):
-            raise Unavailable(planned.reason.sentence)
+            raise MustWait(planned.reason)
         return planned
 
     def _plan(self, keys: Sequence[str], rows: RowSource | None, *, force: bool) -> list[Item] | Postponement:

@@ -20,7 +20,7 @@ from crdtsync import errors
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason
+from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason, reason_behind
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.safety.identity.restores import why_writes_wait
@@ -190,7 +190,7 @@ class _SharedLoop:
 
     def _failed(self, error: Exception) -> float:
         """Returns how long to wait."""
-        if not isinstance(error, FlowUnavailable):
+        if not isinstance(error, FlowUnavailable) or reason_behind(error) is not None:
             self._blamed.clear()
             return min((each.worker.failed(error) for each in self._loop.active or self._together), default=WAKE)
         delivery = self._flows[error.flow]
