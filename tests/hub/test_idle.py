@@ -1,12 +1,17 @@
 """An idle hub does not read its databases again, and still notices every change."""
 
+import threading
+from contextlib import closing
+
 import pytest
 
 from crdtsync.hub.connectors.postgres import Postgres
 from crdtsync.hub.connectors.sqlite import SQLite, file_watch
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
+from crdtsync.hub.connectors.sqlite.folder_events import FolderEvents
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.safety.verification.passes import COMMIT_SLACK
+from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import connect, database
@@ -65,3 +70,26 @@ def test_tables_are_read_only_after_a_commit(database, connect, monkeypatch):
     has(target, "SELECT city FROM customer", [(None,)])
     target.run("UPDATE customer SET city = 'Rome'")
     has(source, "SELECT city FROM customer", [("Rome",)])
+
+
+@pytest.mark.parametrize("has_events", [True, False])
+def test_a_quiet_file_is_polled_only_if_its_writes_cause_no_events(tmp_path, monkeypatch, has_events):
+    def stays_unchanged(seconds):
+        return watch.stays_unchanged(seconds, 0.001, SYSTEM_CLOCK)
+
+    monkeypatch.setattr(file_watch, "SETTLED_SECONDS", 0)
+    if not has_events:
+        monkeypatch.setattr(FolderEvents, "wait", lambda _, seconds: SYSTEM_CLOCK.sleep(max(seconds, 0)))
+    (path := tmp_path / "shop.db").write_text("first")
+    with closing(file_watch.FileWatch(path)) as watch:
+        watch.may_have_changed(SYSTEM_CLOCK.monotonic())
+        until(lambda: stays_unchanged(0.01))
+        (tmp_path / "other.log").write_text("line")
+        assert stays_unchanged(0.01)
+        writer = threading.Timer(0.01 if has_events else 0, path.write_text, ["second"])
+        writer.start()
+        writer.join(0 if has_events else None)
+        assert not stays_unchanged(3600 if has_events else 0.01)
+        writer.join()
+        watch.may_have_changed(SYSTEM_CLOCK.monotonic())
+        assert stays_unchanged(0.01) == has_events

@@ -7,6 +7,9 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from crdtsync.hub.connectors.sqlite.folder_events import FolderEvents
+from crdtsync.support.clock import SYSTEM_CLOCK, Clock
+
 READ_SECONDS_MAX = 5.0  # between two reads of a file that looks unchanged
 SETTLED_SECONDS = 2.0  # after a write, by which its commit is visible, and another write gets another time stamp
 
@@ -27,13 +30,15 @@ def settled_state(path: Path) -> str:
 
 
 class FileWatch:
-    """Serves one reader.  The times are those of a monotonic clock."""
+    """Serves one reader.  The times are those of a monotonic clock.  Close it."""
 
     def __init__(self, path: Path) -> None:
         self._path = str(path)
         self._files = [self._path]
         self._state: list[tuple[int, int, int]] = []
         self._changed_at = self._read_at = 0.0
+        self._events: FolderEvents | None = None
+        self._must_poll = False  # the file's changes come without events
 
     def may_have_changed(self, now: float) -> bool:
         """A commit becomes visible some time after its last write, so reads go on at growing intervals."""
@@ -44,6 +49,35 @@ class FileWatch:
     def note_read(self, now: float) -> None:
         """The log is beside the file that a link points to.  Finding that costs too much for every look."""
         self._read_at, self._files = now, [self._path, os.path.realpath(self._path) + "-wal"]
+
+    def stays_unchanged(self, seconds: float, interval: float, clock: Clock) -> bool:
+        """Wait for so long while the file is quiet.  After False, the caller has to poll it every `interval`."""
+        if self._must_poll or clock is not SYSTEM_CLOCK or clock.monotonic() < self._changed_at + SETTLED_SECONDS:
+            return False
+        if (events := self._events) is None:
+            self._watch_folders()
+            return False
+        deadline = clock.monotonic() + seconds
+        while events.wait(deadline - clock.monotonic()) and self._file_state() == self._state:
+            if clock.monotonic() >= deadline:
+                return True
+            clock.sleep(interval)  # another file of the folder may be written all the time
+        if self._file_state() == self._state:
+            return True
+        if clock.monotonic() >= deadline and not events.wait(interval):  # as in a folder that a virtual machine shares
+            self._must_poll = True
+        return False
+
+    def close(self) -> None:
+        if self._events is not None:
+            self._events.close()
+            self._events = None
+
+    def _watch_folders(self) -> None:
+        try:
+            self._events = FolderEvents({os.path.dirname(name) for name in self._files})
+        except OSError:
+            self._must_poll = True
 
     def _file_state(self) -> list[tuple[int, int, int]]:
         """Changes when the file or its write-ahead log is written or replaced.  It takes no lock."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Notes, Page
@@ -37,9 +37,10 @@ class Follower:
     def pages(self, stored: Any, acknowledgements: Acknowledgements[Position], notes: Notes) -> Iterator[Page]:
         yield self._start(None if stored is None else Position.of(stored), was_removed=bool(notes.get(LOG_REMOVED)))
         notes.put(LOG_REMOVED, None)
-        while True:
-            self._prune(acknowledgements)
-            yield self._next_page()
+        with closing(self._file):
+            while True:
+                self._prune(acknowledgements)
+                yield self._next_page()
 
     def _start(self, position: Position | None, *, was_removed: bool = False) -> Page:
         """Bring the triggers up to date, and find out where to read on."""
@@ -90,7 +91,8 @@ class Follower:
 
     def _next_page(self) -> Page:
         """The next changes, or an empty page after IDLE_SECONDS."""
-        for _ in range(round(IDLE_SECONDS / self._interval)):
+        is_quiet = not self._is_behind and self._file.stays_unchanged(IDLE_SECONDS, self._interval, self._clock)
+        for _ in range(0 if is_quiet else round(IDLE_SECONDS / self._interval)):
             if (page := self._look()) is not None:
                 return page
             self._clock.sleep(self._interval)

@@ -41,6 +41,7 @@ EPOCH_SECONDS = 2.0  # between the questions to a target whether it has lost its
 QUIET_SECONDS = 3.0  # after which a reload, or a burst of deletions, counts as over
 QUIET_WAIT_MAX = 30.0  # s; a table that is written all the time never becomes quiet
 RETRY_SECONDS_MAX = 60.0
+CONNECTED_SECONDS = 2.0  # for which it keeps its connection for the next pass.  A new one costs more than a small pass
 REST_FACTOR = 50  # times as long as the search for the next flow has taken
 # While more than MANY_DUE flows are due, regular passes are spaced out, or small tables would use the whole budget.
 MANY_DUE = 60
@@ -137,7 +138,8 @@ class Verifier:
         due = sorted((each for each in self._schedules if each.is_due(now)), key=lambda each: each.due)
         urgent = None if self._is_calm else self._most_urgent()
         if (chosen := urgent or next(filter(self._is_ready, due), None)) is None:
-            worker.disconnect()
+            if due or min(each.due for each in self._schedules) > now + CONNECTED_SECONDS:
+                worker.disconnect()
             yield max(WAKE, REST_FACTOR * (self._clock.processor_time() - began))
             if self._is_calm and not worker.failures:
                 yield from worker.rest(self._news, seconds=self._seconds_until_due())
