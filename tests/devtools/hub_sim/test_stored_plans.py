@@ -52,3 +52,9 @@ def test_a_restored_hub_that_is_killed_at_once_loses_no_edit(order):
 @pytest.mark.long
 def test_a_node_that_froze_while_it_sent_a_note_leaves_no_second_one():
     assert_passes(replace(load("node-freezes-in-a-note"), order=2))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", range(3))
+def test_deletions_from_before_a_reload_still_count_for_the_brake(order):
+    assert_passes(replace(load("reload-between-deletions"), order=order))

@@ -312,18 +312,18 @@ class Verifier:
             report.recovered = self._clock.time()
         self._store_report(schedule, report)
         if question is None:
-            self._close(flow, gap)
+            self._close(flow, gap, was_asked=before.question is not None)
         if report.request != schedule.request and schedule.purpose is not Purpose.CONFIRM_AT_FULL_SPEED:
             self._store_report(schedule, replace(report, request=schedule.request))
 
-    def _close(self, flow: Flow, gap: OpenGap | None) -> None:
+    def _close(self, flow: Flow, gap: OpenGap | None, *, was_asked: bool = False) -> None:
         """Unless a further gap has come since."""
         with self._pipeline.lock:
             if gap is not None and verifications.open_gap(self._store, flow.name) == gap:
                 self._store.rows.delete(state.GAPS + flow.name)
                 self._source.gaps.stop_watching(flow)
         if gap is not None:
-            self._source.gaps.release_brake(flow)
+            self._source.gaps.release_brake(flow, was_asked=was_asked)
 
     def _note_failure(self, schedule: Schedule, message: str) -> None:
         if self.worker.stopping:

@@ -61,11 +61,18 @@ class Brake:
             self._pages.append(_Page(store.clock.monotonic() - max(store.clock.time() - second, 0), deletions, 0, True))
             self._deletions += deletions
 
-    def release(self) -> None:
-        """Start again, since all deletions so far have been dealt with."""
-        self._pages.clear()
-        self._deletions = self._net = self._net_ever = 0
+    def release(self, *, was_asked: bool) -> None:
+        """Start again after a verification of the table.
+
+        If the brake has held nothing and nobody `was_asked`, recent deletions still count for `explicit_deletes_max`.
+        """
+        self._net = self._net_ever = 0
         self._count = None
+        if not was_asked and all(page.has_passed for page in self._pages):
+            self._pages = deque(page._replace(net=0) for page in self._pages)
+            return
+        self._pages.clear()
+        self._deletions = 0
         if self._store.rows.get(self._key) is not None:
             self._store.rows.delete(self._key)
 

@@ -192,9 +192,9 @@ class Gaps:
         with self._lock:
             self._watched.pop(flow.resource, None)
 
-    def release_brake(self, flow: Flow) -> None:
-        """The deletions that it has held back have been decided."""
+    def release_brake(self, flow: Flow, *, was_asked: bool) -> None:
+        """A gap has been closed, so the deletions that the brake has held back have been decided."""
         with self._weighing:
             for brake in self._brakes:
                 if brake.flow.name == flow.name:
-                    brake.release()
+                    brake.release(was_asked=was_asked)
