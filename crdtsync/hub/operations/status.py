@@ -113,8 +113,8 @@ def status(store: State) -> Row:
     """Nodes, systems, flows (one row for each direction), derived entities, first copies, conflicts and dead letters.
 
     `problems` are why data does not move, and make `healthy` false.  `warnings` stop nothing else, but some need a
-    person.  `state` is `failing` with a problem, `degraded` with a warning, and otherwise `healthy`.  A hub that has
-    partitions also lists `partitions`, and everything else includes them.
+    person.  `notes` say what is left out by design.  `state` is `failing` with a problem, `degraded` with a warning,
+    and otherwise `healthy`.  A hub that has partitions also lists `partitions`, and everything else includes them.
     """
     store = _with_listed_rows(store)
     hub, beats, now = describe(store), heartbeats(store), store.clock.time()
@@ -173,7 +173,7 @@ def status(store: State) -> Row:
         )
     if undated:
         warnings.append(f"Edits that the hub cannot order: {undated:,}. See: crdtsync hub conflicts list")
-    found = {"problems": problems, "warnings": warnings, **found}
+    found = {"problems": problems, "warnings": warnings, "notes": _from_workers(beats, "notes"), **found}
     if hub.partitions:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])
         _add_shared_streams(found, hub, beats, now)
@@ -380,6 +380,11 @@ def differing_files(beats: dict[str, Row]) -> list[str]:
     return [f"The hubs run different files: one on {sides}. Give each node the same file, and run: crdtsync hub reload"]
 
 
+def _from_workers(beats: dict[str, Row], key: str) -> list[str]:
+    running = (beat for beat in beats.values() if beat["state"] == "running")
+    return [text for beat in running for worker in beat["workers"].values() for text in worker.get(key, ())]
+
+
 def _warnings(found: Row, beats: dict[str, Row], reports: int) -> list[str]:
     silent = (node for node in found["nodes"] if node["state"] == "silent")
     warnings = [f"The hub on {node['name']} has been silent since {node['heartbeat']}." for node in silent]
@@ -387,9 +392,7 @@ def _warnings(found: Row, beats: dict[str, Row], reports: int) -> list[str]:
         warnings.append(
             f"The hub keeps its old format until these nodes run it with this version of crdtsync: {awaited}."
         )
-    for beat in (beat for beat in beats.values() if beat["state"] == "running"):
-        warnings += [text for worker in beat["workers"].values() for text in worker.get("warnings", ())]
-    warnings += _refused_files(beats) + differing_files(beats)
+    warnings += _from_workers(beats, "warnings") + _refused_files(beats) + differing_files(beats)
     for row in found["derived"]:
         if (wait := row["waiting_for"]) is not None and wait["overdue"]:
             warnings.append(f"{row['entity']} has waited since {wait['since']}. {wait['reason']}")

@@ -6,7 +6,7 @@ from tests.hub.exact_schemas.dumps import await_same_schema
 from tests.hub.exact_schemas.test_first_copy import warnings_of
 from tests.hub.helpers import until
 from tests.hub.whole_databases.copying import is_in_step
-from tests.hub.whole_databases.databases import has, init
+from tests.hub.whole_databases.databases import has, init, status_of
 
 pytestmark = pytest.mark.long
 
@@ -51,7 +51,7 @@ def test_postgis_is_copied_with_its_types_and_the_users_reference_systems(newest
         has(database, "SELECT count(*), count(srid), (SELECT count(*) FROM ping) FROM shop", [(22, 2, 2)])
         has(database, OWN_SYSTEMS, [(900001, "it's 100%"), (900002, "us")])
     assert target.run(SHOPS) == source.run(SHOPS)
-    assert is_in_step(running)
+    assert is_in_step(running) and status_of(running)["notes"] == []
     assert "cannot be" not in caplog.text
 
 

@@ -109,6 +109,7 @@ def _closing_lines(found: Row) -> Iterator[str]:
         yield ""
     yield from (f"Problem: {safe(text)}" for text in found["problems"])
     yield from (f"Warning: {safe(text)}" for text in found["warnings"])
+    yield from (f"Note: {safe(text)}" for text in found["notes"])
     yield from (f"Note: {safe(each['text'])}" for each in found["leftovers"] if not each["needs_removal"])
     counts = f"{plural(found['open_conflicts'], 'open conflict')}, {plural(found['dead_letters'], 'dead letter')}"
     yield f"The hub is {found['state'] if found['healthy'] else 'not healthy'}: {counts}."
