@@ -11,7 +11,8 @@ MARK = "mark"  # its name is `Mark.hub`
 SLOT = "replication slot"
 GUARD = "guard in the trigger"
 RULE_GUARD = "guard in the rule"
-SEQUENCE = "position of the sequence"
+REPLICA_IDENTITY_OF = "replica identity of"
+SEQUENCE = "sequence"  # that has to move past the ids of other databases
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,6 +43,7 @@ POSITIONS = ROOT + "positions/"  # + system/stream or system/poll
 DISPATCHED = ROOT + "dispatched/"  # + system: the serials of the last parcels that the partitions have stored
 UNREAD = ROOT + "unread/"  # + flow: it has partitions, and the stream has gone on while it was not in the file
 NOTES = ROOT + "notes/"  # + system/digest of a name: what a connector remembers
+IDENTITIES = ROOT + "identities/"  # + system: who answers there; see `safety/identity/known.py`
 BACKFILLS = ROOT + "backfills/"  # + flow
 PROGRESS = ROOT + "progress/"  # + system: how far its first copy is, until that has ended
 PAUSED = ROOT + "paused/"  # + flow

@@ -170,6 +170,23 @@ def test_postgres_keeps_what_has_left_the_file_until_it_is_asked(database, write
 
 
 @long
+def test_a_database_that_had_left_before_the_hub_had_an_inventory_is_found(database, write_file, start):
+    office, depot, branch = shops(database, "sqlite", "postgres", "sqlite")
+    before = schema(depot)
+    write_file(office, depot, branch)
+    running = start()
+    settle(office, depot, branch)
+    edit(running, lambda file: file.remove_system(name_of(depot)))
+    (running := start()).stop()
+    store = running.pipeline.state
+    store.rows.delete_all(list(store.bucket.keys("~hub/inventory/")))
+    running = start()
+    assert f"the replication slot crdtsync_{name_of(depot)}_{name_of(depot)}," in warnings(running)
+    remove(running, systems=[name_of(depot)], urls=[depot.url])
+    assert schema(depot) == before and is_healthy(running)
+
+
+@long
 def test_a_users_own_slot_and_publication_stay(database, write_file, start, tmp_path):
     office, branch = shops(database, "postgres", "sqlite")
     office.run("CREATE PUBLICATION mine FOR TABLE product")
@@ -180,6 +197,20 @@ def test_a_users_own_slot_and_publication_stay(database, write_file, start, tmp_
     settle(office, branch)
     assert list(staying(remove(running))) == ["the replication slot mine"]
     assert schema(office) == before
+
+
+@long
+def test_a_second_hub_with_the_same_file_leaves_the_first_ones_objects(database, write_file, start, tmp_path):
+    office, branch = shops(database, "postgres", "sqlite")
+    write_file(office, branch, two_way=False)
+    first = start()
+    has(branch, STOCK, [(100,)])
+    first.stop()
+    before = schema(office)
+    with crdtsync.open(tmp_path / "second") as node, start(node=node) as second:
+        until(lambda: len(office.run("SELECT hub FROM crdtsync_hubs")) == 2)
+        assert "replication slot" in str(list(staying(remove(second, force=True, patience=1))))
+    assert schema(office) == before and len(office.run("SELECT hub FROM crdtsync_hubs")) == 1
 
 
 @long

@@ -128,7 +128,7 @@ def _plan_lines(plan: Row, file: Path) -> Iterator[str]:
         yield f"{file} is changed accordingly."
     for system in plan["systems"]:
         yield from ("", f"In {system['name']}:")
-        yield from (f"  Remove {label}" for label in system["remove"])
+        yield from (f"  {step}" for step in system["steps"])
         yield from _remarks(system)
         if not (system["remove"] or system["stays"] or system["error"]):
             yield "  Nothing needs to be undone."

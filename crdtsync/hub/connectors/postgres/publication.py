@@ -17,7 +17,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres.database import Database, Relation, explain
 from crdtsync.hub.connectors.postgres.rows import Source
-from crdtsync.hub.kit.hub_objects import SLOT, HubObject, Inventory
+from crdtsync.hub.kit.hub_objects import REPLICA_IDENTITY_OF, SLOT, HubObject, Inventory
 from crdtsync.hub.spec import Flow
 
 T = TypeVar("T")
@@ -37,7 +37,7 @@ REPLICA_IDENTITY = """
             JOIN pg_class x ON x.oid = indexrelid WHERE indrelid = c.oid AND indisreplident), 'NOTHING') END
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = %s::oid
 """
-PUBLICATION, ENTRY, IDENTITY = "publication", "entry in the publication", "replica identity of"  # kinds of `HubObject`
+PUBLICATION, ENTRY, IDENTITY = "publication", "entry in the publication", REPLICA_IDENTITY_OF  # kinds of `HubObject`
 
 
 def entry(publication: str, resource: str, oid: int) -> HubObject:
@@ -110,10 +110,10 @@ class Publication:
         return self.db.settings.slot or _name(self.db.connection.info.dbname, self.system)
 
     def slot_object(self, *, is_new: bool) -> HubObject:
-        """One that the file names is the hub's only if the hub creates it."""
+        """One that the file names is the hub's only if the hub creates it.  `former` says whether it has."""
         is_own = is_new or not self.db.settings.slot
         stays = f"The hub has no record of having created it. If nothing else reads it, run: {self.drop_slot_sql}"
-        return HubObject(SLOT, self.slot, serves_reading=True, stays="" if is_own else stays)
+        return HubObject(SLOT, self.slot, serves_reading=True, former=is_new, stays="" if is_own else stays)
 
     @property
     def create_sql(self) -> str:

@@ -1,6 +1,7 @@
 """Finds what the hub has put into a database, and takes it out.
 
 A slot or a publication is the hub's if it has the default name, or if the inventory says that the hub has created it.
+Another hub that knows the database under the same name has the same default names, so they count as shared then.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ class Finder:
         """In the order of their removal: a published table needs its replica identity."""
         existing = {name for (name,) in self._db.query(SLOTS)}
         slots = [each for each in self._slots() if each.name in existing]
-        publications = list(self._publications(existing - {each.name for each in slots}))
+        publications = list(self._publications(existing - {each.name for each in slots if not each.is_shared}))
         entries = [found for each in publications for found in self._entries(each)]
         yield from (*slots, *(each for each in publications if each.former or not self._use.is_recorded), *entries)
         yield from self._identities({each.name for each in entries if not each.stays})
@@ -93,7 +94,7 @@ class Finder:
         names = {each.name: each for each in self._of_kind(SLOT)}
         if self._use.read:
             names.setdefault(self._publication.slot, self._publication.slot_object(is_new=False))
-        yield from names.values()
+        yield from (replace(each, is_shared=not each.former and self._has_namesake()) for each in names.values())
 
     def _publications(self, other_slots: set[str]) -> Iterator[HubObject]:
         """`former` is true for the hub's own."""
@@ -110,7 +111,7 @@ class Finder:
                 yield replace(each, is_shared=bool(other_slots) and not is_own_name)
 
     def _has_namesake(self) -> bool:
-        """Whether several hubs know the database under one name, so that their publications have one too."""
+        """Whether several hubs know the database under one name, as their marks show."""
         query = f"SELECT count(*) > 1 FROM {hub_marks.TABLE} WHERE system_name = %s"
         return bool(self._db.oid_of(hub_marks.TABLE) and self._db.one(query, self._publication.system))
 

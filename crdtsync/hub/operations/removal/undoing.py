@@ -13,7 +13,8 @@ from crdtsync.errors import BucketNotHeld
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.numbering import pair_table_name
 from crdtsync.hub.connectors.sql import hub_marks, literal
-from crdtsync.hub.kit.hub_objects import MARK, HubObject, Inventory
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.hub_objects import MARK, REPLICA_IDENTITY_OF, SEQUENCE, HubObject, Inventory
 from crdtsync.hub.kit.identities import Mark
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.removal.access import Access, Connection
@@ -23,6 +24,8 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.state import State
+
+STEPS = {SEQUENCE: "Move {} past the highest id.", REPLICA_IDENTITY_OF: "Restore {}."}  # by kind
 
 
 @dataclass
@@ -39,11 +42,19 @@ class Findings:
         return {
             "name": self.system,
             "remove": [each.label for each in self.going],
+            "steps": list(self._steps()),
             "removed": [each.label for each in self.removed],
             "stays": [{"object": each.label, "reason": each.stays} for each in self.staying],
             "caveats": [{"object": each.label, "reason": each.caveat} for each in self.all if each.caveat],
             "error": self.error,
         }
+
+    def _steps(self) -> Iterator[str]:
+        """Objects that differ only in their tables share a sentence."""
+        for (kind, name), alike in grouped(self.going, lambda each: (each.kind, each.name)).items():
+            tables = ", ".join(each.table for each in alike)
+            label = alike[0].label if len(alike) == 1 else f"the {kind} {name} for {tables}"
+            yield STEPS.get(kind, "Remove {}.").format(label)
 
     @property
     def all(self) -> list[HubObject]:

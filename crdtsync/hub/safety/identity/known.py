@@ -11,7 +11,7 @@ from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
-KNOWN = state.ROOT + "identities/"  # + system: a `Known`
+KNOWN = state.IDENTITIES  # + system: a `Known`
 NEIGHBOURS_MAX = 200
 
 

@@ -10,6 +10,7 @@ from typing import Any
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.hub_objects import SLOT, HubObject
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.inventory.usage import Usage
@@ -53,6 +54,7 @@ class Leftover:
     tables: list[str] = field(default_factory=list)  # that have left the file, while the system is still in it
     objects: list[HubObject] = field(default_factory=list)  # that no flow needs
     is_known: bool = True  # false if an earlier release may have left further objects
+    database: str = ""  # its name on the server, if so
 
     @property
     def needs_removal(self) -> bool:
@@ -81,7 +83,9 @@ class Leftover:
         if self.objects:
             yield f"Still there: {_listed([each.label for each in self.objects])}."
         if not self.is_known:
-            yield "An earlier release has set it up, so it may still have a replication slot, triggers and tables."
+            slot = f"the replication slot crdtsync_{self.database}_{self.system}, which fills the disk, and "
+            slot = slot if self.database and self.type in ("postgres", "") else ""
+            yield f"An earlier release has set it up, so it may still have {slot}the hub's triggers and tables."
         if any(each.kind == SLOT for each in self.objects):
             yield "Nobody reads the slot, so the server keeps its log until the disk is full."
         url = ", with the URL of its database" if command.endswith(" URL") else ""
@@ -107,7 +111,9 @@ def leftover(store: State, system: str, usage: Usage, flows: Sequence[Flow]) -> 
     objects = [each for each in candidates if not needs.include(each)]
     if not flows:
         is_known = usage.is_recorded or bool(objects) or usage.type not in (*SERVERS, "sqlite")
-        return Leftover(system, usage.type, True, objects=objects, is_known=is_known)
+        address = store.rows.get(state.IDENTITIES + system, {"address": ""})["address"]
+        database = address.partition(", forwarded")[0].rpartition("/")[2]
+        return Leftover(system, usage.type, True, objects=objects, is_known=is_known, database=database)
     entities, used = {flow.entity for flow in flows}, {each.table for each in objects}
     gone = (each for each in usage.tables if each.name and each.name not in needs.tables)
     tables = [each.name for each in gone if each.entity not in entities or each.name in used]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Any
 
@@ -35,7 +36,7 @@ class TableUse(Struct, frozen=True, array_like=True):
 class Usage(Struct, frozen=True):
     """Of one system.  It is stored as a dict."""
 
-    type: str  # empty if the system had left the file before the hub had an inventory
+    type: str  # empty for a database server that had left the file before the hub had an inventory
     tables: list[TableUse] = []
     is_recorded: bool = True  # see `Use`
     is_removed: bool = False  # `hub remove` is done with it.  Its inventory has only what had to stay
@@ -81,13 +82,23 @@ def _of_earlier_release(store: State) -> dict[str, Usage]:
     flows = grouped([*published["flows"], *published.get("partitioned_flows", ())], lambda flow: flow["system"])
     streamed = (key.removeprefix(state.POSITIONS) for key in store.bucket.keys(state.POSITIONS))
     read = {key.removesuffix("/stream") for key in streamed if key.endswith("/stream")}
+    types = {name: type for name in sorted(read) if (type := _type_by_identity(store, name)) is not None}
+    types |= {name: published["systems"][name]["type"] for name in flows}
     found = {}
-    for name in (*flows, *sorted(read - flows.keys())):
+    for name, type in types.items():
         tables = tables_of(map(_bare_flow, flows.get(name, ())))
         if name in read and not any(each.is_read for each in tables):
             tables.append(TableUse("", "", is_read=True, is_written=False))  # its tables are no longer known
-        found[name] = Usage(published["systems"].get(name, {}).get("type", ""), tables, is_recorded=False)
+        found[name] = Usage(type, tables, is_recorded=False)
     return found
+
+
+def _type_by_identity(store: State, system: str) -> str | None:
+    """Empty for a database server, and None for a system that is no database."""
+    identity = store.rows.get(state.IDENTITIES + system, {"ids": {}, "instance": ""})
+    if "database" in identity["ids"]:
+        return ""
+    return "sqlite" if re.fullmatch(r"\d+:\d+", identity["instance"]) else None  # a device and an inode
 
 
 def _bare_flow(row: dict[str, Any]) -> Flow:
