@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
@@ -9,8 +10,10 @@ import msgspec
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.file import read_again
+from crdtsync.hub.config.ids import counts_in_ranges, is_database, is_local
 from crdtsync.hub.spec import Addition, Group, HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.state import State
 
 ADDITIONS = state.ROOT + "additions/"  # + system: a list of `Addition`.  It exists from the first look at its tables
@@ -61,7 +64,21 @@ def with_additions(config: HubConfig, store: State) -> HubConfig:
             additions += [
                 msgspec.structs.replace(each, is_entity=False) if each.table in known else each for each in stored
             ]
-    return extended(config, additions)
+    return _with_kept_ranges(extended(config, additions), store)
+
+
+def _with_kept_ranges(config: HubConfig, store: State) -> HubConfig:
+    """The databases that have had ranges keep them, and so their equal ids, when an entity gets local ids."""
+    stored, local = decisions.Stored(store), [name for name in config.entities if is_local(config, name)]
+    had_ranges = {each.system for name in local for each in stored.of(name).holders.values() if each.had_ranges}
+    kept = {
+        name: msgspec.structs.replace(system, ids="ranges")
+        for name, system in config.systems.items()
+        if name in had_ranges and not system.ids and is_database(config, name) and counts_in_ranges(config, name)
+    }
+    if not kept:
+        return config
+    return dataclasses.replace(config, systems=config.systems | kept, original=config.without_additions)
 
 
 def with_these(config: HubConfig, additions: Sequence[Addition]) -> HubConfig:

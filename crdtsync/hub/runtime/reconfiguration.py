@@ -13,7 +13,7 @@ from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
-from crdtsync.hub.runtime import merging
+from crdtsync.hub.runtime import continuity, merging
 from crdtsync.hub.safety.privacy import dependents
 from crdtsync.hub.spec import Entity, Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -40,6 +40,7 @@ def check(pipeline: Pipeline) -> None:
     except ValueError as error:
         raise ConfigError(f"{config.where('hub', 'pii_key')}: {error}") from None
     _check_partitions(pipeline)
+    continuity.check(pipeline)
     before = rows.get(state.CONFIG, {"entities": {}, "flows": []})
     for name, entity in config.entities.items():
         if entity.sql and rows.get(state.DERIVED + name) is None and _has_edited_records(pipeline, name):
@@ -54,7 +55,7 @@ def check(pipeline: Pipeline) -> None:
                 raise refusal
     keys = {flow["name"]: flow["key"] for flow in before["flows"]}
     for flow in config.flows:
-        if keys.get(flow.name, flow.key) != flow.key:
+        if keys.get(flow.name, flow.key) != flow.key and not flow.is_keyless:
             log.warning("%s has a new `key`. Records under keys that it no longer has stay until deleted.", flow.name)
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from crdtsync.errors import ConfigError, ListenFailed, MembershipMisuse, StartingOver
 from crdtsync.hub.commerce.actions.starts import note_starts
 from crdtsync.hub.config import added, load
-from crdtsync.hub.runtime import reconfiguration, upgrade
+from crdtsync.hub.runtime import continuity, reconfiguration, upgrade
 from crdtsync.hub.runtime.coordination import coordination_for
 from crdtsync.hub.runtime.identities import expect_witnesses, follow_systems
 from crdtsync.hub.runtime.lifecycle import conditions
@@ -214,6 +214,8 @@ class Hub:
         pipeline.layouts.stop_merging()
         reconfiguration.check(pipeline)
         store_origins(pipeline.config, pipeline.state)
+        for _, sentence in continuity.note(pipeline):
+            log.warning("%s", sentence)
         note_starts(pipeline.config, pipeline.state, pipeline.routes)
 
     def _publish(self) -> None:

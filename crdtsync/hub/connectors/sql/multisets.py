@@ -42,6 +42,11 @@ Data = dict[str, Any]
 Key = tuple[str | None, ...]  # the row's local ids, and then its name
 
 
+def row_name(values: Mapping[str, Any], references: int, personal: Collection[str] = ()) -> str:
+    """From a row's values by field, without the `references` local ids that its record's key begins with."""
+    return row_names.name_of(values, KEY_BYTES_MAX - REFERENCE_CHARACTERS * references, personal)
+
+
 class Multiset:
     """The table of one flow, for one call of the connector.  Make and use it within a session or a transaction."""
 
@@ -67,8 +72,7 @@ class Multiset:
             if column in data and column not in self._references:
                 value = row_names.as_number(data[column]) if self._kinds.get(column) == "decimal" else data[column]
                 values[field] = str(value) if field in self._texts and isinstance(value, timedelta) else value
-        room = KEY_BYTES_MAX - REFERENCE_CHARACTERS * len(self._references)
-        return data | {ROW: row_names.name_of(values, room, self._personal), COPIES: copies}
+        return data | {ROW: row_name(values, len(self._references), self._personal), COPIES: copies}
 
     def key_of(self, data: Mapping[str, Any]) -> Key:
         """Of an event's data, or of a write's key."""

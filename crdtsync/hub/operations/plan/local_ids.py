@@ -89,6 +89,9 @@ class PlannedTables(Tables):
                 pairs.add(page)
             self._marked.add(pairs.flow.entity)
 
+    def _pair_twins(self, table: IdColumns, pairs: Pairs) -> None:
+        """They would go into the database's own pair table, so a plan counts such rows as new."""
+
     def _require_answers(self, entities: Iterable[str]) -> None:
         pass
 

@@ -22,7 +22,7 @@ from crdtsync.hub.operations.plan.systems import Systems
 from crdtsync.hub.operations.plan.targets import Messages, OneWayWrites, TwoWayWrites
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.sides import Target, sides_of
-from crdtsync.hub.runtime import reconfiguration
+from crdtsync.hub.runtime import continuity, reconfiguration
 from crdtsync.hub.runtime.inventories import take_inventory
 from crdtsync.hub.runtime.tasks.worker import message_for
 from crdtsync.hub.safety.gate.addresses import note_addresses
@@ -57,6 +57,7 @@ def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done,
         pipeline = Pipeline(copy.node, dataclasses.replace(config, file=config))  # one hub for all partitions
         reconfiguration.check(pipeline)
         store_origins(config, copy)
+        notes += continuity.note(pipeline)
         note_addresses(pipeline.state, pipeline.routes)
         usage.note_file(config, copy)
         with closing(Systems(pipeline.config, pipeline.state, pipeline.routes)) as systems:

@@ -37,7 +37,8 @@ class Source:
     """What the flows that read one system share.  Making it takes time for each of them."""
 
     def __init__(self, pipeline: Pipeline, system: str) -> None:
-        self.intake = Intake(pipeline, system)
+        verified = {flow.name for flow in pipeline.config.flows_of(system) if flow.verify}
+        self.intake = Intake(pipeline, system, verified)
         self.backfills = Backfills(pipeline.state, pipeline.lock, self.intake, can_scan=True)
 
 
@@ -57,10 +58,10 @@ class SourceReading:
         if not self._connector.lists_records(flow):
             self._outcome.note(flow.system, f"{flow.name} cannot list its records, so its events are not in the plan.")
             return
-        for _ in remap_links(self._pipeline, route):
+        for _ in chain(self._intake.resumption.prepare(route), remap_links(self._pipeline, route)):
             pass
         before = self._previous.flow(route)
-        was_read = before is not None and before.inbound
+        was_read = (before is not None and before.inbound) or self._intake.resumption.is_resumed(route)
         if addresses.awaits_preview(self._store, flow):
             self._preview()
         if not self._backfills.is_complete(route):
@@ -124,7 +125,8 @@ class SourceReading:
     def _judge_missing(self, comparison: Comparison, vanished: list[str], outside: list[str]) -> None:
         """`outside` are the records whose rows the flow no longer selects."""
         flow, route, keys = self._flow, self._side.route, [*vanished, *outside]
-        table_rows, is_changed = comparison.read + len(vanished), not self._previous.is_unchanged(route)
+        table_rows = comparison.read + len(vanished)
+        is_changed = not (self._previous.is_unchanged(route) or self._intake.resumption.is_resumed(route))
         if not is_changed and (waiting := open_conflicts_of(self._store, flow.name, "deletions", "restore")):
             self._hold(keys, Question(waiting[0]["kind"], flow.system, flow.name, waiting[0]["cause"]))
             return

@@ -29,6 +29,7 @@ from crdtsync.hub.stages.core.pages import Invalid, Item, PackedItem
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.mapping.sameness import is_stamp, is_stored_form, same
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory.decisions import holder_of
 from crdtsync.hub.store.links.edit import INITIAL
 from crdtsync.hub.store.logs import cursors, dead_letters, undo_log
 from crdtsync.hub.store.records.generated_keys import reads_all_rows
@@ -71,6 +72,7 @@ class Gate:
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
         self._claims, self._keeper = Claims(pipeline.state, route.flow), Keeper(pipeline, route)
         self._witnesses, self._started = witnesses, pipeline.clock.time()
+        self._was_copy = route.two_way and holder_of(pipeline.state, route.flow).copy is not None
         self._obstructed: set[str] = set()  # the keys of two-way creations that have met a row once
 
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
@@ -123,8 +125,13 @@ class Gate:
         return item.intent is not None and self._replaces_a_first_value(item)
 
     def _replaces_a_first_value(self, item: Item) -> bool:
-        """Whether a two-way write overwrites a value only because another system's backfill has found another."""
+        """Whether a two-way write overwrites a value only because another system's backfill has found another.
+
+        In a table that has been a one-way copy, any value may be an edit that the hub has never read.
+        """
         intent, ledgers = item.intent, self._route.mapper.fields.ledgers
+        if self._was_copy and intent is not None and not intent.creates and not self._is_copied():
+            return True
         if intent is None or not intent.known or min(intent.times.values()) > INITIAL or intent.creates:
             return False
         replaced = (name for name, value in intent.known.items() if value is not None and name not in ledgers)

@@ -31,5 +31,7 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `ranges`     | the alternative between PostgreSQL databases: shared keys in ranges  |
 | `checks`     | `crdtsync hub check`                                                 |
 
-`new_references` notes the columns that become references, whose values have to be read again.
+Three modules are for a file that changes.  `new_references` notes the columns that become references, whose values have
+to be read again.  `former_copies` finds the rows that the hub has written to a one-way copy, and `twins` those that a
+trigger has made in two databases while their table was left out.
 """

@@ -188,10 +188,10 @@ class Pairing:
             unknown = () if before else self._tasks
             digests = Digests(self._config, self._ours.table(entity), other.table(entity), unknown=unknown)
             with closing(Matching(digests)) as matching:
-                for rows in _digested(self._ours, entity, digests, trial, is_ours=True):
+                for rows in digested(self._ours, entity, digests, trial, is_ours=True):
                     taken = pairs.keys([id for id, _, _ in rows]).paired if result.tallies else {}
                     matching.add("ours", [row for row in rows if row[0] not in taken])
-                for rows in _digested(other, entity, digests, {}, is_ours=False):
+                for rows in digested(other, entity, digests, {}, is_ours=False):
                     used = pairs.has_taken([key for _, key, _ in rows]) if result.tallies else set()
                     matching.add("theirs", [row for row in rows if row[1] not in used])
                 matching.run(only_match=task.only_match)
@@ -220,14 +220,14 @@ def compare_by_key(config: HubConfig, ours: Database, theirs: Database, entity: 
     digests = Digests(config, ours.table(entity), theirs.table(entity))
     with closing(Matching(digests)) as matching:
         for side, database in (("ours", ours), ("theirs", theirs)):
-            pages = _digested(database, entity, digests, {}, is_ours=database is ours)
+            pages = digested(database, entity, digests, {}, is_ours=database is ours)
             if not sum(matching.add(side, rows) for rows in pages):
                 return None
         matching.pair_shared_keys()
         return dataclasses.replace(matching.tally(), older=0, last_common_id=None)
 
 
-def _digested(
+def digested(
     database: Database, entity: str, digests: Digests, trial: Mapping[str, Pairs], *, is_ours: bool
 ) -> Iterator[list[tuple[int, str, Digest]]]:
     """Pages of a table's rows, as `Matching.add` takes them.  A row without a local id gets a digest of its key."""

@@ -55,9 +55,9 @@ ONLY_ONES = """
 """
 IN_TURN = """
     SELECT o.id, t.id, 0
-    FROM (SELECT id, whole, row_number() OVER (PARTITION BY whole ORDER BY id) AS turn FROM our_rest) o
-    JOIN (SELECT id, whole, row_number() OVER (PARTITION BY whole ORDER BY id) AS turn FROM their_rest) t
-    USING (whole, turn)
+    FROM (SELECT id, {0}, row_number() OVER (PARTITION BY {0} ORDER BY id) AS turn FROM our_rest) o
+    JOIN (SELECT id, {0}, row_number() OVER (PARTITION BY {0} ORDER BY id) AS turn FROM their_rest) t
+    USING ({0}, turn)
 """
 # A value pairs nothing if two rows of one table have it.
 KEYED = """
@@ -179,6 +179,10 @@ class Matching:
         self._pair("SELECT id, id, 0 FROM ours JOIN theirs USING (id)")
         self._pair("SELECT id, their_id, 0 FROM keyed")
 
+    def pair_equal_contents(self) -> None:
+        """In place of `run`: only the rows that are equal but for their time stamps, one to one."""
+        self._pair(IN_TURN.format("content"))
+
     def run(self, *, only_match: bool = False) -> None:
         self._db.executescript(KEYED)
         self._pair(f"SELECT id, their_id, 0 FROM keyed WHERE number = {MATCH}")
@@ -203,7 +207,7 @@ class Matching:
         self._take(self._old_rows(is_shuffled=is_shuffled))
         self._take(self._by_unique_keys(may_defer=False))
         self._take(self._first_new_rows(is_shuffled=is_shuffled))
-        self._pair(IN_TURN)
+        self._pair(IN_TURN.format("whole"))
         if self._is_copy:
             self._doubt_later_seeds()
 

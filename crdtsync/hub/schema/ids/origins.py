@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from crdtsync.errors import ConfigError
@@ -13,6 +13,8 @@ from crdtsync.hub.schema.ids.keys import as_id
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.pages import chunks
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import decisions
+from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
@@ -29,9 +31,11 @@ def origins_of(config: HubConfig, store: State, entity: str) -> Origins:
         return Origins(*stored)
     flows = _flows_of(config, entity, has_own_ids=False)
     readers = [flow.system for flow in flows if flow.inbound]
-    before = store.rows.get(state.CONFIG, {"flows": []})["flows"] if _has_records(store, entity) else []
-    shared = list(dict.fromkeys(flow["system"] for flow in before if flow["entity"] == entity))
-    return Origins(next(iter([name for name in readers if name in shared] or readers), ""), shared)
+    holders = decisions.load(store, entity).holders.values() if _has_records(store, entity) else ()
+    shared = list(dict.fromkeys(holder.system for holder in holders if holder.had_shared_keys))
+    # Only a system that the hub has always read is sure to have no row of its own under a record's key.
+    doubtful = {holder.system for holder in holders if holder.copy is not None or not holder.is_read}
+    return Origins(min(readers, key=lambda name: (name not in shared, name in doubtful), default=""), shared)
 
 
 def _flows_of(config: HubConfig, entity: str, *, has_own_ids: bool) -> list[Flow]:
@@ -47,12 +51,23 @@ def _has_records(store: State, entity: str) -> bool:
     return next(iter(store.bucket.keys(state.merged_prefix(entity))), None) is not None
 
 
+def set_up_prefix(entity: str) -> str:
+    """Of a row for each of its tables that has a mark in its database's pair table."""
+    return f"{state.IDS}{entity}/set-up/"
+
+
+def _has_pairs(store: State, entity: str) -> bool:
+    return next(iter(store.bucket.keys(set_up_prefix(entity))), None) is not None
+
+
 def store_origins(config: HubConfig, store: State) -> None:
     """Call it before the file is published.  Raises the errors of `check_origins`, and then stores nothing."""
     check_origins(config, store)
     for name, entity in config.entities.items():
         if entity.ids == "local" and store.rows.get(state.IDS + name) is None:
             store.rows.put(state.IDS + name, list(origins_of(config, store, name)))
+        elif entity.ids != "local" and store.rows.get(state.IDS + name) is not None:  # they were never used
+            store.rows.delete(state.IDS + name)
 
 
 def check_origins(config: HubConfig, store: State) -> None:
@@ -67,23 +82,23 @@ def check_origins(config: HubConfig, store: State) -> None:
                     f"{config.where('entities', name, 'ids')}: {name} has records under the ids of {shops[0]}, which "
                     "local ids would double. Give the entity another name, or keep its shared ids."
                 )
-        elif entity.ids != "local" and is_stored and _has_records(store, name):
+        elif entity.ids != "local" and is_stored and (_has_records(store, name) or _has_pairs(store, name)):
             raise ConfigError(
                 f"{config.where('entities', name, 'ids')}: {name} has had local ids, so rows with the same id can be "
-                'different records. Keep ids = "local".'
+                'different records. Keep ids = "local", and the `foreign_keys` that refer to it, in any direction.'
             )
 
 
-def shared_ids(store: State, table: IdColumns) -> Iterator[list[int]]:
-    """Pages of the ids that a table had in common with the hub, while its entity had shared keys."""
+def linked_ids(store: State, table: IdColumns, with_rows: Callable[[list[int]], set[int]]) -> Iterator[list[int]]:
+    """Pages of the ids that a table which is read had in common with the hub, while its entity had shared keys."""
     entity, prefix = table.flow.entity, state.merged_prefix(table.flow.entity)
-    link = state.link_prefix(entity, table.flow.link)
+    link_prefix = state.link_prefix(entity, table.flow.link)
     for names in chunks(store.bucket.keys(prefix), PAGE):
-        keys = [key for name in names if as_id(key := name.removeprefix(prefix)) is not None]
-        if table.is_read:
-            work = Work(store)
-            keys = [record.key for record in work.records(entity, keys) if work.link(record, link).exists]
-        yield list(map(int, keys))
+        work, keys = Work(store), [key for name in names if as_id(key := name.removeprefix(prefix)) is not None]
+        links = {int(record.key): work.link(record, link_prefix) for record in work.records(entity, keys)}
+        certain = {id for id, link in links.items() if link.exists or link.known.get(EXISTS)}
+        unanswered = [id for id, link in links.items() if link.may_exist and id not in certain]
+        yield sorted(certain | with_rows(unanswered))
 
 
 def highest_id(store: State, entity: str) -> int:

@@ -61,7 +61,7 @@ def pair_newcomers(
         if not (link.known.get(EXISTS) and link.version < event.version):
             continue
         if is_load:
-            is_new = not _is_same_row(config, flow, _likeness(config, flow, [link.known], row.data))
+            is_new = not _is_same_row(config, flow, likeness(config, flow, [link.known], row.data))
         else:
             is_new = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
         if is_new:
@@ -70,7 +70,7 @@ def pair_newcomers(
     if is_load:
         _add_earlier_states(store, flow, states)
     for id, since, key, data in suspects:
-        if not is_load or not _is_same_row(config, flow, _likeness(config, flow, states[key], data)):
+        if not is_load or not _is_same_row(config, flow, likeness(config, flow, states[key], data)):
             found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
     pairs.add(found)
     return bool(found)
@@ -90,7 +90,7 @@ def pair_unlogged_newcomers(
             link = work.link(work.record(flow.entity, key), prefix)
             if (exists := link.known.get(EXISTS)) is None:
                 continue
-            if exists and all(_likeness(config, flow, [link.known], row.data).values()):
+            if exists and all(likeness(config, flow, [link.known], row.data).values()):
                 highest_kept = max(highest_kept, id)
             else:
                 suspects.append((id, int(link.version) + 1, key, row.data))
@@ -104,7 +104,7 @@ def pair_unlogged_newcomers(
     for id, since, key, data in suspects:
         if not states[key]:
             continue
-        is_unchanged = _likeness(config, flow, states[key], data)
+        is_unchanged = likeness(config, flow, states[key], data)
         if all(is_unchanged.values()):
             break  # the restore has only reverted it, so it has kept the lower ids too
         is_same = _is_same_row(config, flow, is_unchanged)
@@ -123,7 +123,7 @@ def _add_earlier_states(store: State, flow: Flow, states: dict[str, list[Snapsho
             states[change.key].append(change.old)
 
 
-def _likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dict[str, Any]) -> dict[str, bool]:
+def likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dict[str, Any]) -> dict[str, bool]:
     """By field, whether a row has its value in one of the states, each of which may have only some fields.
 
     Encrypted and large values are not compared.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from functools import cached_property
 
@@ -14,17 +14,28 @@ from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.extension import extension_of
 from crdtsync.hub.safety.identity.checks import known_connector
-from crdtsync.hub.schema.ids import apis, origins
+from crdtsync.hub.schema.ids import apis, origins, twins
 from crdtsync.hub.schema.ids.checks import obstacle
 from crdtsync.hub.schema.ids.doubts import Doubts, Undecided
 from crdtsync.hub.schema.ids.equal_ids import EqualIds, gets_equal_ids
-from crdtsync.hub.schema.ids.existing import Database, Pairing, Result, Task, ancestors_of, groups_of, possible_parents
+from crdtsync.hub.schema.ids.existing import (
+    Database,
+    Pairing,
+    Result,
+    Task,
+    TemporaryPairs,
+    ancestors_of,
+    groups_of,
+    possible_parents,
+)
+from crdtsync.hub.schema.ids.former_copies import DeliveredIds
 from crdtsync.hub.schema.ids.keys import Spelling
 from crdtsync.hub.schema.ids.pairs import HAS_BLOCKS, KEPT, SET_UP, Pair, Pairs, PairTable, lost
 from crdtsync.hub.schema.ids.reading import Reader
 from crdtsync.hub.schema.ids.types import Types
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.state import State
 
@@ -37,7 +48,7 @@ _creating: dict[str, threading.Lock] = defaultdict(threading.Lock)  # by system
 
 
 def _set_up_key(table: IdColumns) -> str:
-    return f"{state.IDS}{table.flow.entity}/set-up/{state.digest(table.flow.link)[:8]}"
+    return origins.set_up_prefix(table.flow.entity) + state.digest(table.flow.link)[:8]
 
 
 class Databases:
@@ -117,12 +128,57 @@ class Tables:
                 raise Unavailable(reason)
             else:
                 is_shared = self._system in self._origins(flow.entity).shared and not pairs.spelling.is_plain
-                shared = origins.shared_ids(self._store, table) if is_shared and not was_set_up else ()
-                with _setting_up[self._system, flow.entity]:
-                    self._set_up({pairs: ([Pair(id, 0, str(id)) for id in ids] for ids in shared)})
+                with _setting_up[self._system, flow.entity], closing(TemporaryPairs(pairs)) as shared:
+                    if is_shared and not (was_set_up or self._has_mark(flow.entity)):
+                        for ids in self._shared_ids(table):
+                            shared.add([Pair(id, 0, str(id)) for id in ids])
+                    self._set_up({pairs: shared.pages()})
         if not was_set_up:
             self._store.rows.put(_set_up_key(table), True)
+        self._pair_twins(table, pairs)
         return pairs
+
+    def _pair_twins(self, table: IdColumns, pairs: Pairs) -> None:
+        """Once, when the table has returned to the file."""
+        entity, holder = table.flow.entity, decisions.holder_of(self._store, table.flow)
+        if not (holder.resumed_at and holder.copy is None and table.is_written):
+            return
+        done = f"{_set_up_key(table)}/twins"
+        with _setting_up[self._system, entity], ExitStack() as stack:
+            if self._store.rows.get(done) == holder.resumed_at:
+                return
+            if twins.is_filled_by_trigger(self._connector, table.flow.resource):
+                self._pairs[entity] = pairs  # so that reading its rows does not open it again
+                stack.callback(self._pairs.pop, entity)
+                databases = Databases(stack, self._config, self._store, self._neighbour)
+                for other in self._before_in_return(entity, databases):
+                    readers = databases.reader(self), databases.reader(other)
+                    for page in twins.twin_rows(self._config, self._store, pairs, *readers):
+                        with self._connector.transaction():
+                            self.pair_table.lock()
+                            pairs.add(page)
+            self._store.rows.put(done, holder.resumed_at)
+
+    def _before_in_return(self, entity: str, databases: Databases) -> Iterator[Tables]:
+        """The other databases that have kept a table in the file, or return with it and come first."""
+        first, holders = self._origins(entity).first, decisions.load(self._store, entity).holders.values()
+        returning = {holder.system for holder in holders if holder.resumed_at}
+        for name in self._other_readers(entity):
+            is_before = name not in returning or (name != first, name) < (self._system != first, self._system)
+            if is_before and (name == first or databases.tables(name)._has_mark(entity)):
+                yield databases.tables(name)
+
+    def _shared_ids(self, table: IdColumns) -> Iterator[list[int]]:
+        """Pages of the ids that a table had in common with the hub, while its entity had shared keys."""
+        entity, pairs = table.flow.entity, self._new_pairs(table)
+        copy = decisions.holder_of(self._store, table.flow).copy
+        if copy is None:
+            yield from origins.linked_ids(self._store, table, pairs.with_rows)
+        elif self._has_table(entity):
+            delivered = DeliveredIds(self._config, self._store, table.flow, table.id, copy)
+            with closing(Database(self._config, self._store, self._system, lambda events, _: events)) as database:
+                yield from delivered.pages((row for row, _ in page) for page in database.rows(entity, {}))
+            yield from delivered.lacking(pairs.with_rows)
 
     def _origins(self, entity: str) -> origins.Origins:
         return origins.origins_of(self._config, self._store, entity)
@@ -316,7 +372,7 @@ class Tables:
             origins.note_highest_id(self._store, entity, pairs.highest_row() or 0)
 
     def reserve(self, entity: str) -> None:
-        """Have an empty table keep the first system's ids free.  Call it outside a transaction."""
+        """Have an empty table, or a copy, keep the first system's ids free.  Call it outside a transaction."""
         pairs = self.pairs(entity)
         if pairs is None or entity in self._kept or not (highest := origins.highest_id(self._store, entity)):
             return
@@ -324,7 +380,8 @@ class Tables:
             return
         with _setting_up[self._system, entity]:
             if (mark := self.pair_table.mark(pairs.flow.resource, KEPT)) is None:
-                if pairs.spelling.is_plain or pairs.highest_row() is not None:
+                is_copy = self._system in self._origins(entity).shared
+                if pairs.spelling.is_plain or not (is_copy or pairs.highest_row() is None):
                     mark = "0 0"
                 else:
                     mark = f"{self.db.reserve(pairs.flow, highest) if entity in self.generated else 0} {highest}"

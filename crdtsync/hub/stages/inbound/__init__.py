@@ -18,5 +18,6 @@
 | `quarantine`  | sets aside the events that cannot be applied                        |
 | `reporting`   | the event log's entries and the statistics of a page                |
 | `remapping`   | adapts a flow's links to fields that it reads in a new way          |
+| `resumption`  | reads a table again that has been a copy, or has left the file      |
 | `rereads`     | fetches records again, as to confirm a webhook's deletions          |
 """

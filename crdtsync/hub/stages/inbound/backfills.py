@@ -52,6 +52,7 @@ class Backfills:
     def __init__(self, store: State, lock: FairLock, intake: Intake, *, can_scan: bool) -> None:
         self._state, self._rows, self._clock, self._lock = store, store.rows, store.clock, lock
         self._intake, self.can_scan = intake, can_scan
+        self._began = store.clock.time()
         self.blocked: dict[str, str] = {}  # see `Page.blocked`
         self._tried: dict[str, float] = {}  # by flow, when its scan last began.  One that fails must hold up no other
         self._unfinished = {route.flow.name: route for route in _parents_first(intake.routes)}  # as far as is known
@@ -120,14 +121,15 @@ class Backfills:
         self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]
     ) -> Steps[None]:
         flow = route.flow
-        follows_log = route.exact and route.traits.scans_after_log
+        follows_log = route.exact and (route.traits.scans_after_log or self._intake.resumption.was_copy(route))
+        has_changed = backfill.complete not in ("", route.fingerprint) or self._intake.resumption.is_resumed(route)
+        # The log has the times of the edits that were made while the file was being changed.  A row has none.
+        if route.exact and has_changed and not (yield from _await_log(worker, has_read_until, self._began)):
+            return
         for page in worker.connector.scan(flow, backfill.position):
             check_page(page, "scan")
-            scanned = self._clock.time()
-            while follows_log and page.events and not has_read_until(scanned):
-                if worker.stopping or worker.paused:
-                    return
-                yield WAKE / 4
+            if follows_log and page.events and not (yield from _await_log(worker, has_read_until, self._clock.time())):
+                return
             if not (yield from self._take_page(worker, route, backfill, page)) or worker.paused:
                 return
         level = logging.INFO if backfill.complete else logging.DEBUG  # a first copy is reported for all tables together
@@ -169,6 +171,15 @@ class Backfills:
             self._intake.apply(events, Origin("scan", self._clock.time(), route.flow.name, baseline=True), checkpoint)
         worker.succeeded()
         return True
+
+
+def _await_log(worker: Worker, has_read_until: Callable[[float], bool], moment: float) -> Steps[bool]:
+    """Returns False if the worker was stopped or paused first."""
+    while not has_read_until(moment):
+        if worker.stopping or worker.paused:
+            return False
+        yield WAKE / 4
+    return True
 
 
 def _parents_first(routes: Sequence[Route]) -> list[Route]:

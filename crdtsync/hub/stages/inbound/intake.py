@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Collection
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from typing import Any
 
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.stages.inbound.own_effects import AddedNulls, MoveEffects
 from crdtsync.hub.stages.inbound.quarantine import Quarantine
 from crdtsync.hub.stages.inbound.reporting import Reporter, summarise
+from crdtsync.hub.stages.inbound.resumption import Resumption
 from crdtsync.hub.stages.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
@@ -45,6 +46,7 @@ class Intake:
         self.routes = [pipeline.routes[flow.name] for flow in config.flows_of(system) if flow.inbound]
         self.gaps, self.slow_reads = Gaps(config, store, pipeline.lock, self.routes, verified), SlowReads()
         self.filling: set[str] = set()  # see `Origin.filling`
+        self.resumption = Resumption(pipeline, self.routes, self.filling, verified)
         self.request_poll: Callable[[], None] = lambda: None  # called when a document has to be read again
         with closing(new_connector(config, system)) as connector:
             self._readers = {
@@ -77,6 +79,8 @@ class Intake:
         """
         if events and not origin.attempts:
             self._quarantine.check_room()
+        if origin.kind == "stream" and self.resumption.is_under_way:
+            events = self.resumption.without_old_log(events)
         usual = EXPRESS_EVENTS_AT_ONCE if self.is_quick(origin.kind) else EVENTS_AT_ONCE
         size, staged = self._page_reader.page_size(events, usual), 0
         for start in range(0, max(len(events), 1), size):
@@ -100,7 +104,8 @@ class Intake:
             origin = replace(origin, filling=frozenset(self.filling), replaced=self.slow_reads.replaced())
             with ExitStack() as spans, pipeline.work() as work:  # leaving the block merges and commits
                 has_moves = origin.kind == "stream" and self._move_effects.look_at(events)
-                express = None if has_moves else self._express
+                is_resuming = self.resumption.is_under_way
+                express = None if has_moves or is_resuming else self._express
                 taken = express.take(work, events, origin, page_id) if express else Taken(range(len(events)))
                 rest = [events[number] for number in taken.left]
                 seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
@@ -111,7 +116,8 @@ class Intake:
                 traced = spans.enter_context(tracing.page(self._system, arrivals)) if tracing else None
                 readings = map_page(arrivals, mappings)
                 self._added_nulls.leave_out(work, readings)
-                findings = self._page_reader.finish(work, arrivals, find_edits(readings, self._readers, work))
+                with self.resumption.reading(work, readings) if is_resuming else nullcontext():
+                    findings = self._page_reader.finish(work, arrivals, find_edits(readings, self._readers, work))
                 summaries = summarise(arrivals, findings)
                 self._quarantine.add(work, summaries)
                 has_rereads = any(key.startswith(REREADS) for key in work.late)

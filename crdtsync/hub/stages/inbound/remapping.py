@@ -18,10 +18,13 @@ from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.mapping.fields import Fields
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import COPIED, INITIAL, Rules
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.records.merged import Merged
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 SLICE = 250
@@ -48,12 +51,13 @@ def remap_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
         elif (old.type, old.pii) != (new.type, new.pii):
             retyped.add(name)
     untranslated = new_references.untranslated_fields(pipeline.state, route.flow)
-    for some in chunks(_keys(pipeline.state, route), SLICE) if moved or retyped or untranslated else ():
+    for some in chunks(linked_keys(pipeline.state, route), SLICE) if moved or retyped or untranslated else ():
         with pipeline.work() as work:
             for record in work.records(route.flow.entity, some):
                 if (link := work.link(record, route.link_prefix)) != Link():
                     _remap(link, record.key, route.mapper.fields, moved, retyped)
                     _forget_copies(link, record.merged, route.flow.system, untranslated)
+                    _favour_originals(work, record, route.flow.system, untranslated)
                     record.dirty[route.link_prefix] = route.rules
                     record.touch(None)
         yield
@@ -68,7 +72,7 @@ def _readings(flow: Flow) -> dict[str, FieldReading]:
     return mapped | listed
 
 
-def _keys(store: State, route: Route) -> Iterator[str]:
+def linked_keys(store: State, route: Route) -> Iterator[str]:
     """Of all records that may have the flow's link: in their own row, or in one of the link's without a record."""
     bucket, merged_prefix = store.bucket, state.merged_prefix(route.flow.entity)
     yield from (key.removeprefix(merged_prefix) for key in bucket.keys(merged_prefix))
@@ -97,6 +101,17 @@ def _forget_copies(link: Link, merged: Merged, system: str, names: set[str]) -> 
         if name not in merged.winners or merged.winners[name].system != system:
             for by_field in (link.known, link.written, link.pending, link.edits):
                 by_field.pop(name, None)
+
+
+def _favour_originals(work: Work, record: Record, system: str, names: set[str]) -> None:
+    """A copy that is read again has a first value, which must not tie with an original that is one too."""
+    layout, winners = work.entity(record.entity).layout, record.merged.winners
+    firsts = [name for name in names & winners.keys() if winners[name].time == INITIAL]
+    for prefix, info in layout.links.items() if layout.renames else ():  # then this node writes all links
+        for name in (name for name in firsts if winners[name].system == info.system != system):
+            if edit := work.link(record, prefix).edits.get(name):
+                edit.time = max(edit.time, COPIED)
+                record.dirty.setdefault(prefix, Rules({}, history=False))
 
 
 def _converted(fields: Fields, key: str, name: str, value: Any) -> Any:

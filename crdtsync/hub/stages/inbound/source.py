@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
+from itertools import chain
 
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
@@ -227,7 +228,8 @@ class Source:
         while self._pipeline.merging and worker.context.progress.unfollowed and not worker.stopping:
             yield PREPARE_LOOK
         for route in self._intake.routes:
-            for _ in () if route.flow.movements else remap_links(self._pipeline, route):
+            slices = chain(self._intake.resumption.prepare(route), remap_links(self._pipeline, route))
+            for _ in () if route.flow.movements else slices:
                 if worker.stopping:
                     return
             self._backfills.prepare(route)

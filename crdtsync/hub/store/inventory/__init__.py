@@ -7,6 +7,7 @@ state.  `operations/removal/` has it undo that.  Nothing here holds a secret.
 |--------------|--------------------------------------------------------------------------|
 | `objects`    | the objects in one system                                                |
 | `usage`      | the systems and tables that the hub has used                             |
+| `decisions`  | how each table's ids are kept, and what it has missed or got as a copy   |
 | `leftovers`  | the difference between those and the file, for the status and a plan     |
 | `retirement` | keeps a hub that was removed, or a system without its ids, from starting |
 """

@@ -120,6 +120,19 @@ def may_lack(store: State, cursor: Cursor, version: int) -> bool:
         return True
 
 
+def delivered_until(store: State, cursor: Cursor) -> int:
+    """A version below which the flow has delivered every change.  It is 0 if the log has lost its next page."""
+    log, times, versions = ChangeLog(store), [store.clock.time()], []
+    try:
+        for segment, end in log.ends(cursor.entity).items():
+            for unread in islice(cursor.pages(log, {segment: end}), 1):
+                times.append(unread.page.committed)  # the versions in later pages are no earlier
+                versions += [each.version for each in unread.page.changed_records()[unread.start :]]
+    except PageMissing:
+        return 0
+    return min([int(min(times) * 1e3) * 1000, *versions])  # versions are whole milliseconds
+
+
 def lag(store: State, cursor: Cursor) -> Lag:
     log, now = ChangeLog(store), store.clock.time()
     ends = log.ends(cursor.entity)

@@ -1,0 +1,168 @@
+"""Keeps records linked to their rows when the file changes a direction or the ids, or leaves a table out for a while.
+
+It only notes each change among the hub's lasting decisions, before any task starts.  `stages/inbound/resumption.py`
+and `schema/ids/` act on those.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections import defaultdict
+from collections.abc import Iterator
+
+from crdtsync.errors import ConfigError
+from crdtsync.hub.config.ids import column_of, field_of, has_local_ids, holds_rows, is_local, path_of
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.runtime import keyless
+from crdtsync.hub.runtime.lifecycle.copies import was_ever_read
+from crdtsync.hub.safety.gate.addresses import holds_records
+from crdtsync.hub.safety.gate.claims import UNSURVEYED, Claims, Survey
+from crdtsync.hub.spec import Entity, Flow, HubConfig
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.store.inventory import decisions
+from crdtsync.hub.store.inventory.decisions import Copy, Decisions, Holder
+from crdtsync.hub.store.logs import cursors
+
+UNREAD = (
+    "{system} is no longer read for {tables}. The hub replaces the edits there that it has not read yet, and saves "
+    "those rows."
+)
+UNWRITTEN = "{system} is no longer written for {tables}. Changes that have not reached it yet stay in the hub."
+COPIED = (
+    "{system} has been a copy for {tables}. Where its rows differ, the hub's values win, and it saves those rows. Rows "
+    "that only {system} has are new."
+)
+NAMES_MAX = 5
+
+
+def check(pipeline: Pipeline) -> None:
+    """Raises ConfigError for a change after which rows would no longer be those of their records.  It only reads."""
+    config, stored = pipeline.config, decisions.Stored(pipeline.state)
+    for name, entity in config.entities.items():
+        before = stored.of(name)
+        _check_references(config, entity, before)
+        keyless.check(pipeline, name, before)
+
+
+def _check_references(config: HubConfig, entity: Entity, before: Decisions) -> None:
+    """Untranslated, a local id names another row in each database."""
+    renamed = {parent for field, parent in entity.foreign_keys.items() if field not in before.references}
+    flows = [flow for flow in config.flows_about(entity.name) if holds_rows(config, flow)]
+    for field, parent in before.references.items():
+        if field in entity.foreign_keys or field in entity.loose_keys or parent in renamed:
+            continue
+        if parent in config.entities and not is_local(config, parent):  # `check_origins` says what to do
+            continue
+        if any(field_of(flow, column_of(path)) for flow in flows if (path := path_of(config, flow, field))):
+            back = f'{field} = "{parent}" in `foreign_keys`'
+            remedy = f"Keep {back}" if parent in config.entities else f"Keep {parent} and {back}, or remove both tables"
+            raise ConfigError(
+                f"{config.where('entities', entity.name, 'foreign_keys')}: {entity.name}.{field} holds local ids of "
+                f"{parent}, and as a plain number it would name other rows. {remedy}. If the column is gone or is no "
+                f"reference, write {field} = false there."
+            )
+
+
+def note(pipeline: Pipeline) -> list[tuple[str, str]]:
+    """Call it after `check`, and before the file is published.  Returns (system, what a person should know)."""
+    noting = _Noting(pipeline)
+    for entity in dict.fromkeys([*pipeline.config.entities, *decisions.entities(pipeline.state)]):
+        noting.note(entity)
+    return list(noting.sentences())
+
+
+class _Noting:
+    def __init__(self, pipeline: Pipeline) -> None:
+        self._pipeline, self._config, self._store = pipeline, pipeline.config, pipeline.state
+        self._stored, self._cursors = decisions.Stored(pipeline.state), cursors.load_all(pipeline.state)
+        self._streamed = {flow.system for flow in self._config.whole.flows if flow.inbound}
+        self._has_local_ids = has_local_ids(self._config)
+        self._changes: dict[tuple[str, str], list[str]] = defaultdict(list)  # the entities, by sentence and system
+
+    def note(self, entity: str) -> None:
+        before = self._stored.of(entity)
+        now = copy.deepcopy(before)
+        flows = grouped(filter(holds_records, self._config.flows_about(entity)), lambda flow: flow.link)
+        becomes_local = is_local(self._config, entity) and not before.has_local_ids
+        for link in {**now.holders, **flows}:
+            present = flows.get(link, [])
+            holder = now.holders.get(link) or Holder(present[0].system)
+            if holder.is_read and self._has_read_all_rows(holder):
+                holder.resumed_at, holder.copy, holder.has_missed_changes = 0, None, False
+            if holder.is_only_written:
+                self._note_deliveries(entity, link, holder, present, becomes_local=becomes_local)
+            self._note_direction(holder, present)
+            self._note_ids(holder, present)
+            now.holders[link] = holder
+        if entity in self._config.entities:
+            keyless.rename_records(self._pipeline, entity, before)
+            self._note_references(self._config.entities[entity], now)
+        decisions.save(self._store, entity, now)
+
+    def _has_read_all_rows(self, holder: Holder) -> bool:
+        return not holder.resumed_at or (holder.is_prepared and was_ever_read(self._store, holder.reader))
+
+    def _note_deliveries(
+        self, entity: str, link: str, holder: Holder, flows: list[Flow], *, becomes_local: bool
+    ) -> None:
+        """How far a copy has come, unless its cursor goes on saying so."""
+        cursor, routes = self._cursors.get(holder.writer), self._pipeline.routes
+        route = routes.get(holder.writer)
+        if cursor is not None and route is not None and cursor.fingerprint == route.fingerprint and not becomes_local:
+            return
+        if cursor is not None and holder.copy is not None:
+            holder.copy.delivered_until = cursors.delivered_until(self._store, cursor)
+        if flows and (becomes_local or any(flow.inbound for flow in flows)):
+            claims = Claims(self._store, flows[0]).items()
+            own = (key for key, claim in claims if claim.status in ("held", "spared") and not claim.is_own)
+            decisions.note_own_rows(self._store, entity, link, own)
+
+    def _note_direction(self, holder: Holder, flows: list[Flow]) -> None:
+        reader = next((flow for flow in flows if flow.inbound), None)
+        writer = next((flow for flow in flows if flow.outbound), None)
+        is_table = bool(flows) and holds_rows(self._config, flows[0])
+        if is_table:
+            self._note_turn(holder, reader, writer)
+        if reader is None:
+            holder.was_ever_read |= holder.is_read
+            holder.has_missed_changes |= holder.system in self._streamed
+            holder.resumed_at = 0
+        elif not holder.is_read:
+            is_known = is_table and (holder.was_ever_read or holder.copy is not None)
+            holder.resumed_at, holder.is_prepared = self._store.clock.time() if is_known else 0, False
+        if writer is not None and reader is None:
+            holder.copy = Copy(holder.copy.delivered_until if holder.copy else 0, writer.deletes)
+        holder.reader, holder.writer = reader.name if reader else "", writer.name if writer else ""
+
+    def _note_turn(self, holder: Holder, reader: Flow | None, writer: Flow | None) -> None:
+        if reader is not None and writer is None and holder.writer and holder.is_read:
+            self._changes[UNWRITTEN, holder.system].append(reader.entity)
+        elif reader is not None and writer is not None and holder.copy is not None and not holder.is_read:
+            self._changes[COPIED, holder.system].append(reader.entity)
+        elif reader is None and writer is not None and not holder.is_only_written:
+            if holder.is_read and holder.writer:
+                self._changes[UNREAD, holder.system].append(writer.entity)
+            claims = Claims(self._store, writer)
+            if (survey := claims.survey()) is not None and survey.is_done:  # it may have rows that the hub has not seen
+                claims.store_survey(Survey(True, survey.cause, UNSURVEYED, survey.time))
+
+    def _note_ids(self, holder: Holder, flows: list[Flow]) -> None:
+        if flows:
+            ids = self._config.entities[flows[0].entity].ids
+            holder.had_shared_keys |= ids != "local"
+            holder.had_ranges |= "ranges" in (ids, self._config.systems[holder.system].ids)
+
+    def _note_references(self, entity: Entity, now: Decisions) -> None:
+        """Those that the hub has added to the file come and go with the migrations."""
+        config, flows = self._config, self._config.flows_about(entity.name)
+        written = config.whole.without_additions.entities.get(entity.name, Entity())
+        now.has_local_ids = entity.ids == "local"
+        now.references = {field: parent for field, parent in written.foreign_keys.items() if is_local(config, parent)}
+        now.declared = list(entity.foreign_keys) if self._has_local_ids else None
+        if flows:
+            now.key_references = decisions.key_references(flows[0].key, flows[0].map)
+
+    def sentences(self) -> Iterator[tuple[str, str]]:
+        for (sentence, system), names in self._changes.items():
+            more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
+            yield system, sentence.format(system=system, tables=", ".join(names[:NAMES_MAX]) + more)

@@ -1,0 +1,194 @@
+"""Begins to read a table that the hub has had before, but that the last file did not read.
+
+| meanwhile, the table was | so its rows                    | and the hub                                              |
+|--------------------------|--------------------------------|----------------------------------------------------------|
+| left alone               | differ by its own edits        | takes those from the log, or else verifies it first      |
+| written, as a copy       | are the hub's, as of some time | skips its old log, and links them without seeing edits   |
+
+A copy's edits from that time do not count, as they did not then.  The gate saves the rows that it replaces.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event
+from crdtsync.hub.kit.batching import chunks, grouped
+from crdtsync.hub.schema.ids.former_copies import History, is_alike
+from crdtsync.hub.stages.core.pages import Invalid, Reading
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.edits import missed_edits
+from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
+from crdtsync.hub.stages.mapping.sameness import is_stored_form, same
+from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import decisions
+from crdtsync.hub.store.inventory.decisions import Copy
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Snapshot
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
+
+MISSED = "The hub file has left it out for some time, and its changes from that time are in no log."
+
+
+class Resumption:
+    """Of the inbound flows of one system.  A flow concerns it only until its backfill is complete."""
+
+    def __init__(
+        self, pipeline: Pipeline, routes: Sequence[Route], filling: Collection[str], verified: Collection[str]
+    ) -> None:
+        """`filling` is the changing set of `Intake`.  `verified` names the flows that can be verified."""
+        self._pipeline, self._store, self._filling, self._verified = pipeline, pipeline.state, filling, verified
+        readers = (route for route in routes if route.exact and not (route.flow.dry_run or route.flow.movements))
+        found = ((route, decisions.holder_of(self._store, route.flow)) for route in readers)
+        self._resumed = {route.flow.name: (route, holder) for route, holder in found if holder.resumed_at}
+
+    def is_resumed(self, route: Route) -> bool:
+        return route.flow.name in self._resumed
+
+    def was_copy(self, route: Route) -> bool:
+        return self.is_resumed(route) and self._resumed[route.flow.name][1].copy is not None
+
+    @property
+    def is_under_way(self) -> bool:
+        """Whether events need the calls below, for which the compiled shortcut has no place."""
+        return any(name in self._filling for name in self._resumed)
+
+    # -- before the first event
+
+    def prepare(self, route: Route) -> Iterator[None]:
+        """Yields between slices.  It can be repeated."""
+        flow, holder = route.flow, decisions.holder_of(self._store, route.flow) if self.is_resumed(route) else None
+        if holder is None or holder.is_prepared:
+            return
+        if holder.copy is not None and holder.was_ever_read and flow.backfill:
+            yield from self._forget_rows(route)
+        has_position = self._store.rows.get(f"{state.POSITIONS}{flow.system}/stream") is not None
+        with self._pipeline.lock:
+            if holder.copy is None and flow.name in self._verified and (holder.has_missed_changes or not has_position):
+                verifications.note_gap(self._store, flow.name, "lost", MISSED)
+            self._store.rows.delete(state.BACKFILLS + flow.name)
+            stored = decisions.load(self._store, flow.entity)
+            stored.holders[flow.link].is_prepared = True
+            decisions.save(self._store, flow.entity, stored)
+
+    def _forget_rows(self, route: Route) -> Iterator[None]:
+        """The links still say what the table had before it became a copy.  Its edits from before then stay."""
+        for some in chunks(linked_keys(self._store, route), SLICE):
+            with self._pipeline.work() as work:
+                for record in work.records(route.flow.entity, some):
+                    if (link := work.link(record, route.link_prefix)) != Link():
+                        record.links[route.link_prefix] = Link(link.version, edits=link.edits, unmerged=link.unmerged)
+                        record.dirty[route.link_prefix] = route.rules
+            yield
+
+    # -- for each page
+
+    def without_old_log(self, events: list[Event]) -> list[Event]:
+        """A log that the hub has followed earlier still has the time of the copy, in which no change was an edit."""
+        since = {
+            route.flow.resource: holder.resumed_at
+            for name, (route, holder) in self._resumed.items()
+            if name in self._filling and holder.copy is not None and holder.was_ever_read
+        }
+        return [each for each in events if each.resource not in since or _is_new(each, since[each.resource])]
+
+    @contextmanager
+    def reading(self, work: Work, readings: Sequence[Reading]) -> Iterator[None]:
+        """Around the stage that finds the edits."""
+        self._link_copied_rows(work, readings)
+        yield
+        self._doubt_missed_edits(work, readings)
+
+    def _link_copied_rows(self, work: Work, readings: Sequence[Reading]) -> None:
+        for name, some in grouped((each for each in readings if each.key), lambda each: each.flow.name).items():
+            if name in self._resumed and name in self._filling and (copy := self._resumed[name][1].copy) is not None:
+                _CopiedRows(self._pipeline, work, self._resumed[name][0], copy).link(some)
+
+    def _doubt_missed_edits(self, work: Work, readings: Sequence[Reading]) -> None:
+        """An edit that the backfill finds can be older than its rival."""
+        for reading in readings:
+            route, holder = self._resumed.get(reading.flow.name, (None, None))
+            if route is None or holder is None or holder.copy is not None or not reading.arrival.origin.baseline:
+                continue
+            record = work.entity(route.flow.entity).expanded.get(reading.key or "")
+            if record is not None and record.edited:
+                missed_edits.doubt_times(work, route, work.link(record, route.link_prefix), list(record.edited))
+
+
+def _is_new(event: Event, since: float) -> bool:
+    """The hub writes nothing before the backfill is complete.  MySQL's log has whole seconds."""
+    if event.own or event.time is None:
+        return not event.own
+    return event.time >= (math.floor(since) if event.time % 1 == 0 else since)
+
+
+class _CopiedRows:
+    """Gives the rows of one page the links that they would have if the hub had written them both ways."""
+
+    def __init__(self, pipeline: Pipeline, work: Work, route: Route, copy: Copy) -> None:
+        self._config, self._work, self._route, self._copy = pipeline.config, work, route, copy
+        self._flow, self._fields = route.flow, route.mapper.fields
+
+    def link(self, readings: list[Reading]) -> None:
+        work, firsts = self._work, dict[str, Reading]()
+        for reading in readings:
+            firsts.setdefault(reading.old_key or reading.key or "", reading)
+        own = decisions.own_rows(work.state, self._flow, firsts)
+        found = []
+        for record in work.records(self._flow.entity, [key for key in firsts if key not in own]):
+            reading, link = firsts[record.key], work.link(record, self._route.link_prefix)
+            if link.known or reading.values is None or reading.arrival.event.deleted or record.merged.erased:
+                continue
+            if reading.arrival.event.type == "insert" and not reading.arrival.origin.baseline:
+                if not record.merged.exists and record.merged.deleted_at > NEVER:
+                    link.assume(EXISTS, False)  # so that it is no old row whose deletion is still due
+            elif record.merged.exists:
+                with suppress(Invalid):  # it becomes a dead letter
+                    found.append((record, reading, self._fields.seal(record.key, reading.values, record.merged.values)))
+        differing = [record.key for record, _, values in found if self._is_in_doubt(record, values)]
+        histories = History.of(work.state, self._flow.entity, self._copy, differing)
+        for record, reading, values in found:
+            self._link(record, reading, values, histories.get(record.key) or History(self._copy))
+
+    def _is_in_doubt(self, record: Record, values: Snapshot) -> bool:
+        """Whether the row may differ only because a change has not been delivered."""
+        ours = record.merged.values
+        is_recent = record.merged.version >= self._copy.delivered_until
+        return is_recent and not all(_is_form(values[name], ours[name]) for name in values.keys() & ours.keys())
+
+    def _link(self, record: Record, reading: Reading, values: Snapshot, history: History) -> None:
+        merged, link, states = record.merged, record.links[self._route.link_prefix], history.possible_values
+        is_suspect = history.may_be_undelivered and not self._flow.has_local_ids
+        if is_suspect and not is_alike(self._config, self._flow, [merged.values, *states], reading.arrival.event.data):
+            record.inserted.add(self._flow.link)  # a row of its own, about which `merge/creations.py` asks
+            return
+        # In a table that the hub no longer writes, a difference would otherwise stay for good.
+        has_edits = not (reading.arrival.origin.baseline and self._route.two_way)
+        self._assume_written(record, link, EXISTS, True, True)
+        for name in values.keys() & merged.values.keys() - self._fields.ledgers:
+            found, ours = values[name], merged.values[name]
+            if _is_form(found, ours):
+                self._assume_written(record, link, name, ours, found)
+            elif has_edits and not any(name in each and _is_form(found, each[name]) for each in states):
+                self._assume_written(record, link, name, ours, ours)
+            elif ours is not None or merged.time_of(name) != BLANK:  # a value that replaces none counts
+                link.assume(name, found)
+        record.dirty[self._route.link_prefix] = self._route.rules
+
+    def _assume_written(self, record: Record, link: Link, name: str, value: object, stored: object) -> None:
+        time, edit = record.merged.time_of(name), link.edits.get(name)
+        is_its_own_edit = edit is not None and (edit.time, edit.value) == (time, stored)
+        if is_its_own_edit or not self._route.two_way:
+            link.assume(name, stored)
+        else:
+            link.assume_form(name, value, stored, time)
+
+
+def _is_form(found: object, written: object) -> bool:
+    """Whether a table can have one value after the hub has written the other."""
+    return same(found, written) or (None not in (found, written) and is_stored_form(found, written))

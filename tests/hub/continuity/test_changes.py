@@ -1,0 +1,220 @@
+"""One change of the file at a time, with the writes that make it hard."""
+
+import re
+
+import pytest
+
+from crdtsync.errors import ConfigError
+from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import decisions
+from tests.hub.clock import clock
+from tests.hub.continuity.sites import TABLES, customer, delete, ids, invoice, update, visit, wait_for
+from tests.hub.helpers import rows
+from tests.lengths import first_few
+
+ADA, BO, CY = ("Ada", "Oslo"), ("Bo", "Oslo"), ("Cy", "Oslo")
+ONLY_CUSTOMERS = ["customer"]
+
+
+def copied(sites, kinds="sqlite sqlite", *, two_way=False, tables=TABLES):
+    """Two databases after the first copy."""
+    both = sites(*kinds.split())
+    both.start(both.all[1], two_way=two_way, tables=tables)
+    both.settle(both.all[1], tables=tables)
+    return both, *both
+
+
+@pytest.mark.parametrize("kinds", first_few(["sqlite sqlite", "postgres postgres"]))
+def test_a_copy_becomes_two_way_while_changes_are_due_and_both_sides_insert(sites, kinds):
+    both, office, branch = copied(sites, kinds=kinds)
+    with both.undelivered():
+        office.run(update("customer", "Ada", city="Rome"), delete("invoice", "second"), delete("visit", "once"))
+        office.run(customer("Di", "Bern"), visit("twice", "Bo"))
+    office.run(customer("Ed", "Riga"), invoice("third", "Di"))
+    branch.run(customer("Flo", "Graz"), update("customer", "Cy", city="Nowhere"))
+    before = [ids(each) for each in both]
+    assert before[0]["Di"] == before[1]["Flo"]
+
+    both.start(branch)
+    both.have(
+        both.all,
+        customer=[("Ada", "Rome"), BO, CY, ("Di", "Bern"), ("Ed", "Riga"), ("Flo", "Graz")],
+        invoice=[("first", 0, "Ada"), ("third", 0, "Di")],
+        visit=[("twice", "Bo")] * 3,
+    )
+    both.rest()
+    assert all(old.items() <= ids(each).items() for old, each in zip(before, both, strict=True))
+    assert "Nowhere" in both.saved_rows()
+
+    branch.run(update("customer", "Di", city="Linz"), delete("invoice", "first"), delete("visit", "twice"))
+    assert wait_for(lambda: office.run("SELECT city FROM customer WHERE name = 'Di'") == [("Linz",)])
+    both.have(both.all, invoice=[("third", 0, "Di")], visit=[])
+
+
+def test_the_state_of_a_release_without_decisions_is_enough(sites):
+    both, office, branch = copied(sites, tables=ONLY_CUSTOMERS)
+    both.stop()
+    store = both.running.pipeline.state
+    store.rows.delete_all(list(store.bucket.keys(decisions.DECISIONS)))
+    branch.run(update("customer", "Bo", name="Somebody", city="else"))
+    both.start(branch, tables=ONLY_CUSTOMERS)
+    office.run(customer("Di"))
+    both.have(both.all, customer=[ADA, BO, CY, ("Di", "Oslo")])
+    assert ids(office) == ids(branch)
+
+
+def test_with_shared_keys_a_person_decides_about_a_row_that_the_copy_has_made(sites):
+    both, office, branch = copied(sites, tables=ONLY_CUSTOMERS)
+    with both.undelivered():
+        office.run(customer("Di", "Bern"), delete("customer", "Cy"))
+    branch.run(customer("Flo", "Graz"))
+    both.run(re.sub(r'direction = "(in|out)"', 'direction = "both"', (both.folder / "hub.toml").read_text()))
+    both.have([branch], customer=[ADA, BO, ("Flo", "Graz")])
+    both.have([office], customer=[ADA, BO, ("Di", "Bern")])
+    assert [(each["kind"], each["key"]) for each in rows(both.running, state.OPEN_CONFLICTS)] == [("creation", "4")]
+
+
+def test_an_update_that_overtakes_the_backfill_edits_only_its_own_column(sites):
+    both, office, branch = copied(sites, tables=ONLY_CUSTOMERS)
+    with both.undelivered():
+        office.run(update("customer", "Ada", city="Rome"))
+    office.run(update("customer", "Bo", city="Bern"))
+    text = both.text(branch, tables=ONLY_CUSTOMERS)
+    clock.stall("scan/branch")
+    both.run(text)
+    clock.sleep(1)
+    branch.run(update("customer", "Ada", name="Ada L"), update("customer", "Bo", name="Bob"), delete("customer", "Cy"))
+    clock.sleep(1)
+    clock.stall()
+    both.have(both.all, customer=[("Ada L", "Rome"), ("Bob", "Bern")])
+
+
+@pytest.mark.long
+def test_what_a_copy_has_done_does_not_count_when_it_is_read_again(sites):
+    both, office, branch = copied(sites, kinds="mariadb postgres", two_way=True)
+    branch.run(customer("Di"), update("customer", "Ada", city="Rome"))
+    both.have(both.all, customer=[("Ada", "Rome"), BO, CY, ("Di", "Oslo")])
+    both.start(branch, two_way=False)
+    office.run(customer("Ed"), update("customer", "Bo", city="Bern"), delete("invoice", "second"))
+    both.settle(branch)
+    branch.run(delete("customer", "Cy"), update("customer", "Ada", city="Nowhere"))
+    with both.undelivered():
+        office.run(update("customer", "Bo", city="Riga"))
+
+    both.start(branch)
+    expected = [("Ada", "Rome"), ("Bo", "Riga"), CY, ("Di", "Oslo"), ("Ed", "Oslo")]
+    both.have(both.all, customer=expected, invoice=[("first", 0, "Ada")])
+    both.rest()
+    both.have(both.all, customer=expected)
+    assert ids(office)["Cy"] == ids(branch)["Cy"]
+
+
+@pytest.mark.long
+def test_a_table_returns_after_writes_on_both_sides(sites):
+    both, office, branch = copied(sites, kinds="postgres sqlite", two_way=True)
+    both.start(branch, tables=ONLY_CUSTOMERS)
+    office.run(invoice("third", "Bo"), update("invoice", "second", total=2), delete("colour", "red"))
+    branch.run(invoice("fourth", "Cy"), delete("invoice", "second"), update("invoice", "first", total=1))
+    both.rest()
+    clock.sleep(2)
+
+    text = both.text(branch)
+    assert not both.plan(text)["questions"]
+    both.run(text)
+    both.have(both.all, invoice=[("first", 1, "Ada"), ("third", 0, "Bo"), ("fourth", 0, "Cy")], colour=[("blue", 1)])
+    both.rest()
+
+
+@pytest.mark.long
+def test_a_person_decides_about_a_value_that_both_sides_have_edited_while_it_was_left_out(sites):
+    both, office, branch = copied(sites, two_way=True, tables=["customer", "colour"])
+    both.start(branch, tables=["colour"])
+    office.run(update("customer", "Ada", city="Rome"))
+    branch.run(update("customer", "Ada", city="Bern"))
+    clock.sleep(2)
+    both.start(branch, tables=["customer", "colour"])
+    assert wait_for(lambda: rows(both.running, state.OPEN_CONFLICTS))
+    (conflict,) = rows(both.running, state.OPEN_CONFLICTS)
+    assert {side["value"] for side in conflict["sides"]} == {"Rome", "Bern"}
+
+
+@pytest.mark.long
+def test_the_rows_that_a_trigger_has_made_on_both_sides_are_not_doubled_when_their_table_returns(sites):
+    both = sites("sqlite", "sqlite")
+    office, branch = both
+    office.run(
+        "CREATE TABLE audit (id INTEGER PRIMARY KEY, name text, created_at timestamp DEFAULT CURRENT_TIMESTAMP)",
+        "CREATE TRIGGER noted AFTER INSERT ON customer BEGIN INSERT INTO audit (name) VALUES (NEW.name); END",
+    )
+
+    def insert(*names):
+        for database, name in zip(both, names, strict=True):
+            database.run(customer(name))
+        assert wait_for(lambda: all(ids(each).keys() >= set(names) for each in both))
+        both.rest()
+
+    def audits():
+        return [sorted(name for (name,) in each.run("SELECT name FROM audit")) for each in both]
+
+    both.start(branch, tables=["customer", "audit"])
+    both.settle(branch, tables=ONLY_CUSTOMERS)
+    insert("Di", "Ed")
+    both.start(branch, tables=ONLY_CUSTOMERS)
+    insert("Flo", "Gus")
+    both.stop()
+    branch.run(customer("Hal"))
+    both.start(branch, tables=["customer", "audit"])
+    insert("Ida", "Jo")
+    assert audits() == [["Di", "Ed", "Flo", "Gus", "Hal", "Ida", "Jo"]] * 2
+
+
+@pytest.mark.long
+def test_a_column_returns_after_writes_on_both_sides(sites):
+    both, office, branch = copied(sites, two_way=True, tables=ONLY_CUSTOMERS)
+    text = (both.folder / "hub.toml").read_text()
+    both.run(text.replace("all_columns = true", 'map = { name = "name" }'))
+    office.run(update("customer", "Ada", city="Rome"), customer("Di", "Riga"))
+    branch.run(update("customer", "Bo", city="Bern"), customer("Ed", "Graz"))
+    assert wait_for(lambda: len(ids(office)) == len(ids(branch)) == 5)
+    both.run(text)
+    both.have(both.all, customer=[("Ada", "Rome"), ("Bo", "Bern"), CY, ("Di", "Riga"), ("Ed", "Graz")])
+
+
+@pytest.mark.long
+def test_a_database_with_local_ids_leaves_those_of_postgres_equal(sites):
+    three = sites("postgres", "postgres", "sqlite")
+    office, branch, till = three
+    three.start(branch)
+    three.settle(branch)
+    branch.run(customer("Di"), invoice("third", "Di"), visit("new", "Di"))
+    three.settle(branch)
+    three.stop()
+    office.run(customer("Ed"))
+    branch.run(customer("Flo"), delete("visit", "once"))
+
+    by_hand, keys = re.subn(r'(?m)^ids = "ranges".*\n', "", three.text(branch, till))
+    assert keys == 2
+    three.run(by_hand)
+    three.settle(branch, till)
+    for place, database in enumerate(three):
+        database.run(customer(f"Own {place}"), invoice(f"own {place}", f"Own {place}"))
+    assert wait_for(lambda: all(len(ids(each, "invoice")) == 6 for each in three))
+    three.settle(branch, till)
+    assert (ids(office), ids(office, "invoice")) == (ids(branch), ids(branch, "invoice"))
+    assert len(ids(office)) == 9 and ids(office)["Own 0"] < 100 < ids(office)["Own 1"]
+
+    three.start(branch)
+    office.run(customer("Last 0"))
+    branch.run(customer("Last 1"))
+    assert wait_for(lambda: len(ids(office)) == len(ids(branch)) == 11)
+    assert ids(office) == ids(branch)
+
+
+def test_a_table_cannot_stay_without_the_one_whose_local_ids_it_holds(sites):
+    both, _, branch = copied(sites, two_way=True, tables=["customer", "invoice"])
+    text = both.text(branch, tables=["invoice"])
+    message = r"hub\.toml:\d+: invoice\.customer_id holds local ids of customer.* write customer_id = false"
+    for attempt in (both.plan, both.run):
+        with pytest.raises(ConfigError, match=message):
+            attempt(text)
+    both.run(text + "foreign_keys = { customer_id = false }\n")
