@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Connector, Result, Unavailable, Write
+from crdtsync.hub.connector import Connector, Result, Write
 from crdtsync.hub.kit.expressions import MISSING, getter
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.runtime.lifecycle import conditions
@@ -78,12 +78,12 @@ class Gate:
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
         """One result for each item; `WITHHELD` itself for one that is withheld.  Raises Unavailable."""
         if reason := why_writes_wait(self._pipeline, self._witnesses, self._flow):
-            raise Unavailable(reason.sentence)  # the connection that was just made has shown it
+            raise conditions.MustWait(reason)  # the connection that was just made has shown it
         if not holds_records(self._flow):
             return send(items)
         survey = self._claims.survey() or Survey(is_done=True)
         if not survey.is_done:
-            raise Unavailable(conditions.SURVEY.about(self._flow.system).sentence)
+            raise conditions.MustWait(conditions.SURVEY.about(self._flow.system))
         decisions = _Decisions(survey)
         self._decide(connector, items, decisions)
         if not decisions.results:
