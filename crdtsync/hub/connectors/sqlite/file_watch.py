@@ -58,14 +58,15 @@ class FileWatch:
             self._watch_folders()
             return False
         deadline = clock.monotonic() + seconds
-        while events.wait(deadline - clock.monotonic()) and self._file_state() == self._state:
+        while events.wait(deadline - clock.monotonic()):
+            if self._file_state() != self._state:
+                return False
             if clock.monotonic() >= deadline:
                 return True
             clock.sleep(interval)  # another file of the folder may be written all the time
         if self._file_state() == self._state:
             return True
-        if clock.monotonic() >= deadline and not events.wait(interval):  # as in a folder that a virtual machine shares
-            self._must_poll = True
+        self._must_poll = not events.wait(interval)  # as in a folder that a virtual machine shares
         return False
 
     def close(self) -> None:
