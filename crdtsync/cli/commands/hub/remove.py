@@ -17,8 +17,7 @@ from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import Duration, FilePath, Remote, connection_options
 from crdtsync.cli.output import say
 from crdtsync.daemon.escape import safe
-from crdtsync.errors import StoreInUse
-from crdtsync.hub.operations.errors import NotFound, Rejected
+from crdtsync.errors import CrdtsyncError, StoreInUse
 
 if TYPE_CHECKING:
     from crdtsync.hub import Hub, HubConfig
@@ -80,6 +79,7 @@ def remove(remote: Remote, file: Path, wait: float, yes: bool, **asked: Any) -> 
 def _state(config: HubConfig, remote: Remote, stack: ExitStack) -> tuple[State | None, StartHub | None]:
     """Return the hub's state if there is one, and for a stopped node a function that runs its hub."""
     from crdtsync.hub import run
+    from crdtsync.hub.operations.errors import Rejected
     from crdtsync.hub.store import state
     from crdtsync.storage.directory import check_marker
 
@@ -100,6 +100,7 @@ def _state(config: HubConfig, remote: Remote, stack: ExitStack) -> tuple[State |
 def _opened(directory: Path, stack: ExitStack) -> Any:
     """Return None if the node is running."""
     import crdtsync
+    from crdtsync.hub.operations.errors import Rejected
 
     try:
         node = stack.enter_context(crdtsync.open(directory))
@@ -113,7 +114,9 @@ def _opened(directory: Path, stack: ExitStack) -> Any:
     return node
 
 
-def _no_state(remote: Remote) -> NotFound:
+def _no_state(remote: Remote) -> CrdtsyncError:
+    from crdtsync.hub.operations.errors import NotFound
+
     lost = "If it is lost, --force removes the whole hub by the names of its objects."
     if remote.named:
         return NotFound(f"No hub has run at {', '.join(remote.nodes)}.", hint=f"Name the hub's directory. {lost}")

@@ -32,6 +32,7 @@ from crdtsync.hub import (
     CascadedRows,
     Connector,
     Flow,
+    HubObject,
     Identity,
     Mark,
     Page,
@@ -43,7 +44,6 @@ from crdtsync.hub import (
 from crdtsync.hub.connectors.neo4j import cypher, model, scanning, whole_rows, writer
 from crdtsync.hub.connectors.neo4j.server import Denied, Server, Statement
 from crdtsync.hub.connectors.neo4j.settings import Neo4jOptions, Neo4jSettings
-from crdtsync.hub.kit.hub_objects import HubObject
 
 DEFAULT_PORT = 7687
 

@@ -51,10 +51,10 @@ class Findings:
 
     def _steps(self) -> Iterator[str]:
         """Objects that differ only in their tables share a sentence."""
-        for (kind, name), alike in grouped(self.going, lambda each: (each.kind, each.name)).items():
+        for common, alike in grouped(self.going, lambda each: f"the {each.kind} {each.name}").items():
             tables = ", ".join(each.table for each in alike)
-            label = alike[0].label if len(alike) == 1 else f"the {kind} {name} for {tables}"
-            yield STEPS.get(kind, "Remove {}.").format(label)
+            label = alike[0].label if len(alike) == 1 else f"{common} for {tables}"
+            yield STEPS.get(alike[0].kind, "Remove {}.").format(label)
 
     @property
     def all(self) -> list[HubObject]:
