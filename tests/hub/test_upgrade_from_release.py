@@ -445,7 +445,7 @@ movements = "stock"
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("release", ["old", "before_the_gate"], ids=list(RELEASES))
+@pytest.mark.parametrize("release", ["old", "before_the_gate"], ids=["0.2.0", "0.3.0"])
 def test_goods_that_return_count_once_although_both_versions_have_read_the_order(release, tmp_path, request):
     """Each node reads the orders while the other is down, so neither knows what the other has booked."""
     release, file, skus = request.getfixturevalue(release), tmp_path / "hub.toml", ["cancelled", "refunded", "unread"]
