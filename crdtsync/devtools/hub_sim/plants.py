@@ -146,7 +146,7 @@ PLANTS = [
         "A note or the announcement of a shipment is added again when its write is repeated.",
         "connectors.woocommerce.order_writes",
         "OrderWriter.add_note",
-        'comment in each["note"]',
+        "self._notes_with(path, comment)",
         "False",
     ),
 ]
