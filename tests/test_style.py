@@ -125,6 +125,7 @@ HUB_LAYERS = [
     "runtime.tracing safety.verification.budget",
     "stages.core",
     "safety.gate.claims",
+    "schema.migrations",
     "safety.identity",
     "runtime.tasks.worker",
     "safety.kept",

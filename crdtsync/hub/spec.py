@@ -30,6 +30,7 @@ LATER_KEYS = (
     *("existing", "explicit_deletes_share", "reload_wait", "schema"),
     *("create_table", "opening_count", "all_amounts"),
     *("purpose", "region"),  # the second of `[systems.NAME]`
+    "follow_renames",
     "ids",  # of `[systems.NAME]`
 )
 
@@ -263,6 +264,14 @@ class Flow(Table):
     restriction: Restriction | None = None
     schedule: str = ""  # a cron expression.  The flow polls and delivers only then; see `store/logs/runs.py`
     time_zone: str = "UTC"  # of `schedule`
+    follow_renames: bool = False  # with `table_like`: its table and columns get the new names of their model
+    # After migrations; see `config/renames.py`.
+    first_names: dict[
+        str, Any
+    ] = {}  # its `resource`, and perhaps its `key`, `map` and `where`, from before all renames
+    renamed: dict[str, str] = {}  # the present names of columns, by their first names
+    withheld: list[str] = []  # the fields of new columns, which it does not write until the file says what they are
+    cleared: list[str] = []  # those about which the file has said that
 
     @property
     def timetable(self) -> tuple[str, ...]:
@@ -313,7 +322,24 @@ class Flow(Table):
     @property
     def link(self) -> str:
         """Names the sync state of the flow.  Flows of one entity that read and write the same resource share it."""
-        return f"{self.system}.{self.resource}" if self.resource else self.system
+        return f"{self.system}.{self.first_resource}" if self.resource else self.system
+
+    @property
+    def first_resource(self) -> str:
+        """The name of its table in all stored state, which a rename does not change."""
+        return str(self.first_names["resource"]) if self.first_names else self.resource
+
+    def as_first_named(self) -> Flow:
+        """The flow as it would be without renames."""
+        return msgspec.structs.replace(self, **self.first_names, renamed={}) if self.first_names else self
+
+    def first_name(self, column: str) -> str:
+        """Of a column.  Without a `map`, it is the name of its field."""
+        return next((first for first, name in self.renamed.items() if name == column), column)
+
+    def column_for(self, first_name: str) -> str:
+        """The present name of a column.  Empty if it was dropped, and another has been renamed to its name."""
+        return self.renamed.get(first_name) or ("" if first_name in self.renamed.values() else first_name)
 
 
 class LooseKey(Table):
@@ -397,6 +423,37 @@ class Addition(Struct):
     is_entity: bool = False  # otherwise it only completes an entity of the file, if that has one with this name
 
 
+class Naming(Struct):
+    """What migrations have done to the names in one flow's table; see `config/renames.py`.  It is stored as a dict."""
+
+    system: str
+    entity: str
+    first_resource: str
+    resources: list[str]  # the names that the table has had, with the present one last
+    is_mapped: bool  # the flow has a `map`, so its fields are not named after its columns
+    columns: dict[str, str] = {}  # as in `Flow.renamed`
+    later_fields: list[str] = []  # those of the columns that were added beside personal data
+
+    @classmethod
+    def of(cls, flow: Flow) -> Naming:
+        """Of a flow that has had none."""
+        return cls(flow.system, flow.entity, flow.first_resource, [flow.resource], bool(flow.map))
+
+    @property
+    def resource(self) -> str:
+        return self.resources[-1]
+
+    def first_name(self, column: str) -> str:
+        return next((first for first, name in self.columns.items() if name == column), column)
+
+    def with_resource(self, name: str) -> Naming:
+        return msgspec.structs.replace(self, resources=[*(each for each in self.resources if each != name), name])
+
+    def with_column(self, first: str, name: str) -> Naming:
+        columns = self.columns | {first: name}
+        return msgspec.structs.replace(self, columns={key: each for key, each in columns.items() if key != each})
+
+
 class Written(NamedTuple):
     """What a hub file was read from."""
 
@@ -425,6 +482,7 @@ class HubConfig:
     additions: list[Addition] = field(default_factory=list)  # which its entities and flows include
     original: HubConfig | None = field(default=None, repr=False)  # the file without those
     spelled_out: dict[str, Any] = field(default_factory=dict, repr=False)  # the entities and flows of its shorthands
+    namings: list[Naming] = field(default_factory=list)  # which its flows have got
 
     def __repr__(self) -> str:
         return f"HubConfig({str(self.path)!r})"

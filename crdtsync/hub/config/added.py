@@ -10,8 +10,10 @@ import msgspec
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.file import read_again
+from crdtsync.hub.config.flow_groups import DATABASES
 from crdtsync.hub.config.ids import counts_in_ranges, is_database, is_local
-from crdtsync.hub.spec import Addition, Group, HubConfig
+from crdtsync.hub.config.renames import NAMINGS, stored_namings, with_namings
+from crdtsync.hub.spec import Addition, Group, HubConfig, Naming
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.state import State
@@ -31,8 +33,11 @@ def store_additions(store: State, system: str, additions: Sequence[Addition]) ->
 
 
 def revision(config: HubConfig, store: State) -> list[bytes | None]:
-    """Changes when the additions do."""
-    return store.rows.packed(ADDITIONS, config.followed)
+    """Changes when the additions or the names do."""
+    databases = [name for name, system in config.systems.items() if system.type in DATABASES]
+    return store.rows.packed(
+        "", [*(ADDITIONS + name for name in config.followed), *(NAMINGS + name for name in databases)]
+    )
 
 
 class KnownTables:
@@ -55,16 +60,17 @@ class KnownTables:
 
 def with_additions(config: HubConfig, store: State) -> HubConfig:
     """The file as a hub with this state runs it.  Raises ConfigError."""
-    if config.written is None or config.file is not None:
+    if config.file is not None:
         return config
-    additions = []
-    for system in config.systems:
+    additions, namings = [], [each for system in config.systems for each in stored_namings(store, system)]
+    present = {(each.system, each.entity): each.resource for each in namings}
+    for system in config.systems if config.written is not None else ():
         if stored := stored_additions(store, system):
             known = KnownTables(config, store, system)
-            additions += [
-                msgspec.structs.replace(each, is_entity=False) if each.table in known else each for each in stored
-            ]
-    return _with_kept_ranges(extended(config, additions), store)
+            for each in stored:
+                is_known = each.table in known or present.get((system, each.entity), each.table) in known
+                additions.append(msgspec.structs.replace(each, is_entity=False) if is_known else each)
+    return _with_kept_ranges(extended(config, additions, namings), store)
 
 
 def _with_kept_ranges(config: HubConfig, store: State) -> HubConfig:
@@ -84,17 +90,19 @@ def _with_kept_ranges(config: HubConfig, store: State) -> HubConfig:
 def with_these(config: HubConfig, additions: Sequence[Addition]) -> HubConfig:
     """With these additions, beside those that it has for the entities that they do not name."""
     names = {each.entity for each in additions}
-    return extended(config, [*(each for each in config.additions if each.entity not in names), *additions])
+    return extended(
+        config, [*(each for each in config.additions if each.entity not in names), *additions], config.namings
+    )
 
 
-def extended(config: HubConfig, additions: Sequence[Addition]) -> HubConfig:
-    """The file with these additions in place of those that it has.  Raises ConfigError."""
+def extended(config: HubConfig, additions: Sequence[Addition], namings: Sequence[Naming] = ()) -> HubConfig:
+    """The file with these additions and names in place of those that it has.  Raises ConfigError."""
     file = config.without_additions
     additions = [_beside_the_file(file, each) for each in additions]
     if not additions:
-        return file
+        return with_namings(file, namings)
     try:
-        return read_again(file, additions)
+        return with_namings(read_again(file, additions), namings)
     except ConfigError as error:
         names = ", ".join(each.table for each in additions if each.is_entity and each.entity not in file.entities)
         hint = f"The hub has added entities for these tables: {names}. To leave one out, list it in `known_tables`."

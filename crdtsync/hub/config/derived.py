@@ -33,7 +33,8 @@ def definition_with(entity: Entity, table_names: Mapping[str, str], flows: Itera
     from crdtsync.query.views.definition import Definition
     from crdtsync.query.views.names import Schema
 
-    keys = {flow.entity: flow.key_paths[0].strip('"') for flow in flows if flow.inbound and len(flow.key_paths) == 1}
+    readers = (flow.as_first_named() for flow in flows if flow.inbound and len(flow.key_paths) == 1)
+    keys = {flow.entity: flow.key_paths[0].strip('"') for flow in readers}
     return Definition(
         entity.sql, [entity.key] if isinstance(entity.key, str) else entity.key, Schema(table_names, keys)
     )

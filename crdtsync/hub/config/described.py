@@ -42,6 +42,7 @@ def table_names(config: HubConfig) -> dict[str, str]:
         flow = model_flow(config, entity)
         if flow is not None and not (flow.map or flow.where or flow.transform):
             entities[flow.resource].add(entity)
+            entities[flow.first_resource].add(entity)
             if schema := DEFAULT_SCHEMAS.get(config.systems[flow.system].type):
                 name = flow.resource.removeprefix(f"{schema}.")
                 entities[name].add(entity)
@@ -68,11 +69,11 @@ def describe(config: HubConfig, flow: Flow, table: TableDefinition, before: Desc
     has_bare_keys |= before is not None and before.has_bare_keys  # the rows from before the table gained a column
     in_key = {part.lower(): part for part in parts if part}
     sources = {in_key.get(name.lower(), name): source for name, source in sources.items()}
-    sources = {part: part for part in in_key.values()} | sources
+    sources = {part: flow.column_for(part) for part in in_key.values()} | sources
     places = {column.name.lower(): place for place, column in enumerate(table.columns)}
     ordered = sorted(sources, key=lambda name: places.get(sources[name].lower(), len(places)))
     columns = tuple(described(name, sources[name]) for name in ordered)
-    key = tuple(described(part, part) for part in parts)
+    key = tuple(described(part, flow.column_for(part)) for part in parts)
     return Description(columns, key, COPIES if flow.is_keyless else "", has_bare_keys)
 
 
@@ -82,12 +83,12 @@ def sources_of(config: HubConfig, flow: Flow, table: TableDefinition) -> dict[st
     if flow.map:
         sources = {name: column_of(path) for name, path in flow.map.items()}
     elif fields and not flow.all_columns:
-        sources = {name: name for name in fields}
+        sources = {name: flow.column_for(name) for name in fields}
     else:
-        sources = {column.name: column.name for column in table.columns if not column.computed}
+        sources = {flow.first_name(each.name): each.name for each in table.columns if not each.computed}
     return {name: source for name, source in sources.items() if name not in flow.write_only and name != COPIES}
 
 
 def _key_parts(flow: Flow) -> list[str]:
     """The column of each part of the key.  Empty for a part that is no column, or whose name a field has."""
-    return ["" if name == ROW or name in flow.map else name for name in map(column_of, flow.key_paths)]
+    return ["" if name == ROW or name in flow.map else name for name in map(column_of, flow.as_first_named().key_paths)]

@@ -21,7 +21,7 @@ from crdtsync.hub.config import keyless, shorthands, stock
 from crdtsync.hub.config.additions import merge
 from crdtsync.hub.config.checks import problems
 from crdtsync.hub.config.extension import file_extension_of
-from crdtsync.hub.config.flow_groups import DATABASES, EVERY_ENTITY, expand_flows
+from crdtsync.hub.config.flow_groups import DATABASES, EVERY_ENTITY, default_name, expand_flows
 from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.config.toml_lines import deepest_line, key_lines, string_lines
 from crdtsync.hub.connector import Connector
@@ -58,6 +58,10 @@ FILLED_IN = (
     "has_local_ids",
     "match_fields",
     "own_keys",
+    "first_names",
+    "renamed",
+    "withheld",
+    "cleared",
     "restriction",
 )
 DEPTH_MAX = 100  # of tables and lists
@@ -395,7 +399,7 @@ def _name_flows(flows: list[Flow]) -> None:
     """Name the flows that have no name: `system.entity.resource`, with the direction where that is ambiguous."""
     unnamed = [flow for flow in flows if not flow.name]
     for flow in unnamed:
-        flow.name = ".".join(filter(None, (flow.system, flow.entity, re.sub(r"[^\w.-]+", "_", flow.resource)[:80])))
+        flow.name = default_name(flow)
     uses = Counter(flow.name for flow in flows)
     for flow in unnamed:
         if uses[flow.name] > 1:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from typing import Any
 
 from crdtsync.hub.kit.catalogue import TableDefinition
-from crdtsync.hub.spec import Entity, Group, HubConfig, Keys
+from crdtsync.hub.spec import Entity, Flow, Group, HubConfig, Keys
 
 EVERY_ENTITY = "*"  # that has no other flow in the system
 DEFAULT_SCHEMA = ".*"  # the pattern for its tables, since "*" matches those of all schemas
@@ -17,6 +18,10 @@ ENTITY_DEFAULTS = ("resource", "key")  # keys of an entity that stand in for tho
 
 def matches(table: TableDefinition, pattern: str) -> bool:
     return not table.schema if pattern == DEFAULT_SCHEMA else fnmatchcase(table.name, pattern)
+
+
+def default_name(flow: Flow) -> str:
+    return ".".join(filter(None, (flow.system, flow.entity, re.sub(r"[^\w.-]+", "_", flow.resource)[:80])))
 
 
 def expand_flows(config: HubConfig, tables: list[Any], groups: dict[int, Group]) -> list[Any]:

@@ -85,19 +85,21 @@ def path_of(config: HubConfig, flow: Flow, name: str) -> str:
     if name in flow.map:
         return flow.map[name]
     for other in (flow, *config.flows_about(flow.entity)):
-        columns = [column_of(path) for path in other.key_paths]
+        columns = [column_of(path) for path in other.as_first_named().key_paths]
         if name in columns and len(columns) == len(flow.key_paths):
             return flow.key_paths[columns.index(name)]
-    return "" if flow.map else '"' + name.replace("\\", "\\\\").replace('"', '\\"') + '"'
+    column = "" if flow.map else flow.column_for(name)
+    return column and '"' + column.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
 def field_of(flow: Flow, column: str) -> str:
     """Empty if the flow does not copy the column as it is."""
+    first = flow.first_name(column)
     if column in map(column_of, flow.key_paths):
-        return column
+        return first
     if flow.map:
         return next((name for name, path in flow.map.items() if column_of(path) == column), "")
-    return column if flow.all_columns or not flow.fields or column in flow.fields else ""
+    return first if flow.all_columns or not flow.fields or first in flow.fields else ""
 
 
 def column_of(path: str) -> str:

@@ -164,6 +164,7 @@ def options_that_count(options: Table) -> dict[str, object]:
 def _fingerprint(config: HubConfig, flow: Flow, traits: Traits, two_way: bool) -> str:
     if flow.deliver == "changes":  # with another `map` or `when` it goes on where it was, so that it skips no change
         return state.digest(flow.entity, flow.system, flow.deliver, flow.dry_run)[:8]
+    flow = flow.as_first_named()
     shape: list[object] = [
         flow.resource,
         flow.key,
@@ -176,6 +177,7 @@ def _fingerprint(config: HubConfig, flow: Flow, traits: Traits, two_way: bool) -
     shape += [flow.write_only, flow.creates, *traits.shape]
     shape += [msgspec.to_builtins(flow.sells)] if flow.sells else []
     shape += [flow.restriction.digest] if flow.restriction else []
+    shape += [flow.cleared] if flow.cleared else []
     fields = [] if flow.map or not flow.inbound else sorted(config.entities[flow.entity].fields)
     fields = ["*"] if flow.all_columns else fields
     options = options_that_count(flow.options)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, Protocol, TypeVar
+from typing import Any, Literal, NamedTuple, Protocol, TypeVar
 
+from crdtsync.hub.kit.migrations import Identities, TableIdentity
 from crdtsync.hub.kit.rules import Rule
 
 OWN_PREFIXES = ("crdtsync_", "_crdtsync")  # of the names of the tables that the hub keeps for itself
@@ -184,6 +185,12 @@ class Catalogue(Protocol):
         """
         return ""
 
+    def identities(
+        self, tables: Mapping[str, TableDefinition], known: Mapping[str, TableIdentity], mark: Any
+    ) -> Identities:
+        """Of these present tables.  `known` and `mark` are from the last result that the hub has stored."""
+        return Identities({})
+
     # -- the closest copies between kinds
 
     def detailed(self, table: TableDefinition) -> TableDefinition:
@@ -203,6 +210,10 @@ class Catalogue(Protocol):
     def schema_version(self) -> str:
         """A text that changes whenever the schema does, from one cheap query.  Empty if there is no such thing."""
         return ""
+
+    def forget(self) -> None:
+        """The schema has just changed, so nothing that was read before may be used again."""
+        return
 
     def schema_objects(self) -> list[SchemaObject]:
         """All of the schema, without what is the database's or the hub's.  Empty if it cannot be copied exactly.

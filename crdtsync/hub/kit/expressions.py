@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import importlib
+import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any
 
@@ -16,6 +17,8 @@ from crdtsync.hub.kit.json_null import JsonText, as_none, parsed
 MISSING: Any = object()  # a field that was not sent
 DEPTH_MAX = 450  # of an expression's tree.  Evaluating a level takes two of Python's 1,000 frames
 FUNCTION = re.compile(r"[\w.]+:\w+")
+# A text, a literal, or a name that neither follows a dot nor is that of a function or of a key in a new object.
+NAME_OR_VALUE = re.compile(r"""'(?:[^'\\]|\\.)*'|`(?:[^`\\]|\\.)*`|(\.\s*)?("(?:[^"\\]|\\.)*"|\w+)(\s*[(:])?""")
 
 
 def _compile(expression: str) -> Any:
@@ -87,6 +90,21 @@ def getter(expression: str) -> Callable[[Any], Any]:
 def roots(expression: str) -> set[str]:
     """The top-level names that an expression reads."""
     return _roots(_compile(expression).parsed)
+
+
+def with_roots(expression: str, names: Mapping[str, str]) -> str:
+    """The expression with other top-level names."""
+    if not expression or FUNCTION.fullmatch(expression) or not (changing := roots(expression) & names.keys()):
+        return expression
+
+    def replaced(match: re.Match[str]) -> str:
+        name = json.loads(match[2]) if (match[2] or "").startswith('"') else match[2]
+        if match[1] or match[3] or name not in changing:
+            return match[0]
+        is_plain = re.fullmatch(r"[A-Za-z_]\w*", names[name], re.ASCII)
+        return names[name] if is_plain else json.dumps(names[name], ensure_ascii=False)
+
+    return NAME_OR_VALUE.sub(replaced, expression)
 
 
 def _roots(tree: Any) -> set[str]:

@@ -28,6 +28,7 @@ QUESTIONS = {  # by the kind of a flow's conflict
     "removals": "Deletions wait for a person.",
     "changed": "Its new `resource` or `key` waits for a person.",
     "pairing": "A person has to say whether some rows are the same in both databases.",
+    "rename": "A person has to say whether a table or a column was renamed.",
 }
 
 

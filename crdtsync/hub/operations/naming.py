@@ -44,6 +44,6 @@ def _own_name(hub: Description, entity: str, names: dict[str, str]) -> str:
 def _key(hub: Description, entity: str) -> list[str]:
     spec = hub.entities[entity]
     flows = [] if spec.sql else hub.readers(entity)
-    key = flows[0].key if flows else spec.key
+    key = flows[0].as_first_named().key if flows else spec.key
     parts = [column_of(path) for path in ([key] if isinstance(key, str) else key)]
     return parts if all(parts) else []

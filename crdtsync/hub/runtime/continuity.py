@@ -155,12 +155,15 @@ class _Noting:
     def _note_references(self, entity: Entity, now: Decisions) -> None:
         """Those that the hub has added to the file come and go with the migrations."""
         config, flows = self._config, self._config.flows_about(entity.name)
+        firsts = {name: first for flow in flows if not flow.map for first, name in flow.renamed.items()}
         written = config.whole.without_additions.entities.get(entity.name, Entity())
         now.has_local_ids = entity.ids == "local"
-        now.references = {field: parent for field, parent in written.foreign_keys.items() if is_local(config, parent)}
+        local = ((field, parent) for field, parent in written.foreign_keys.items() if is_local(config, parent))
+        now.references = {name if name in entity.foreign_keys else firsts.get(name, name): to for name, to in local}
         now.declared = list(entity.foreign_keys) if self._has_local_ids else None
         if flows:
-            now.key_references = decisions.key_references(flows[0].key, flows[0].map)
+            first = flows[0].as_first_named()
+            now.key_references = decisions.key_references(first.key, first.map)
 
     def sentences(self) -> Iterator[tuple[str, str]]:
         for (sentence, system), names in self._changes.items():

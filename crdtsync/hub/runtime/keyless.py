@@ -36,7 +36,7 @@ NO_RULES = Rules({}, history=False)
 
 def _new_references(pipeline: Pipeline, entity: str, before: Decisions) -> list[str] | None:
     """None unless the records need new keys.  Numbers that were copied untranslated are left to the gate's preview."""
-    flows, old = pipeline.config.flows_about(entity), before.key_references
+    flows, old = [each.as_first_named() for each in pipeline.config.flows_about(entity)], before.key_references
     new = decisions.key_references(flows[0].key, flows[0].map) if flows else None
     if old is None or new is None or not set(old) < set(new):
         return None
@@ -84,7 +84,7 @@ def _keep_addresses(pipeline: Pipeline, entity: str, before: Decisions) -> None:
     published = store.rows.get(state.CONFIG)
     for row in published["flows"]:
         if row["entity"] == entity and row["link"] in flows:
-            row["key"] = flows[row["link"]].key
+            row["key"], row["first_names"] = flows[row["link"]].key, flows[row["link"]].first_names
     store.rows.put(state.CONFIG, published)
     for link in flows.keys() & before.holders.keys():
         if before.holders[link].writer or before.holders[link].copy:

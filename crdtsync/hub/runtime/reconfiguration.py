@@ -53,8 +53,8 @@ def check(pipeline: Pipeline) -> None:
         for field, refusal in forbidden_changes(config, name, old):
             if has_values(pipeline.state, name, field):
                 raise refusal
-    keys = {flow["name"]: flow["key"] for flow in before["flows"]}
-    for flow in config.flows:
+    keys = {flow["name"]: flow.get("first_names", {}).get("key", flow["key"]) for flow in before["flows"]}
+    for flow in (each.as_first_named() for each in config.flows):
         if keys.get(flow.name, flow.key) != flow.key and not flow.is_keyless:
             log.warning("%s has a new `key`. Records under keys that it no longer has stay until deleted.", flow.name)
 

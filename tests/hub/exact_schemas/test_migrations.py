@@ -130,7 +130,7 @@ def test_rows_that_come_before_their_enum_value_or_partition_arrive(copied, monk
 
 
 @long
-def test_nothing_is_dropped_and_a_warning_names_what_is_left(copied):
+def test_only_rules_are_dropped_and_a_warning_names_what_is_left(copied):
     source, target, running = copied(more="ALTER TABLE person ADD number int GENERATED ALWAYS AS IDENTITY")
     dropping = (
         "DROP VIEW initials; DROP INDEX visit_day_idx; ALTER TABLE person DROP CONSTRAINT person_age_check, DROP number"
@@ -139,12 +139,12 @@ def test_nothing_is_dropped_and_a_warning_names_what_is_left(copied):
         dropping,
         "INSERT INTO person (name, age) VALUES ('Old', 120)",
     )
-    left = ["view public.initials", "index visit_day_idx of visit", "check person_age_check of person"]
+    left = ["view public.initials", "index visit_day_idx of visit"]
     until(lambda: all(f"The {each} is no longer in" in warnings_of(running) for each in left))
     until(lambda: "The column 'number'" in warnings_of(running))
-    assert warnings_of(running).count("is no longer in") == 3
+    assert warnings_of(running).count("is no longer in") == 2
     assert target.run("SELECT count(*) FROM initials") == [(2,)]
-    target.run(dropping)
+    target.run(dropping.replace("DROP CONSTRAINT person_age_check, ", ""))
     in_step(source, target, running)
 
 

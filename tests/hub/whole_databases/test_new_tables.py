@@ -7,10 +7,9 @@ import pytest
 import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations import actions
-from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.plan import plan
 from crdtsync.hub.operations.reconcile import Reconciler
-from crdtsync.hub.schema.new_tables.helper_tables import is_helper
+from crdtsync.hub.schema.migrations.helper_tables import is_helper
 from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import ChangeLog
@@ -18,30 +17,17 @@ from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
-from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, init, status_of
+from tests.hub.whole_databases.databases import MariaDB, status_of
+from tests.hub.whole_databases.sites import TWO_WAY, has, numbered, site
 
-__all__ = ["database"]
+__all__ = ["database", "site"]
 
 long = pytest.mark.long
-TWO_WAY = ["--two-way"]
 SERVERS = [("postgres", "sqlite"), ("mariadb", "postgres"), ("sqlite", "mariadb")]
 PAIRS = pytest.mark.parametrize(
     "kinds", [("sqlite", "sqlite"), *(pytest.param(each, marks=long) for each in SERVERS)], ids="-".join
 )
 NAMES = "SELECT body, name FROM note JOIN customer ON customer.id = owner ORDER BY body"
-
-
-def has(database, query, rows):
-    """Several steps of the hub follow each other, each after a rest."""
-    try:
-        until(lambda: database.rows(query) == rows, 60)
-    except AssertionError:
-        assert database.run(query) == rows
-
-
-def numbered(database):
-    kinds = {Postgres: "serial PRIMARY KEY", MariaDB: "int AUTO_INCREMENT PRIMARY KEY"}
-    return f"id {kinds.get(type(database), 'INTEGER PRIMARY KEY AUTOINCREMENT')}"
 
 
 def add_notes(database, table="note"):
@@ -51,76 +37,6 @@ def add_notes(database, table="note"):
 
 def write_note(database, body, name):
     database.run(f"INSERT INTO note (body, owner) SELECT '{body}', id FROM customer WHERE name = '{name}'")
-
-
-class Site:
-    """Two databases with customers, and the hub between them."""
-
-    def __init__(self, database, hub, folder, request):
-        self._request = request
-        self._database, self._hub, self.file, self.running = database, hub, folder / "hub.toml", None
-
-    def prepare(self, kinds=("sqlite", "sqlite"), options=TWO_WAY, *statements, both_migrate=False):
-        self.source, self.target = map(self._make, kinds, ("main", "branch"))
-        self._request.addfinalizer(self.stop)  # before the databases go
-        for each in (self.source, self.target) if both_migrate else (self.source,):
-            each.run(f"CREATE TABLE customer ({numbered(each)}, name varchar(20) UNIQUE)", *statements)
-        self.source.run("INSERT INTO customer (name) VALUES ('ann')")
-        assert init(self.file.parent, self.source, self.target, options=options).code == 0
-        return self.source, self.target
-
-    def _make(self, kind, name):
-        """A server's role is no superuser."""
-        return SQLite(self.file.with_name(f"{name}.db")) if kind == "sqlite" else self._database(kind)
-
-    def start(self):
-        self.stop()
-        self.running = self._hub(self.file.read_text())
-        until(lambda: ("ann",) in (self.target.rows("SELECT name FROM customer") or ()))
-
-    def stop(self):
-        if self.running is not None:
-            self.running.stop()
-
-    def cross_ids(self):
-        """Then id 2 is bob in the source, and eve in the target."""
-        self.stop()
-        self.source.run("INSERT INTO customer (name) VALUES ('bob')")
-        self.target.run("INSERT INTO customer (name) VALUES ('eve')")
-        self.start()
-        for each in (self.source, self.target):
-            has(each, "SELECT count(*) FROM customer", [(3,)])
-        assert (
-            len({each.run("SELECT id FROM customer WHERE name = 'eve'")[0] for each in (self.source, self.target)}) == 2
-        )
-
-    def edit(self, old, new):
-        assert old in self.file.read_text()
-        self.file.write_text(self.file.read_text().replace(old, new))
-
-    @property
-    def entities(self):
-        return set(describe(self.running.pipeline.state).entities)
-
-    def warns(self, words):
-        until(lambda: words in " ".join(status_of(self.running)["warnings"]), 60)
-
-    def becomes_healthy(self):
-        try:
-            until(lambda: status_of(self.running)["state"] == "healthy", 40)
-        except AssertionError:
-            found = status_of(self.running)
-            assert found["problems"] + found["warnings"] == []
-
-    def follows_another_table(self, name="marker"):
-        """Once it has, the hub has judged all tables from before."""
-        self.source.run(f"CREATE TABLE {name} ({name}_key int PRIMARY KEY)", f"INSERT INTO {name} VALUES (1)")
-        has(self.target, f"SELECT * FROM {name}", [(1,)])
-
-
-@pytest.fixture
-def site(database, hub, tmp_path, request):
-    return Site(database, hub, tmp_path, request)
 
 
 @long
@@ -311,35 +227,6 @@ def test_a_dropped_table_destroys_nothing(site, kinds):
     write_note(source, "b", "ann")
     site.warns("crdtsync hub conflicts show")
     assert ("a", "ann") in target.run(NAMES) and source.run(NAMES) == [("b", "ann")]
-
-
-@long
-def test_a_renamed_table_is_named_and_the_advice_works(site):
-    source, target = site.prepare()
-    site.start()
-    site.cross_ids()
-    source.run("ALTER TABLE customer RENAME TO client")
-    site.warns("It seems to be customer under a new name")
-    assert site.entities == {"customer"} and target.run("SELECT count(*) FROM customer") == [(3,)]
-    site.stop()
-    target.run("ALTER TABLE customer RENAME TO client", "CREATE VIEW customer AS SELECT * FROM client")
-    site.edit('resource = "customer"', 'resource = "client"')
-    site.start()
-    target.run("INSERT INTO client (name) VALUES ('joe')")
-    for each in (source, target):
-        has(each, "SELECT name FROM client ORDER BY name", [("ann",), ("bob",), ("eve",), ("joe",)])
-
-
-@long
-def test_a_followed_table_that_nothing_refers_to_follows_under_its_new_name(site):
-    source, target = site.prepare()
-    site.start()
-    site.follows_another_table()
-    source.run("ALTER TABLE marker RENAME TO flag")
-    has(target, "SELECT * FROM flag", [(1,)])
-    until(lambda: site.entities == {"customer", "flag"}, 40)
-    site.becomes_healthy()
-    assert target.run("SELECT * FROM marker") == [(1,)]
 
 
 @long

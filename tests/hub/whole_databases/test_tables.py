@@ -74,22 +74,6 @@ def test_a_new_column_comes_back_to_a_source_whose_own_keeper_is_late(database, 
 
 
 @long
-@WAYS
-@pytest.mark.parametrize(("first", "second"), PAIRS)
-def test_a_renamed_column_is_reported_and_stays(database, connect, first, second, options):
-    source, target, running = filled(database, connect, (first, second), options)
-    source.run("ALTER TABLE item RENAME COLUMN name TO title")
-    has(target, "SELECT * FROM item ORDER BY id", [(1, "a", "a"), (2, "b", "b")])
-    source.run("INSERT INTO item VALUES (3, 'c')")
-    has(target, "SELECT * FROM item WHERE id = 3", [(3, None, "c")])
-    until(lambda: "The column 'name' of item" in warnings_of(running))
-    target.run("ALTER TABLE item DROP COLUMN name")
-    source.run("UPDATE item SET title = 'z' WHERE id = 1")
-    has(target, "SELECT * FROM item ORDER BY id", [(1, "z"), (2, "b"), (3, "c")])
-    until(lambda: status_of(running)["state"] == "healthy")
-
-
-@long
 @pytest.mark.parametrize("kind", ["sqlite", "postgres"])
 def test_the_default_of_a_column_that_the_hub_has_not_seen_replaces_no_value(database, connect, monkeypatch, kind):
     source, target, running = filled(database, connect, ("sqlite", kind), ["--two-way"])
@@ -126,13 +110,15 @@ def test_the_default_of_a_new_column_replaces_no_value_that_is_still_unread(data
 
 
 @long
-def test_a_type_that_has_grown_is_reported(database, connect):
+def test_a_wider_type_follows_and_a_converted_one_is_reported(database, connect):
     source, target = database("postgres"), database("sqlite")
-    source.run("CREATE TABLE item (id int PRIMARY KEY, name varchar(5), price numeric(5, 2))")
+    source.run("CREATE TABLE item (id int PRIMARY KEY, name varchar(5), price numeric(5, 2), tax numeric(5, 2))")
     running = connect(source, target)
     has(target, "SELECT * FROM item", [])
-    source.run("ALTER TABLE item ALTER name TYPE text, ALTER price TYPE numeric(30, 2)")
-    until(lambda: "'price' of item in branch is DECIMAL(5, 2), but has become numeric(30,2)" in warnings_of(running))
+    source.run("ALTER TABLE item ALTER name TYPE text, ALTER price TYPE numeric(30, 2), ALTER tax TYPE text")
+    source.run("INSERT INTO item VALUES (1, 'longer', 12345678901234567890.12)")
+    has(target, "SELECT price FROM item", [("12345678901234567890.12",)])
+    until(lambda: "'tax' of item in branch is DECIMAL(5, 2), but has become text" in warnings_of(running))
     assert "'name'" not in warnings_of(running)
 
 

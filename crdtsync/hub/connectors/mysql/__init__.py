@@ -7,6 +7,7 @@
 | `catalogue`, `fitting`, `ids`                      | describe and create tables, in shared terms; local ids     |
 | `sequences`                                        | reads and sets MariaDB's sequences, for ranges             |
 | `details`, `rules`, `alterations`                  | read and add the rules of a copy of another kind           |
+| `migrations`, `altering`, `references`             | trace renames in the log; rename, widen and loosen a copy  |
 | `exact/`                                           | exact copies of a schema                                   |
 | `values`, `charsets`, `keys`, `rows`               | values in SQL, rows as events, and their versions          |
 | `results`, `literals`                              | read a result's rows in bulk; spell a column's values      |
@@ -104,7 +105,7 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
             return list(Checker(self._schema).fence_problems()) if self._db.fence.is_target else []
 
     def catalogue(self) -> MySQLCatalogue:
-        return MySQLCatalogue(self._schema)
+        return MySQLCatalogue(self._schema, self.stream_position)
 
     def triggers(self) -> MySQLTriggers:
         return MySQLTriggers(self._schema)
@@ -116,7 +117,10 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         return MySQLNumbering(self._schema, self._offset_for, partial(self._writer, Inserter))
 
     def stream(self, position: Any) -> Iterator[Page]:
-        with unavailable_on_error(), closing(Replication(self._schema, self._mark, position)) as replication:
+        with (
+            unavailable_on_error(),
+            closing(Replication(self._schema, self._mark, position, self.catalogue)) as replication,
+        ):
             yield from self._counted(replication.follow(), lambda _: None)  # `follow` has waited for the commits
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:

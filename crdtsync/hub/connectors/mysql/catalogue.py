@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from typing import Any
 
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.mysql import details, fitting, rules, values
+from crdtsync.hub.connectors.mysql import details, fitting, migrations, rules, values
 from crdtsync.hub.connectors.mysql.alterations import alter
+from crdtsync.hub.connectors.mysql.altering import MySQLAlterations
 from crdtsync.hub.connectors.mysql.database import quote, table_name, unavailable_on_error
 from crdtsync.hub.connectors.mysql.exact import writing
 from crdtsync.hub.connectors.mysql.exact.products import OF_MARIADB_ONLY, VECTOR_STAND_IN, has_vectors
@@ -31,6 +33,7 @@ from crdtsync.hub.kit.catalogue import (
     SchemaRefused,
     TableDefinition,
 )
+from crdtsync.hub.kit.migrations import Identities, TableIdentity
 from crdtsync.hub.kit.rules import Formula, Rule
 
 KINDS: dict[str, ColumnKind] = {
@@ -269,7 +272,8 @@ def _shortened_for(rule: Rule, relation: Relation, table: TableDefinition) -> tu
 
 
 class MySQLCatalogue(Catalogue):
-    def __init__(self, schema: Schema) -> None:
+    def __init__(self, schema: Schema, stream_position: Callable[[], Any] = lambda: None) -> None:
+        self._schema, self._stream_position = schema, stream_position
         self._db, self._tables, self._listing = schema.db, schema.tables, schema.listing
 
     @property
@@ -343,6 +347,19 @@ class MySQLCatalogue(Catalogue):
     def fitted(self, table: TableDefinition) -> TableDefinition:
         with unavailable_on_error():
             return fitting.fitted(self._db, table)
+
+    def identities(
+        self, tables: Mapping[str, TableDefinition], known: Mapping[str, TableIdentity], mark: Any
+    ) -> Identities:
+        with unavailable_on_error():
+            return migrations.identities(self._schema, self._stream_position(), tables, known, mark)
+
+    def alterations(self) -> MySQLAlterations:
+        with unavailable_on_error():
+            return MySQLAlterations(self._schema, self._dialect, self._definition)
+
+    def forget(self) -> None:
+        self._listing.forget()
 
     def schema_version(self) -> str:
         with unavailable_on_error():

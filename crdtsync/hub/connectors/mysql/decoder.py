@@ -5,7 +5,7 @@ Whatever may have changed a followed table without readable rows becomes a gap.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Literal
 
 from msgspec import Struct
@@ -15,6 +15,7 @@ from crdtsync.hub.connectors.mysql import marks, row_events, statements
 from crdtsync.hub.connectors.mysql.binlog import FLAGS_AT, HEADER, KIND_AT, Kind
 from crdtsync.hub.connectors.mysql.cascades import Cascades
 from crdtsync.hub.connectors.mysql.layouts import Layout, Layouts
+from crdtsync.hub.connectors.mysql.migrations import Step
 from crdtsync.hub.connectors.mysql.row_events import OPERATIONS, TABLE_NUMBER, Row
 from crdtsync.hub.connectors.mysql.rows import Source
 from crdtsync.hub.connectors.mysql.statements import Migration, Statement
@@ -66,9 +67,10 @@ class Decoder:
         self.size = 0  # about their bytes
         self.incomplete: list[tuple[Source, Event]] = []  # those of them that lack columns
         self.gaps: list[Gap] = []
+        self.has_migrated = False  # it has passed a statement that changes a schema
         self._transaction: _Transaction | None = None
         self._prepared: dict[str, _Transaction] = {}
-        self._layouts = Layouts(watch, cascades)
+        self._layouts = Layouts(watch, cascades, tally)
         is_mariadb = watch.schema.db.server.is_mariadb
         self._hides_no_cascade = row_events.NO_FOREIGN_KEY_CHECKS | (0 if is_mariadb else row_events.LOGGED_CASCADES)
         self._handlers: dict[int, Callable[[bytes], None]] = {
@@ -97,6 +99,11 @@ class Decoder:
         self.gaps += self._watch.look()
         if self._cascades.look() or self._watch.sources != before:
             self._layouts.forget()
+
+    def expect(self, steps: Sequence[Step]) -> None:
+        """These renames may lie ahead."""
+        self._layouts.steps = steps
+        self._layouts.forget()
 
     def feed(self, event: bytes) -> None:
         self._handlers.get(event[KIND_AT], self._unknown)(event)
@@ -210,6 +217,8 @@ class Decoder:
 
     def _statement(self, statement: Statement) -> None:
         if (migration := statements.migration_in(statement)) is not None:
+            self.has_migrated |= migration.verb in statements.DEFINITIONS
+            self._watch.schema.has_logged_rename |= any(each.name for each in statements.renames_in(statement))
             self._migration(migration)
         elif statements.mentions(statement, {name[0].lower() for name in self._names()}):
             self._note(Gap("A session has logged a statement instead of its rows. Keep binlog_format = ROW in all."))
@@ -218,12 +227,14 @@ class Decoder:
         return {*self._watch.names.values(), *self._cascades.tables}
 
     def _migration(self, migration: Migration) -> None:
-        named = {self._watch.schema.tables.folded(name) for name in migration.tables}
+        named = {self._layouts.name_now(self._watch.schema.tables.folded(name)) for name in migration.tables}
+        if self._layouts.steps:
+            self._layouts.forget()
         touched = {name for name in self._names() if name in named or (name[0], "") in named}
         if not touched:
             return
         self.look()
-        if not migration.changes_rows:
+        if not migration.changes_rows or (migration.verb == "RENAME" and self._is_followed_rename()):
             return
         self._cascades.forget(touched)
         kind: Literal["emptied", "lost"] = "emptied" if migration.verb in ("DROP", "TRUNCATE") else "lost"
@@ -234,6 +245,13 @@ class Decoder:
             if name in touched and resource not in outboxes:
                 reason = f"The table {resource} was {what}."
                 self._note(Gap(reason, kind, resource, is_replaced=is_replaced, is_log_whole=not is_replaced))
+
+    def _is_followed_rename(self) -> bool:
+        """Whether the flows have the new names of all tables in the present statement."""
+        assert self._transaction is not None
+        at = self._tally.done.count_with(self._transaction.beginning.gtid)
+        steps = [step for step in self._layouts.steps if step.at == at]
+        return bool(steps) and all(step.is_followed for step in steps)
 
     # -- rows
 
@@ -247,7 +265,8 @@ class Decoder:
             self._missed(layout, layout.fault)
         elif layout.is_marks:
             for _, row in layout.reader.rows(event):
-                transaction.own = row.get("resource", b"").decode() if row.get("mark") == self._mark else ""
+                own = row.get("resource", b"").decode() if row.get("mark") == self._mark else ""
+                transaction.own = self._resource_now(own) if own and self._layouts.steps else own
         else:
             operation = OPERATIONS[event[KIND_AT]]
             is_simple = layout.is_plain and not (layout.cascades and operation == "delete")
@@ -259,6 +278,11 @@ class Decoder:
             transaction.size += len(event)
             if transaction.count >= HELD_EVENTS or transaction.size >= HELD_BYTES:
                 self._pass_on(transaction)
+
+    def _resource_now(self, resource: str) -> str:
+        tables = self._watch.schema.tables
+        name = self._layouts.name_now(tables.name_of(resource))
+        return resource if name == tables.name_of(resource) else tables.resource_of(name)
 
     def _missed(self, layout: Layout, why: str) -> None:
         for resource in sorted({source.resource for source in layout.sources} | self._cascades.below(layout.name)):

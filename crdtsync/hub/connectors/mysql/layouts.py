@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from crdtsync.hub.connectors.mysql import marks, table_maps
 from crdtsync.hub.connectors.mysql.cascades import Cascades
+from crdtsync.hub.connectors.mysql.migrations import Step, present_names
 from crdtsync.hub.connectors.mysql.row_events import TABLE_NUMBER, RowReader
 from crdtsync.hub.connectors.mysql.rows import Source
 from crdtsync.hub.connectors.mysql.table_maps import NAME_AT, Unreadable
 from crdtsync.hub.connectors.mysql.tables import Name
+from crdtsync.hub.connectors.mysql.transactions import Tally
 from crdtsync.hub.connectors.mysql.watch import Watch
 
 LAYOUTS_MAX = 10_000
@@ -29,14 +32,23 @@ class Layout:
 
 
 class Layouts:
-    def __init__(self, watch: Watch, cascades: Cascades) -> None:
-        self._watch, self._cascades = watch, cascades
+    def __init__(self, watch: Watch, cascades: Cascades, tally: Tally) -> None:
+        self._watch, self._cascades, self._tally = watch, cascades, tally
+        self.steps: Sequence[Step] = ()  # the renames that lie ahead in the log
         self._by_description: dict[bytes, Layout | None] = {}
         self.by_number: dict[bytes, Layout | None] = {}  # as the events of the present transaction name the tables
 
     def forget(self) -> None:
         """The followed tables have changed."""
         self._by_description.clear()
+
+    def name_now(self, name: Name) -> Name:
+        """Of a table that had this name at this point of the log."""
+        if not self.steps:
+            return name
+        tables = self._watch.schema.tables
+        present = tables.name_of(present_names(self.steps, self._tally.done.count, tables.resource_of(name), ())[0])
+        return present if present in self._watch.names.values() or present in self._cascades.tables else name
 
     def take(self, table_map: bytes) -> None:
         description = table_map[NAME_AT:]
@@ -49,7 +61,8 @@ class Layouts:
     def _layout(self, event: bytes) -> Layout | None:
         """None for a table that does not matter."""
         schema = self._watch.schema
-        name = schema.tables.folded(table_maps.name_in(event))
+        logged = schema.tables.folded(table_maps.name_in(event))
+        name = self.name_now(logged)
         layout = Layout(name, self._watch.sources.get(name, []), None)
         layout.is_marks, layout.cascades = name == schema.tables.name_of(marks.TABLE), name in self._cascades.tables
         if not (layout.sources or layout.is_marks or layout.cascades):
@@ -61,6 +74,10 @@ class Layouts:
         try:
             table, json_nulls = (first.table, first.json_nulls) if first else (self._cascades.tables.get(name), {})
             columns = table_maps.columns_in(event, schema.db.server, table)
+            names = [column.name for column in columns]
+            _, names = present_names(self.steps, self._tally.done.count, schema.tables.resource_of(logged), names)
+            for column, present in zip(columns, names, strict=True):
+                column.name = present
             reader = RowReader(columns, table, schema.charsets, json_nulls, compared)
             if absent := {key for source in layout.sources for key in source.keys} - reader.names:
                 raise Unreadable(f"it had no column {min(absent)}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Gap, Page, Unavailable
@@ -12,11 +12,14 @@ from crdtsync.hub.connectors.mysql.binlog import BinaryLog
 from crdtsync.hub.connectors.mysql.cascades import Cascades
 from crdtsync.hub.connectors.mysql.completion import completed
 from crdtsync.hub.connectors.mysql.decoder import Decoder
+from crdtsync.hub.connectors.mysql.migrations import steps_in
 from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.transactions import Tally
 from crdtsync.hub.connectors.mysql.watch import Watch
 from crdtsync.hub.connectors.sql.log_progress import LogProgress
+from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.migrations import report_migration
 from crdtsync.hub.kit.page_sizes import events_at_once
 
 PAGE_EVENTS = 1000
@@ -29,7 +32,9 @@ STALL_SECONDS = 10.0  # after which a stream that is behind and gets nothing sta
 class Replication:
     """Making one finds what was missed since the position."""
 
-    def __init__(self, schema: Schema, mark: str, stored: Any) -> None:
+    def __init__(self, schema: Schema, mark: str, stored: Any, catalogue: Callable[[], Catalogue]) -> None:
+        self._catalogue = catalogue
+        steps = steps_in(report_migration(catalogue()))
         self._db = db = schema.db
         position = Position.load(stored) if stored else lineage.first_position(db)
         self._watch = Watch(schema, position)
@@ -41,6 +46,7 @@ class Replication:
         self._cascades = Cascades(self._watch, self._tally)
         self._decoder = Decoder(self._watch, self._cascades, self._tally, mark)
         self._decoder.gaps += gaps
+        self._decoder.expect(steps)
         self._progress = LogProgress("transactions")
         self._seen, self._advanced = "", time.monotonic()  # the transactions at the last look, and since when
         self._tables_seen = time.monotonic()
@@ -59,13 +65,21 @@ class Replication:
         yield from self._pages(is_due=True)
         while True:
             is_learning = self._cascades.learn()
-            self._read(0 if is_learning else IDLE_SECONDS)
-            if is_due := time.monotonic() >= self._progress.looked + LOOK_SECONDS:
-                self._look()
+            try:
+                self._read(0 if is_learning else IDLE_SECONDS)
+                if is_due := time.monotonic() >= self._progress.looked + LOOK_SECONDS:
+                    self._look()
+            finally:  # also if it cannot read any table now, since its only one may have been renamed
+                self._report_migration()
             if decoder.events or decoder.gaps or is_due:
                 yield from self._pages(is_due=is_due)
             else:
                 yield Page(backlog=self._backlog(), unfinished=decoder.is_unfinished, acknowledges=False)
+
+    def _report_migration(self) -> None:
+        if self._decoder.has_migrated:
+            self._decoder.has_migrated = False
+            self._decoder.expect(steps_in(report_migration(self._catalogue())))
 
     def _read(self, patience: float) -> None:
         """Decode until a page is full, or nothing more is waiting, or IDLE_SECONDS have passed."""
@@ -89,8 +103,11 @@ class Replication:
         progress.mark(now, progress.end)
         self._require_same_history(now)
         if now >= self._tables_seen + TABLES_SECONDS:
-            self._tables_seen = now
-            self._decoder.look()
+            self._tables_seen, before = now, self._watch.sources
+            try:
+                self._decoder.look()
+            finally:  # the catalogue is ahead of the log
+                self._decoder.has_migrated |= self._watch.sources != before
 
     def _require_same_history(self, now: float) -> None:
         """An administrator can reset the GTIDs of a running server, or add some that its log does not have."""

@@ -19,6 +19,7 @@ class Schema:
         self.tables, self.charsets = Tables(db), Charsets(db)
         self.listing = Listing(db, self.tables)
         self._sources: dict[str, Source] = {}
+        self.has_logged_rename = False  # the stream has passed one that `migrations` may not have traced
 
     def source(self, resource: str) -> Source:
         """With the columns that the table has now.  It is the same object while they stay.  Raises Unavailable."""

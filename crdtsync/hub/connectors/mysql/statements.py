@@ -22,6 +22,8 @@ TOKEN = re.compile(
 MODIFIERS = {"OR", "REPLACE", "ONLINE", "IGNORE"}
 WITHOUT_ROWS = {"GRANT", "REVOKE", "FLUSH", "ANALYZE", "OPTIMIZE", "INSTALL", "UNINSTALL", "SET"}
 DEFINITIONS = {"CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "REPAIR"}
+# After DROP or RENAME in ALTER TABLE, these words name no column.
+NO_COLUMNS = {"INDEX", "KEY", "PRIMARY", "FOREIGN", "CONSTRAINT", "CHECK", "PARTITION"}
 # The parts of ALTER TABLE that leave the values of all rows as they are.
 HARMLESS = re.compile(
     r"(ADD|DROP|RENAME) (CONSTRAINT|INDEX|KEY|UNIQUE|FOREIGN|FULLTEXT|SPATIAL|CHECK)\b|ALTER .*\b(DEFAULT|VISIBLE)\b"
@@ -102,6 +104,52 @@ def migration_in(statement: Statement) -> Migration | None:
         return _alteration(tokens, words, at, statement.database)
     others = [place + 1 for place, word in enumerate(words) if word in (",", "TO") and verb != "CREATE"]
     return Migration(verb, _names(tokens, words, [at, *others], statement.database), True)
+
+
+class Renaming(NamedTuple):
+    table: Name
+    name: Name | None  # afterwards.  None if it was dropped, or replaced by a new table
+    columns: dict[str, str]  # the new names by the old ones in lower case.  Empty for one that was dropped
+
+
+def renames_in(statement: Statement) -> list[Renaming]:
+    """What a statement does to the names of tables and columns, in order."""
+    if (migration := migration_in(statement)) is None or not migration.tables:
+        return []
+    tables = migration.tables
+    if migration.verb == "RENAME":
+        return [Renaming(old, new, {}) for old, new in zip(tables[::2], tables[1::2], strict=False)]
+    tokens = list(_tokens(statement.text))
+    words = [token.upper() for token in tokens]
+    if migration.verb == "DROP" or (migration.verb == "CREATE" and words[1] == "OR"):
+        return [Renaming(table, None, {}) for table in tables]
+    if migration.verb != "ALTER":
+        return []
+    name, columns = tables[0], dict[str, str]()
+    for at in _beginnings_of_parts(words):
+        first = _after_condition(words, at + 1 + (words[at + 1 : at + 2] == ["COLUMN"]))
+        names = [*map(_unquoted, tokens[first : first + 3]), "", ""]
+        is_column = words[at + 1 : at + 2] == ["COLUMN"] or not NO_COLUMNS.intersection(words[at + 1 : at + 2])
+        if words[at] == "CHANGE" or (words[at] == "DROP" and is_column):
+            columns[names[0].lower()] = names[1] if words[at] == "CHANGE" else ""
+        elif words[at : at + 2] == ["RENAME", "COLUMN"]:
+            columns[names[0].lower()] = names[2]
+        elif words[at] == "RENAME" and is_column:
+            name = _names(tokens, words, [at + 1 + (words[at + 1] in ("TO", "AS"))], statement.database)[0]
+    columns = {old: new for old, new in columns.items() if old != new}
+    return [Renaming(tables[0], name, columns)] if columns or name != tables[0] else []
+
+
+def _beginnings_of_parts(words: list[str]) -> Iterator[int]:
+    """Of ALTER TABLE."""
+    at = _after_condition(words, words.index("TABLE") + 1)
+    at += 3 if words[at + 1 : at + 2] == ["."] else 1
+    at += {"WAIT": 2, "NOWAIT": 1}.get("".join(words[at : at + 1]), 0)
+    depth = 0
+    for place in range(at, len(words)):
+        if not depth and (place == at or words[place - 1] == ","):
+            yield place
+        depth += (words[place] == "(") - (words[place] == ")")
 
 
 def _alteration(tokens: list[str], words: list[str], start: int, database: str) -> Migration:

@@ -38,8 +38,9 @@ class Watch:
         self.blocked = {flow.name: reasons[flow.resource] for flow in self._flows if flow.resource in reasons}
         if reasons and not self.sources:  # the log keeps the changes meanwhile
             raise Unavailable(next(iter(reasons.values())))
-        returned = [resource for resource in self._position.blocked if resource not in reasons]
-        self._position.blocked = list(reasons)
+        firsts = {flow.resource: flow.first_resource for flow in self._flows}
+        returned = [name for name, first in firsts.items() if first in self._position.blocked and name not in reasons]
+        self._position.blocked = [firsts[resource] for resource in reasons]
         return [Gap(f"The table {resource} could not be read for a while.", resource=resource) for resource in returned]
 
     def _source(self, resource: str, status: horizon.LogStatus) -> Source:

@@ -18,6 +18,8 @@
 | `details`     | reads a table's rules, for a copy of another kind         |
 | `rules`       | adds the rules of a model of another kind                 |
 | `shapes`      | finds migrations in the catalog                           |
+| `migrations`  | the identities of tables and columns                      |
+| `alterations` | renames, widens and loosens the tables of a copy          |
 | `watch`       | keeps tables published, and reports their gaps            |
 | `completion`  | reads the values that the stream leaves out               |
 | `replication` | follows the slot, and confirms what the hub has stored    |

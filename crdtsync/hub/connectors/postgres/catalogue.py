@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 from typing import Any
 
 from psycopg2.errors import InsufficientPrivilege
 
-from crdtsync.hub.connectors.postgres import details, guards, rules
+from crdtsync.hub.connectors.postgres import details, guards, migrations, rules
+from crdtsync.hub.connectors.postgres.alterations import PostgresAlterations
 from crdtsync.hub.connectors.postgres.database import (
     OTHER_KINDS,
     Database,
@@ -39,6 +40,7 @@ from crdtsync.hub.kit.catalogue import (
     SchemaRefused,
     TableDefinition,
 )
+from crdtsync.hub.kit.migrations import Identities, TableIdentity
 from crdtsync.hub.kit.rules import Formula, Rule
 
 KINDS: dict[str, ColumnKind] = {
@@ -259,6 +261,15 @@ class PostgresCatalogue(Catalogue):
     def obstacles_to_extensions(self, names: Sequence[str]) -> dict[str, str]:
         with unavailable_on_error():
             return extensions.obstacles(self._db, names)
+
+    def identities(
+        self, tables: Mapping[str, TableDefinition], known: Mapping[str, TableIdentity], mark: Any
+    ) -> Identities:
+        with unavailable_on_error():
+            return Identities(migrations.identities(self._db, list(tables)))
+
+    def alterations(self) -> PostgresAlterations:
+        return PostgresAlterations(self._db, self._schema, PostgresDialect(), self.table)
 
     def schema_version(self) -> str:
         with unavailable_on_error():

@@ -18,8 +18,10 @@ import msgspec
 
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.connectors.postgres import values
+from crdtsync.hub.connectors.postgres.migrations import Logged, present_names
 from crdtsync.hub.connectors.postgres.position import Commit
 from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, NUMBER_MAX, Source, lsn_of, version_at
+from crdtsync.hub.connectors.postgres.shapes import Attribute
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.store import compiled
 
@@ -157,6 +159,7 @@ class Decoder:
         self.gaps: list[Gap] = []
         self.has_new_layout = False  # the server has described a table, as it does after a migration
         self.is_current: Callable[[Source], bool] = lambda _: True  # whether its resource still names its table
+        self.attributes_of: Callable[[int], Sequence[Attribute]] = lambda _: ()  # a table now, by its OID
         self.codec = ""  # set while the server sends text as it is stored; see `Database.texts`
         self._slot, self._offset, self._parser = slot, lsn_offset, parser
         self._layouts: dict[int, _Layout] = {}
@@ -261,20 +264,31 @@ class Decoder:
             return None
         layout = self._layouts[oid] = _Layout(source, [], [])
         self.has_new_layout = True
-        at += 3
+        at, logged, types = at + 3, [], []
         while at < len(message):
-            is_key = message[at] & 1
+            is_key = bool(message[at] & 1)
             name, at = self._string(message, at + 1)
-            layout.columns.append((name, source.table.parser_of(name, self._parser(_uint32(message, at)[0]))))
-            layout.identity += [name] * is_key
+            logged.append(Logged(name, is_key))
+            types.append(_uint32(message, at)[0])
             at += 8
+        for column, name, kind in zip(logged, self._names_now(oid, source, logged), types, strict=True):
+            layout.columns.append((name, source.table.parser_of(name, self._parser(kind))))
+            layout.identity += [name] * column.is_key
         return layout
 
+    def _names_now(self, oid: int, source: Source, logged: list[Logged]) -> list[str]:
+        names, table = [column.name for column in logged], source.table
+        renamed = {first: name for flow in source.readers for first, name in flow.renamed.items()}
+        if oid != table.oid or not renamed or names == list(table.columns):
+            return names
+        return present_names(logged, self.attributes_of(oid), renamed, table.identity)
+
     def _source_of(self, oid: int, schema: str, name: str) -> Source | None:
-        for source in self.sources:
-            if source.table.address == (schema, name):
-                return source
         renamed = next((source for source in self.sources if source.table.oid == oid), None)
+        if renamed is None or renamed.first_resource == renamed.resource:  # or another may have its earlier name now
+            for source in self.sources:
+                if source.table.address == (schema, name):
+                    return source
         if renamed is None or self.is_current(renamed):
             return renamed
         # What happens to a table that was just swapped out, such as being cleared, says nothing about the records.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import select
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -18,7 +19,8 @@ from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import IDLE_SECONDS, Gap, Page, Unavailable
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
-from crdtsync.hub.connectors.postgres.completion import complete
+from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
+from crdtsync.hub.connectors.postgres.completion import await_visibility, complete
 from crdtsync.hub.connectors.postgres.database import AS_STORED, Database
 from crdtsync.hub.connectors.postgres.lineage import Lineage, Resumption, new_witness
 from crdtsync.hub.connectors.postgres.pgoutput import Decoder, read_page
@@ -28,6 +30,7 @@ from crdtsync.hub.connectors.postgres.rows import lsn_of
 from crdtsync.hub.connectors.postgres.watch import Watch
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.log_progress import LogProgress
+from crdtsync.hub.kit.migrations import report_migration
 from crdtsync.hub.kit.page_sizes import events_at_once
 
 PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one row
@@ -59,10 +62,13 @@ class Replication:
         self._offered: Commit | None = None  # the last transaction before the last call of `_confirm`
         self._needs_witness = False  # changes were read after the last one
         self._without_loss: Gap | None = None  # a restore after which the slot has every later change
+        self._schema_version = ""  # at the last report of a migration
+        self._report_migration()
         gaps = self._resume(is_first=not stored)
         self.decoder = Decoder(publication.slot, self.position.offset, db.parser)
         self.decoder.lsn, self.decoder.gaps = self.position.server_lsn, gaps
         self.decoder.is_current = lambda source: db.oid_of(source.resource) == source.table.oid
+        self.decoder.attributes_of = self.watch.attributes_of
         self._use_sources()
 
     def close(self) -> None:
@@ -112,6 +118,8 @@ class Replication:
                 # A server that shuts down asks for a last confirmation, and psycopg2 gives it without waiting for us.
                 self._note_keepalive()
                 if decoder.lsn > stored:
+                    if decoder.has_new_layout:
+                        self._report_migration()
                     yield from self._pages()
                 self._read_text_as_stored(error)
                 sync_can_wait = False
@@ -146,10 +154,27 @@ class Replication:
         if self._needs_witness:
             position.witness, self._needs_witness = new_witness(self.db), False
         self._look_at_the_log()
-        self.decoder.gaps += watch.look(thoroughly=bool(self.decoder.gaps))
+        decoder = self.decoder
+        if decoder.has_new_layout and (commit := decoder.last_commit):  # the transaction may be the migration itself
+            with suppress(Unavailable):  # it waits for a standby, and a later look finds what it has done
+                await_visibility(self.db, {commit.xid})
+        try:
+            decoder.gaps += watch.look(thoroughly=bool(decoder.gaps))
+        except Unavailable:  # as when its only table was renamed
+            self._report_migration()
+            raise
+        if decoder.has_new_layout or watch.sources is not decoder.sources:
+            self._report_migration()
         if watch.sources is not self.decoder.sources:
             self._use_sources()
         return before != (watch.blocked, position.shapes, position.tables, position.witness)
+
+    def _report_migration(self) -> None:
+        """The server describes a table again before its first row after a change of it, or of a key to it."""
+        catalogue = PostgresCatalogue(self.db)
+        if (version := catalogue.schema_version()) != self._schema_version:
+            report_migration(catalogue)
+            self._schema_version = version
 
     def _look_at_the_log(self) -> None:
         """No backlog is past the moment of the last call, so the gaps that are found after a call are in time."""

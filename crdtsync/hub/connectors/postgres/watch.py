@@ -55,6 +55,10 @@ class Watch:
         self._position.restores += 1
         self._position.blocked = dict.fromkeys(self._position.blocked, "restored")
 
+    def attributes_of(self, table: int) -> list[shapes.Attribute]:
+        """By its OID, as of the last look."""
+        return self._catalog[table].attributes if table in self._catalog else []
+
     def _read_catalog(self) -> dict[int, shapes.Entry]:
         return shapes.read_catalog(self._db, [source.table for source in self.sources])
 
@@ -70,7 +74,8 @@ class Watch:
         position.publication, earlier = self._publication.oid(), shapes.unpack(position.shapes)
         if before in (0, position.publication):
             return False
-        return any(each.resource in earlier and earlier[each.resource].oid != each.table.oid for each in self.sources)
+        oids = {each.first_resource: each.table.oid for each in self.sources}
+        return any(name in earlier and earlier[name].oid != oid for name, oid in oids.items())
 
     def _note_blocked(self) -> list[Gap]:
         before = self._position.blocked
@@ -88,17 +93,17 @@ class Watch:
     def _note_tables(self, memberships: dict[str, int | None]) -> list[Gap]:
         position, gaps = self._position, []
         earlier, streams_truncate = shapes.unpack(position.shapes), self._publication.has_truncate()
-        entries = {source.resource: self._catalog[source.table.oid] for source in self.sources}
+        entries = {source.first_resource: self._catalog[source.table.oid] for source in self.sources}
         for source in self.sources:
-            resource = source.resource
-            if position.tables.get(resource, memberships[resource]) != memberships[resource]:
+            resource, first = source.resource, source.first_resource
+            if position.tables.get(first, memberships[resource]) != memberships[resource]:
                 reason = f"The table {resource} was replaced, or was out of the publication for a while."
-                is_replaced = resource in earlier and earlier[resource].oid != source.table.oid
+                is_replaced = first in earlier and earlier[first].oid != source.table.oid
                 gaps.append(Gap(reason, resource=resource, is_replaced=is_replaced))
-            elif resource in earlier and not source.outbox:  # only the inserts of an outbox count
-                shape, entry = earlier[resource], entries[resource]
+            elif first in earlier and not source.outbox:  # only the inserts of an outbox count
+                shape, entry = earlier[first], entries[first]
                 gap = shapes.migration(self._db, source, shape, entry, streams_truncate=streams_truncate)
                 gaps += [gap] if gap else []
-        position.tables = memberships
+        position.tables = {source.first_resource: memberships[source.resource] for source in self.sources}
         position.shapes = shapes.pack({resource: shapes.shape_of(entry) for resource, entry in entries.items()})
         return gaps

@@ -23,6 +23,7 @@ from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import COPIES, ROW, Flow
 
 KEY_TAKEN = "The table {table} has another row with that key. Delete that row, or give it another key."
+KEYLESS_COLUMNS = (ROW, COPIES)  # that the events of a table without a key get
 
 
 def quote(name: str) -> str:
@@ -70,7 +71,7 @@ def used_columns(flow: Flow, columns: Collection[str]) -> set[str]:
         return set(columns)
     if not (flow.map or flow.fields or moved):
         return set(columns)
-    listed = () if flow.map or moved else flow.fields
+    listed = () if flow.map or moved else map(flow.column_for, flow.fields)
     return {name for name in listed if name in columns}.union(*(used_by(path, columns) for path in paths))
 
 
@@ -101,7 +102,7 @@ def unmapped_fields(flow: Flow) -> list[str]:
 
 def named_columns(flow: Flow) -> list[str]:
     """The columns that a flow's table is known to need."""
-    return [*(name for _, name in missing_columns(flow, ())), *unmapped_fields(flow)]
+    return [*(name for _, name in missing_columns(flow, ())), *map(flow.column_for, unmapped_fields(flow))]
 
 
 def _writes(flow: Flow, name: str) -> bool:
@@ -111,14 +112,14 @@ def _writes(flow: Flow, name: str) -> bool:
 def field_problems(flow: Flow, columns: Collection[str], add_column: Callable[[str], str]) -> Iterator[Problem]:
     """Where the columns of a table and the entity's fields differ, if the flow has no map.  `add_column` gives SQL."""
     fields, table = unmapped_fields(flow), flow.resource
-    for name in (name for name in fields if name not in columns and name not in key_columns(flow)):
+    for name in (name for name in fields if flow.column_for(name) not in (*columns, *key_columns(flow))):
         if _writes(flow, name):
             advice = f"Give the flow a `map`, list the field in `read_only`, or run: {add_column(name)}"
             yield Problem(f"The table {table} has no column for the field {name!r}. {advice}", flow, "resource")
         elif not flow.outbound and flow.fields[name].merge != "ledger":
             message = f"The table {table} has no column for the field {name!r}. If it has another name, add a `map`."
             yield Problem(message, flow, "resource", warning=True)
-    used = {*fields, *key_columns(flow)}
+    used = {*map(flow.column_for, fields), *key_columns(flow)}
     if flow.inbound and fields and (left_out := [name for name in columns if name not in used]):
         message = (
             f"The flow leaves out these columns of {table}: {', '.join(left_out)}. Without a `map` it reads only the "

@@ -209,6 +209,10 @@ class Dialect(ABC):
         pairs = zip(names, table.foreign_keys, strict=True)
         return [f"CONSTRAINT {self.quote(name)} {self._foreign_key(key)}" for name, key in pairs]
 
+    def later_foreign_key(self, table: str, key: ForeignKey) -> str:
+        """The definition of one that is added to an existing table."""
+        return f"CONSTRAINT {self.quote(_name_for(table, (*key.columns, 'fk')))} {self._foreign_key(key)}"
+
     def _foreign_key(self, key: ForeignKey) -> str:
         text = f"FOREIGN KEY ({self._names(key.columns)}) "
         text += f"REFERENCES {self.table_name(key.table)} ({self._names(key.referenced)})"

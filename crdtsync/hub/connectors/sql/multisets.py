@@ -68,7 +68,9 @@ class Multiset:
         """The data of a row's event."""
         data = {name: value for name, value in row.items() if name not in self._computed}
         values = {}
-        for field, column in self._mapped.items() or zip(data, data, strict=True):
+        for field, column in self._mapped.items() or zip(
+            map(self._flow.first_name, data) if self._flow.renamed else data, data, strict=True
+        ):
             if column in data and column not in self._references:
                 value = row_names.as_number(data[column]) if self._kinds.get(column) == "decimal" else data[column]
                 values[field] = str(value) if field in self._texts and isinstance(value, timedelta) else value
@@ -108,7 +110,8 @@ class Multiset:
 
     def _hints(self, key: Key) -> dict[str, str]:
         """By column."""
-        hints = {self._mapped.get(field, field): text for field, text in row_names.hints_in(key[-1] or "").items()}
+        by_field = row_names.hints_in(key[-1] or "")
+        hints = {self._mapped.get(field) or self._flow.column_for(field): text for field, text in by_field.items()}
         return hints | {name: id for name, id in zip(self._references, key, strict=False) if id is not None}
 
     def _condition(self, name: str, hints: list[str]) -> str:

@@ -18,6 +18,7 @@ class TableSource:
     def __init__(self, resource: str, table: Table, flows: Sequence[Flow]) -> None:
         self.resource, self.table = resource, table
         self.readers = readers = [flow for flow in flows if flow.inbound and flow.resource == resource]
+        self.first_resource = readers[0].first_resource if readers else resource
         keys = (name for flow in readers for name in sql.identifying_columns(flow, table.columns))
         self.keys, self.is_keyless = list(dict.fromkeys(keys)), any(flow.is_keyless for flow in readers)
         self.outbox: Options | None = next((f.options for f in readers if f.options.mode == "outbox"), None)
@@ -59,7 +60,11 @@ def columns_read_as_text(flows: Sequence[Flow], resource: str, columns: Iterable
     readers = [flow for flow in flows if flow.resource == resource]  # verification reads a target too
 
     def is_text(flow: Flow, column: str) -> bool:
-        names = [name for name, path in flow.map.items() if sql.used_by(path, [column])] if flow.map else [column]
+        names = (
+            [name for name, path in flow.map.items() if sql.used_by(path, [column])]
+            if flow.map
+            else [flow.first_name(column)]
+        )
         is_typed = all(name in flow.fields and flow.fields[name].type == "string" for name in names)
         return flow.copies_table and is_typed and passes_as_it_is(flow, column)
 
@@ -73,7 +78,7 @@ def passes_as_it_is(flow: Flow, column: str) -> bool:
     reading = {field: path for field, path in flow.map.items() if sql.used_by(path, [column])}
     if any(expressions.plain_path(path) != (column,) for path in reading.values()):
         return False
-    fields = [flow.fields[name] for name in (reading if flow.map else [column]) if name in flow.fields]
+    fields = [flow.fields[name] for name in (reading if flow.map else [flow.first_name(column)]) if name in flow.fields]
     return all(
         field.merge in ("lww", "fww", "rank", "manual") and not (field.pii or field.references or field.review_above)
         for field in fields

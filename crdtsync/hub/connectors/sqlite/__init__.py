@@ -13,6 +13,8 @@
 | `change_table.py` | the recorded changes, and the positions that reveal a restore       |
 | `triggers.py`     | the SQL that records them                                           |
 | `installation.py` | renews the triggers after a migration, and notes what they missed   |
+| `migrations.py`   | the identities of tables and columns                                |
+| `alterations.py`  | renames, widens and loosens the tables of a copy                    |
 | `user_triggers.py`, `guards.py` | read the application's triggers, and guard them       |
 | `follower.py`     | the stream                                                          |
 | `file_watch.py`   | whether the file may have changed, for the stream                   |
@@ -107,7 +109,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
             return list(checks.problems(db, self.flows))
 
     def catalogue(self) -> SQLiteCatalogue:
-        return SQLiteCatalogue(self._database)
+        return SQLiteCatalogue(self._database, self.system.name)
 
     def triggers(self) -> SQLiteTriggers:
         return SQLiteTriggers(self._database)

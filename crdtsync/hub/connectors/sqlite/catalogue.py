@@ -7,13 +7,15 @@ import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sql import ddl, quote
 from crdtsync.hub.connectors.sql.closest import closest
 from crdtsync.hub.connectors.sql.formula_reader import NoCounterpart
-from crdtsync.hub.connectors.sqlite import details, fitting, guards, object_writer, objects, rules
+from crdtsync.hub.connectors.sqlite import details, fitting, guards, migrations, object_writer, objects, rules
+from crdtsync.hub.connectors.sqlite.alterations import SQLiteAlterations
+from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.definitions import drop_not_null, edit_definition
 from crdtsync.hub.connectors.sqlite.file_watch import settled_state
@@ -28,6 +30,7 @@ from crdtsync.hub.kit.catalogue import (
     SchemaRefused,
     TableDefinition,
 )
+from crdtsync.hub.kit.migrations import Identities, TableIdentity
 from crdtsync.hub.kit.rules import Rule
 
 EXACT_DIGITS = 15  # SQLite turns a decimal into a float, which keeps so many
@@ -102,8 +105,9 @@ class SQLiteDialect(ddl.Dialect):
 class SQLiteCatalogue(Catalogue):
     """A file that does not exist has no tables."""
 
-    def __init__(self, database: Database) -> None:
-        self._database, self._dialect = database, SQLiteDialect()
+    def __init__(self, database: Database, system: str = "") -> None:
+        """The triggers of the `system` give the identities."""
+        self._database, self._system, self._dialect = database, system, SQLiteDialect()
 
     def tables(self) -> list[TableDefinition]:
         if not self._database.path.exists():
@@ -163,6 +167,17 @@ class SQLiteCatalogue(Catalogue):
                 rules.put_rule(db, self._dialect, found, rule)
             except (NoCounterpart, sqlite3.IntegrityError) as error:
                 raise SchemaRefused(str(error)) from None
+
+    def identities(
+        self, tables: Mapping[str, TableDefinition], known: Mapping[str, TableIdentity], mark: Any
+    ) -> Identities:
+        if not tables:
+            return Identities({})
+        with self._database.reading() as db:
+            return Identities(migrations.identities(ChangeTable(db, self._system)))
+
+    def alterations(self) -> SQLiteAlterations:
+        return SQLiteAlterations(self._database, self._dialect, self.table)
 
     def schema_version(self) -> str:
         if not self._database.path.exists():

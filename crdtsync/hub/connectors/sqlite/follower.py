@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from typing import Any
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Notes, Page
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
+from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.change_table import GAP, NO_GAP, ROW_OPS, ChangeTable, Position, event_of, gap_of
-from crdtsync.hub.connectors.sqlite.database import Busy, Database, Row
+from crdtsync.hub.connectors.sqlite.database import Busy, Database, Row, Transaction
 from crdtsync.hub.connectors.sqlite.file_watch import FileWatch
 from crdtsync.hub.connectors.sqlite.installation import Installation
+from crdtsync.hub.kit.migrations import report_migration
 from crdtsync.hub.spec import Flow
 from crdtsync.support.clock import Clock
 
@@ -45,7 +47,7 @@ class Follower:
     def _start(self, position: Position | None, *, was_removed: bool = False) -> Page:
         """Bring the triggers up to date, and find out where to read on."""
         is_first = position is None
-        with self._database.writing() as db:
+        with self._after_report() as db:
             changes = ChangeTable(db, self._system)
             installation = Installation(changes, self._flows)
             relation = "continues" if position is None else changes.relation_to(position)
@@ -67,6 +69,7 @@ class Follower:
             installation.renew(note_gaps=relation == "continues" and not is_first)
             self._schema, self._last_gap = db.one("PRAGMA schema_version"), changes.last_gap()
             backlog = self._backlog(changes, position)
+        report_migration(SQLiteCatalogue(self._database, self._system))  # the new triggers give new identities
         self._position, self._is_behind = position, True
         self._columns = {table: set(triggers.layout.columns) for table, triggers in installation.needed.items()}
         self._with_unique_keys = installation.with_unique_keys
@@ -76,6 +79,18 @@ class Follower:
             reason = f"{self._database.file_name} was restored from a backup, or replaced by another file."
             page.gaps = [Gap(reason, "restored")]
         return page
+
+    @contextmanager
+    def _after_report(self) -> Iterator[Transaction]:
+        """A transaction on the schema that the hub has just looked at.  New triggers erase the traces of renames."""
+        while True:
+            with self._database.reading() as db:
+                version = db.one("PRAGMA schema_version")
+            report_migration(SQLiteCatalogue(self._database, self._system))
+            with self._database.writing() as db:
+                if db.one("PRAGMA schema_version") == version:
+                    yield db
+                    return
 
     def _start_again(self) -> Page:
         """After a migration or a restore.  The page has the changes that wait, and with them any gap."""

@@ -60,14 +60,14 @@ class SQLiteNumbering(Numbering):
     def highest_freed(self, flow: Flow) -> int:
         query = f"SELECT highest FROM {quote(self._freed)} WHERE resource = ?"
         with self._database.reading() as db:
-            return int((db.has(self._freed) and db.one(query, flow.resource)) or 0)
+            return int((db.has(self._freed) and db.one(query, flow.first_resource)) or 0)
 
     def reuses(self, flow: Flow, ids: Collection[int]) -> list[tuple[int, int]]:
         select = f"SELECT id, since FROM {quote(self._reused)} WHERE resource = ? AND id"
         with self._database.reading() as db:
-            if not (db.has(self._reused) and db.rows(f"{select} >= {min(ids)} LIMIT 1", flow.resource)):
+            if not (db.has(self._reused) and db.rows(f"{select} >= {min(ids)} LIMIT 1", flow.first_resource)):
                 return []
-            return db.rows(f"{select} IN ({','.join(map(str, ids))})", flow.resource)
+            return db.rows(f"{select} IN ({','.join(map(str, ids))})", flow.first_resource)
 
     def watch(self, flow: Flow) -> None:
         with self._database.writing() as db:
@@ -76,7 +76,7 @@ class SQLiteNumbering(Numbering):
             db.execute(f"CREATE TABLE IF NOT EXISTS {quote(self._freed)} (resource PRIMARY KEY, highest, version)")
             columns = "resource, id, since"
             db.execute(f"CREATE TABLE IF NOT EXISTS {quote(self._reused)} ({columns}, PRIMARY KEY ({columns}))")
-            db.execute(f"INSERT OR IGNORE INTO {quote(self._freed)} VALUES (?, 0, 0)", (flow.resource,))
+            db.execute(f"INSERT OR IGNORE INTO {quote(self._freed)} VALUES (?, 0, 0)", (flow.first_resource,))
             for name, statement in self._triggers(flow, ChangeTable(db, self._system)).items():
                 if db.one("SELECT sql FROM sqlite_master WHERE name = ?", name) != statement:
                     db.execute(f"DROP TRIGGER IF EXISTS {quote(name)}")
@@ -85,7 +85,7 @@ class SQLiteNumbering(Numbering):
     def _triggers(self, flow: Flow, changes: ChangeTable) -> dict[str, str]:
         """CREATE TRIGGER, by the trigger's name."""
         table, id, freed = quote(flow.resource), quote(sql.key_columns(flow)[0]), quote(self._freed)
-        is_ours = f"resource = {literal(flow.resource)}"
+        is_ours = f"resource = {literal(flow.first_resource)}"
         counted = f"coalesce((SELECT seq FROM sqlite_sequence WHERE name = {literal(changes.name)}), 0)"
         latest = f"max({counted}, coalesce((SELECT max(seq) FROM {changes.table}), 0))"
         free = f"UPDATE {freed} SET highest = max(highest, OLD.{id}), version = {latest} WHERE {is_ours}"
@@ -101,7 +101,7 @@ class SQLiteNumbering(Numbering):
             "update": f"AFTER UPDATE OF {id} ON {table} WHEN NEW.{id} != OLD.{id} BEGIN {free}; END",
             "insert": f"BEFORE INSERT ON {table} WHEN NEW.{id} = {UNNUMBERED} BEGIN {reuse}; END",
         }
-        named = {f"{self._reused}:{flow.resource}:{operation}": body for operation, body in bodies.items()}
+        named = {f"{self._reused}:{flow.first_resource}:{operation}": body for operation, body in bodies.items()}
         return {name: f"CREATE TRIGGER {quote(name)} {body}" for name, body in named.items()}
 
 

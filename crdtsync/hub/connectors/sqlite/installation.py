@@ -18,6 +18,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import literal, quote
 from crdtsync.hub.connectors.sqlite.change_table import MOVED, REBUILT, ROW_OPS, ChangeTable, event_of, parsed_layout
 from crdtsync.hub.connectors.sqlite.layout import layout_of
+from crdtsync.hub.connectors.sqlite.migrations import recorded_tables, rename_unread_changes
 from crdtsync.hub.connectors.sqlite.triggers import Triggers, same_key
 from crdtsync.hub.spec import Flow
 
@@ -36,6 +37,7 @@ class Installation:
     def __init__(self, changes: ChangeTable, flows: Sequence[Flow]) -> None:
         self._changes, self._db, self._view = changes, changes.db, f"crdtsync_{changes.system}_tables"
         self._resources = list(dict.fromkeys(flow.resource for flow in flows))
+        self._have_been_renamed = {flow.resource for flow in flows if flow.first_names}
         self.blocked: dict[str, str] = {}
         self.with_unique_keys = set(self._resources)  # the tables in which every flow's key is unique
         self.needed = self._needed(flows)
@@ -73,12 +75,14 @@ class Installation:
         statements = {name: text for each in self.needed.values() for name, text in each.statements().items()}
         digests = dict.fromkeys([*(self._digests or ()), *self._resources], NOT_FOLLOWED)
         digests |= {table: _digest(triggers) for table, triggers in self.needed.items()}
+        renamed = self._follow_renames()
         reasons = {table: reason for table, triggers in self.needed.items() if (reason := self._missed(triggers))}
+        reasons |= {table: f"The table {old} was renamed to {table}." for table, old in renamed.items()}
         installed = {name: trigger.statement for name, trigger in self._installed.items()}
         if not reasons and installed == statements and digests == self._digests:
             return
         for table in self._resources:
-            if table in reasons or table not in self.needed:
+            if (table in reasons and table not in renamed) or table not in self.needed:
                 self._discard_doubtful(table)
         for name in installed:
             self._db.execute(f"DROP TRIGGER {quote(name)}")
@@ -89,6 +93,19 @@ class Installation:
         for table, reason in reasons.items() if note_gaps else ():
             has_rows = self._db.has_rows(table)
             self._changes.add_gap(reason, table, "lost" if has_rows else "emptied")  # a reload may follow
+
+    def _follow_renames(self) -> dict[str, str]:
+        """Give the unread changes the names that the flows have now.  Returns the renamed tables' earlier names."""
+        resources, renamed = {table.lower(): table for table in self.needed}, {}
+        for table in list(recorded_tables(self._changes)):
+            if (resource := resources.get(table.name.lower())) is None:
+                continue
+            if resource != table.recorded_name and resource in self._have_been_renamed:
+                renamed[resource] = table.recorded_name
+            has_new_names = resource == table.recorded_name and list(table.columns) != list(table.columns.values())
+            if resource in renamed or has_new_names:
+                rename_unread_changes(self._changes, table, resource)
+        return renamed
 
     def _missed(self, triggers: Triggers) -> str:
         """Why the table may have changed without a record of it, or an empty string."""

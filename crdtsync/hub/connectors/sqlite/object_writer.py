@@ -26,7 +26,7 @@ NEEDS_REBUILDING = "SQLite would have to build the table anew"
 
 def create(db: Transaction, wanted: SchemaObject) -> None:
     assert isinstance(wanted, SQLiteObject)
-    with _refusals():
+    with refusals():
         if wanted.line:
             _add_part(db, wanted)
         elif wanted.id.kind == "trigger" and wanted.id.table:
@@ -41,7 +41,7 @@ def create(db: Transaction, wanted: SchemaObject) -> None:
 def update(db: Transaction, wanted: SchemaObject, present: SchemaObject) -> None:
     assert isinstance(wanted, SQLiteObject) and isinstance(present, SQLiteObject)
     id = wanted.id
-    with _refusals():
+    with refusals():
         if id.kind == "column":
             is_optional = present.line == present.definition
             _change_column(db, id.table, id.name, wanted.definition if is_optional else wanted.line)
@@ -85,7 +85,7 @@ def _add_column(db: Transaction, table: str, name: str, line: str) -> None:
     first, optional = empty(line, LEXICON), nullable(line, LEXICON)
     db.execute(f"ALTER TABLE {quote(table)} ADD COLUMN {first}")
     if first != optional:
-        _store_values(db, table, name)
+        store_values(db, table, name)
         replace_line(db, table, first, optional)
 
 
@@ -94,7 +94,7 @@ def _change_column(db: Transaction, table: str, name: str, line: str) -> None:
     if _structure(old) != _structure(line):
         raise SchemaRefused(NEEDS_REBUILDING)
     if not layout.columns[name].generated and empty(old, LEXICON) + empty(line, LEXICON) != old + line:
-        _store_values(db, table, name)
+        store_values(db, table, name)
     replace_line(db, table, old, line)
     changed = layout_of(db, table)
     is_stored_alike = _affinity(layout.columns[name].declared) == _affinity(changed.columns[name].declared)
@@ -103,7 +103,7 @@ def _change_column(db: Transaction, table: str, name: str, line: str) -> None:
     _check_rows(db, table)
 
 
-def _store_values(db: Transaction, table: str, column: str) -> None:
+def store_values(db: Transaction, table: str, column: str) -> None:
     """A row from before a column was added shows whatever default the column has."""
     with guards.announced(db):
         db.execute(f"UPDATE {quote(table)} SET {quote(column)} = {quote(column)}")
@@ -143,7 +143,7 @@ def _compile_writes(db: Transaction, table: str) -> None:
 
 
 @contextmanager
-def _refusals() -> Iterator[None]:
+def refusals() -> Iterator[None]:
     try:
         yield
     except sqlite3.Error as error:

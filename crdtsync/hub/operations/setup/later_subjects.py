@@ -18,7 +18,7 @@ from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.layout import Layout
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, listed
 from crdtsync.hub.operations.setup.selection import Selection
-from crdtsync.hub.schema.new_tables.helper_tables import is_helper
+from crdtsync.hub.schema.migrations.helper_tables import is_helper
 from crdtsync.hub.spec import Ids
 
 

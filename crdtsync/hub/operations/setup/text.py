@@ -44,6 +44,7 @@ FLOWS = """\
 # new_tables makes an entity of each table that a migration adds.  The known_tables are copied only if they have one.
 # table_like creates missing tables like those of that system, and adds their new columns.
 # schema = "whole" also copies their indexes, constraints, types, views, functions and triggers, and follows migrations.
+# follow_renames gives those tables and their columns the new names that a migration gives them in that system.
 # existing = "ask" lets a person decide before the hub overwrites rows that a target had already.
 # explicit_deletes_share = 0.5 does so if over half of a table, and over 100 rows, are deleted within a minute."""
 LAKE = """\
@@ -124,6 +125,7 @@ def _target_flows(target: Target, source: Address, subjects: list[Subject], dire
     def flow(entity: Value, own: Mapping[str, Value]) -> str:
         keys = {"system": target.address.name, "entity": entity, "direction": direction, **own}
         keys |= {"all_columns": "map" not in own, "table_like": source.name, "schema": "whole", **WRITING}
+        keys["follow_renames"] = not target.address.is_lake
         if target.address.is_lake:
             del keys["schema"]
             keys |= LAKE_KEYS

@@ -169,6 +169,26 @@ RESTART = _define(
 GAP = _define("gap", "A gap in the log of {subject} has not been verified yet.", Awaited.HUB, None, Phase.RECOVERING)
 SCHEDULED_POLL = _define("scheduled_poll", "The run reads {subject} before it writes.", Awaited.SYSTEM, HOUR)
 
+# -- after a migration
+
+MIGRATION = _define("migration", "The hub is adapting its flows to a migration in {subject}.", Awaited.HUB, 15 * MINUTE)
+COPY_SCHEMA = _define(
+    "copy_schema",
+    "Its table has yet to follow a dropped rule or a wider type in {subject}.",
+    Awaited.SYSTEM,
+    15 * MINUTE,
+)
+RENAME = _define(
+    "rename",
+    "A person has to say whether the table {subject}, or a column of it, was renamed.",
+    Awaited.PERSON,
+    None,
+    Phase.NEEDS_PERSON,
+)
+KEY = _define(
+    "key", "The flow's key no longer tells the rows of {subject} apart.", Awaited.PERSON, None, Phase.NEEDS_PERSON
+)
+
 # -- among the flows into one database
 
 RELATIVE = _define(

@@ -149,7 +149,7 @@ class Reloader:
         if (request := reloads.last_request(self._store)) != self.outcome.request:
             self.outcome.request = request
             return Reload(is_asked_for=True)
-        if running.followed and not self._finished and added.revision(running, self._store) != self._revision:
+        if running.partition is None and not self._finished and added.revision(running, self._store) != self._revision:
             return Reload(is_asked_for=False, file=running.without_additions)
         return None
 
@@ -196,7 +196,7 @@ class Reloader:
         revision = added.revision(reload.file, self._store)
         try:
             file = added.with_additions(reload.file, self._store)
-            is_needed = reload.is_asked_for or file.additions != running.additions
+            is_needed = reload.is_asked_for or (file.additions, file.namings) != (running.additions, running.namings)
             if is_needed:
                 self._hub.check(file)
         except ConfigError:  # after any other failure, the additions are tried again

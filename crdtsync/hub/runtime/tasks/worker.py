@@ -24,6 +24,7 @@ from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.hub.safety.identity.guard import Guard
 from crdtsync.hub.safety.identity.witnesses import Witnesses
 from crdtsync.hub.schema.ids.translator import connect
+from crdtsync.hub.schema.migrations.tracker import Tracker
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.signals import Backpressure, Progress
 from crdtsync.hub.store.logs.stats import Stats
@@ -78,9 +79,14 @@ class WorkerContext:
         self.config, self.store, self.stats = config, store, stats
         self.backpressure, self.progress, self.witnesses = Backpressure(), Progress(), Witnesses(store.clock)
         self.schema_changes: Counter[str] = Counter()  # by system, how often the hub has changed its schema
+        self._trackers: dict[str, Tracker] = {}
         # Wakes every worker that rests.  It is set for rare events, such as a pause or the end of a doubt.
         self.changed = Signal()
         self.checks: tuple[Check, ...] = ()  # its workers start their jobs only while none of these gives a reason
+
+    def tracker(self, system: str) -> Tracker:
+        """Return the one that the tasks of a system share."""
+        return self._trackers.get(system) or self._trackers.setdefault(system, Tracker(self.config, self.store, system))
 
     def requiring(self, check: Check) -> WorkerContext:
         """Return a context whose workers also wait for this check.  Set `changed` when the check's answer changes.
@@ -94,6 +100,7 @@ class WorkerContext:
     def configure(self, config: HubConfig) -> None:
         """Take other entities and flows.  No worker of a role may be running."""
         self.config, self.progress = config, Progress()
+        self._trackers = {}
         self.backpressure.note_all_idle()
 
 

@@ -32,7 +32,7 @@ class _Published(Flow, forbid_unknown_fields=False):
 
 
 def address_of(flow: Flow) -> Address:
-    return Address(flow.resource, flow.key_paths)
+    return Address(flow.first_resource, flow.as_first_named().key_paths)
 
 
 def holds_records(flow: Flow) -> bool:

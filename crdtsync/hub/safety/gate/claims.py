@@ -55,7 +55,7 @@ _decode_survey = codec.decoder(Survey)
 
 
 def table_id(flow: Flow) -> str:
-    return state.digest(flow.entity, flow.link, flow.key_paths)[:12]
+    return state.digest(flow.entity, flow.link, flow.as_first_named().key_paths)[:12]
 
 
 class Claims:

@@ -22,7 +22,7 @@ def refused_blanks(connector: Connector) -> Iterator[Problem]:
     for flow in filter(blanked_fields, connector.flows):
         table = connector.catalogue().table(flow.resource) if connector.can("catalogue") else None
         for name in blanked_fields(flow):
-            column = table and table.column(column_of(flow.map[name]) if flow.map else name)
+            column = table and table.column(column_of(flow.map[name]) if flow.map else flow.column_for(name))
             if column and not column.nullable:
                 reason = f"{flow.resource}.{column.name} is NOT NULL, so it cannot be cleared where `regions` demands."
                 yield Problem(f"{reason} Allow null there, or give the field {name!r} a `placeholder`.", flow, "pii")

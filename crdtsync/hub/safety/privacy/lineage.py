@@ -86,7 +86,7 @@ class Lineage:
 
     def _reference(self, entity: str, field: str, parent: str) -> Reference:
         for flow in (each for each in self._flows if each.entity == entity and not each.movements):
-            paths = [expressions.plain_path(path) for path in flow.key_paths]
+            paths = [expressions.plain_path(path) for path in flow.as_first_named().key_paths]
             if (field,) in paths and field not in flow.map:
                 return Reference(field, parent, paths.index((field,)), len(paths))
         return Reference(field, parent, None, 0)

@@ -144,7 +144,7 @@ def _shared_fields(config: HubConfig, ours: Table, theirs: Table) -> tuple[list[
     flows = (ours.columns.flow, theirs.columns.flow)
     entity = config.entities[flows[0].entity]
     named = [list(flow.map or ([] if flow.all_columns else entity.fields)) for flow in flows]
-    names = next(filter(None, named), [column.name for column in ours.definition.columns])
+    names = next(filter(None, named), [flows[0].first_name(each.name) for each in ours.definition.columns])
     fields, is_complete = [], not any(flow.transform or flow.transform_out for flow in flows)
     for name in dict.fromkeys([*names, *match_fields(entity)]):
         paths = [path_of(config, flow, name) for flow in flows]

@@ -192,7 +192,7 @@ class Pairs:
         found: set[Row] = set()
         for values, spans in _look_ups(by_block) if self.table else ():
             assert self.table is not None
-            rows = self.table.select(self.flow.resource, "id", list(map(str, {0, *values})), spans)
+            rows = self.table.select(self.flow.first_resource, "id", list(map(str, {0, *values})), spans)
             if SET_UP not in [since for id, since, _ in rows if id == 0]:
                 raise lost(self.spelling.system, self.flow.resource)
             found.update([row for row in rows if not blocks.SINCE_MAX < row[1] < 0])
@@ -214,7 +214,7 @@ class Pairs:
         found = []
         for some in chunks(keys if _can_be_key("".join(keys)) else filter(_can_be_key, keys), VALUES_AT_ONCE // 2):
             wanted, by_block = set(some), blocks.keys_by_block(some)
-            for row in self.table.select(self.flow.resource, "hub_key", self.table.texts(wanted.union(by_block))):
+            for row in self.table.select(self.flow.first_resource, "hub_key", self.table.texts(wanted.union(by_block))):
                 if row[1] <= blocks.SINCE_MAX:
                     found += Block.of(row).claims(by_block.get(row[2], ()))
                 elif row[1] >= 0 and row[2] in wanted:
@@ -225,7 +225,9 @@ class Pairs:
         assert self.table is not None
         first = {key: id for id, since, key in pairs if not since}
         self.add_first(first)
-        self.table.insert(self.flow.resource, [pair for pair in pairs if pair.since or first[pair.key] != pair.id])
+        self.table.insert(
+            self.flow.first_resource, [pair for pair in pairs if pair.since or first[pair.key] != pair.id]
+        )
 
     def add_first(self, ids: Mapping[str, int]) -> None:
         """Pairs that hold from the start, by key.  Call it within a transaction."""
@@ -233,10 +235,10 @@ class Pairs:
         if len(ids) >= blocks.PAIRS_MIN and self.table.takes_blocks():
             rows = blocks.packed(ids)
             if any(since for _, since, _ in rows):
-                self.table.note_blocks(self.flow.resource, self.spelling.key(1))
+                self.table.note_blocks(self.flow.first_resource, self.spelling.key(1))
         else:
             rows = [(id, 0, key) for key, id in ids.items()]
-        self.table.insert(self.flow.resource, rows)
+        self.table.insert(self.flow.first_resource, rows)
 
     def replace(self, pairs: Collection[Pair]) -> None:
         """Like `add`, where a row may have a pair from the same version on."""
@@ -260,12 +262,12 @@ class Pairs:
             if any(is_gone(id, 0) for id in block.ids()):
                 deleted.append(row)
                 kept |= {id: block.key(id) for id in block.ids() if not is_gone(id, 0)}
-        self.table.delete(self.flow.resource, deleted)
+        self.table.delete(self.flow.first_resource, deleted)
         self.add([Pair(id, 0, key) for id, key in kept.items()])
 
     def highest_paired(self) -> int:
         assert self.table is not None
-        where = f"resource = {self.db.text(self.flow.resource)}"
+        where = f"resource = {self.db.text(self.flow.first_resource)}"
         rows = self.db.query(f"SELECT id FROM {self.table.sql} WHERE {where} ORDER BY id DESC LIMIT 1")
         highest = int(rows[0][0]) if rows else 0
         last = self._stored({highest - highest % blocks.SIZE: []})

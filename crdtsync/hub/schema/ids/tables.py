@@ -202,7 +202,10 @@ class Tables:
         return self._has_table(entity) and self._new_pairs(self.local[entity]).highest_row() is not None
 
     def _has_mark(self, entity: str) -> bool:
-        return self.pair_table.exists() and self.pair_table.mark(self.local[entity].flow.resource, SET_UP) is not None
+        return (
+            self.pair_table.exists()
+            and self.pair_table.mark(self.local[entity].flow.first_resource, SET_UP) is not None
+        )
 
     def _has_integer_key(self, table: IdColumns) -> bool:
         """Raises Unavailable if the table needs one."""
@@ -218,7 +221,7 @@ class Tables:
         return column.kind == "integer"
 
     def _is_set_up(self, pairs: Pairs) -> bool:
-        sample = self.pair_table.mark(pairs.flow.resource, SET_UP) if self.pair_table.exists() else None
+        sample = self.pair_table.mark(pairs.flow.first_resource, SET_UP) if self.pair_table.exists() else None
         sample = sample and sample.removesuffix(HAS_BLOCKS)
         if sample not in (None, pairs.spelling.key(1)):
             raise Unavailable(
@@ -236,7 +239,7 @@ class Tables:
             self.pair_table.lock()
             for pairs, pages in found.items():
                 if not self._is_set_up(pairs):
-                    self.pair_table.set_mark(pairs.flow.resource, SET_UP, pairs.spelling.key(1))
+                    self.pair_table.set_mark(pairs.flow.first_resource, SET_UP, pairs.spelling.key(1))
                     for page in pages:
                         pairs.add(page)
 
@@ -379,13 +382,13 @@ class Tables:
         if gets_equal_ids(self._config, self.local[entity]):  # a sequence would leave its range
             return
         with _setting_up[self._system, entity]:
-            if (mark := self.pair_table.mark(pairs.flow.resource, KEPT)) is None:
+            if (mark := self.pair_table.mark(pairs.flow.first_resource, KEPT)) is None:
                 is_copy = self._system in self._origins(entity).shared
                 if pairs.spelling.is_plain or not (is_copy or pairs.highest_row() is None):
                     mark = "0 0"
                 else:
                     mark = f"{self.db.reserve(pairs.flow, highest) if entity in self.generated else 0} {highest}"
-                self.pair_table.set_mark(pairs.flow.resource, KEPT, mark)
+                self.pair_table.set_mark(pairs.flow.first_resource, KEPT, mark)
         after, last = map(int, mark.split())
         self._kept[entity] = range(after + 1, last + 1)
 

@@ -6,10 +6,8 @@ gives the file with them, and every hub starts its tasks again when they change.
 | module          | job                                                                    |
 |-----------------|------------------------------------------------------------------------|
 | `watcher`       | the task that notices changes, and waits until they have ended         |
-| `review`        | decides about renamed and dropped tables, and stores the additions     |
+| `review`        | decides about dropped tables, and stores the additions                 |
 | `proposal`      | makes entities of the new tables, and completes the others             |
 | `placing`       | finds the targets' tables for them, or says why a target is not ready  |
-| `renamed`       | tells a renamed table from a new one                                   |
-| `helper_tables` | knows the tables that tools make while they alter another              |
 | `findings`      | `crdtsync hub check`                                                   |
 """

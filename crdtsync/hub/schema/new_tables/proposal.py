@@ -28,7 +28,7 @@ from crdtsync.hub.operations.setup import entities, references, text
 from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names
 from crdtsync.hub.operations.setup.targets import Target
-from crdtsync.hub.schema.new_tables.helper_tables import is_helper
+from crdtsync.hub.schema.migrations.helper_tables import is_helper
 from crdtsync.hub.schema.new_tables.placing import IsQuiet, Placer, flow_keys
 from crdtsync.hub.spec import Addition, Flow, HubConfig
 from crdtsync.hub.store import state
@@ -216,14 +216,24 @@ class LaterTables:
                 continue
             earlier = self._earlier.get(subject.name) or Addition(self._system, subject.table.name, subject.name, {})
             keys, wanted = earlier.keys, text.entity_keys(subject)
+            for key in ("fields", "foreign_keys"):
+                wanted[key] = {flow.first_name(column): value for column, value in wanted.get(key, {}).items()}
             listed = {*entity.foreign_keys, *entity.loose_keys} - keys.get("foreign_keys", {}).keys()
             parents = {
                 column: parent
                 for column, parent in wanted.get("foreign_keys", {}).items()
                 if column not in listed
-                and (column in subject.loose_keys or parent in local or parent not in self._config.entities)
+                and (
+                    flow.column_for(column) in subject.loose_keys
+                    or parent in local
+                    or parent not in self._config.entities
+                )
             }
-            fields = {name: spec for name, spec in keys.get("fields", {}).items() if not subject.table.column(name)}
+            fields = {
+                name: spec
+                for name, spec in keys.get("fields", {}).items()
+                if not subject.table.column(flow.column_for(name))
+            }
             typed = {name for name, spec in entity.fields.items() if spec.type} - keys.get("fields", {}).keys()
             fields |= {name: spec for name, spec in wanted.get("fields", {}).items() if name not in typed}
             changed = keys | {"foreign_keys": keys.get("foreign_keys", {}) | parents, "fields": fields}

@@ -1,6 +1,6 @@
 """Decides what the present tables of a source add to the hub file, and stores that.
 
-- A renamed table follows as a new one only if the hub has added the old one, and no other entity refers to it.
+- A table that was left out stays out under a new name.  One that may be a renamed one waits for the answer.
 - The entity of a followed table that was dropped stops.  Its records and the targets' tables stay.  If the table
   returns, a person decides about the rows that it lacks.
 """
@@ -18,9 +18,10 @@ from crdtsync.hub.config import added
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.safety.identity.checks import known_connector
+from crdtsync.hub.schema.migrations.holds import load_holds
+from crdtsync.hub.schema.migrations.models import load_models
 from crdtsync.hub.schema.new_tables.placing import IsQuiet
 from crdtsync.hub.schema.new_tables.proposal import LaterTables, Tables
-from crdtsync.hub.schema.new_tables.renamed import note_tables
 from crdtsync.hub.spec import Addition, HubConfig
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
@@ -48,7 +49,6 @@ class Review:
         if added.stored_additions(store, self._system) is None:
             for name in tables if config.followed[self._system].known_tables is None else ():
                 self._later.known.add(name)  # it may have been left out on purpose
-            note_tables(store, self._system, tables)
             added.store_additions(store, self._system, [])
 
     def close(self) -> None:
@@ -66,34 +66,28 @@ class Review:
         for name in later.flows:
             if not self._is_added(name):
                 later.known.add(name)  # as `note_written_tables` does, but in the database's spelling
-        formers, new_columns = note_tables(self._store, self._system, self._tables)
-        new = [table for table in later.new_tables() if age(table.name) >= QUIET_SECONDS]
+        models, holds = load_models(self._store, self._system), load_holds(self._store, self._system)
+        formers = {name: model.former_name for name, model in models.items()}
+        new_columns = {(name, column) for name, model in models.items() for column in model.new_columns}
+        doubtful = {each.name for each in holds.questions if not each.column}
+        new = [table for table in later.new_tables() if age(table.name) >= QUIET_SECONDS and table.name not in doubtful]
         renamed = {table.name: why for table in new if (why := self._renaming(formers.get(table.name, "")))}
         held = self._while_paused(new) | renamed
         proposal = later.propose([table for table in new if table.name not in held], held, new_columns, is_quiet)
-        present = {*self._tables, *(formers[name] for name in renamed)}
+        present = {*self._tables, *(hold.table for hold in holds.held.values())}
         missing = [name for name in later.flows if name not in present and self._is_added(name)]
         dropped = {later.flows[name].entity for name in missing if age(name) >= VANISHED_SECONDS}
         additions = [replace(each, is_entity=False) if each.entity in dropped else each for each in proposal.additions]
         if additions != before:
             self._replace({each.entity: each for each in before}, additions)
         warnings = [self._config.redact(text) for text in proposal.warnings]
-        return Outcome(warnings, additions != before, bool(missing or warnings))
+        return Outcome(warnings, additions != before, bool(missing or warnings or doubtful))
 
     def _is_added(self, table: str) -> bool:
         return self._later.flows[table].entity not in self._config.without_additions.entities
 
     def _renaming(self, former: str) -> str:
-        """Why a table that seems to have had this name does not follow, or an empty string."""
-        if flow := self._later.flows.get(former):
-            others = (each for each in self._config.entities.values() if each.name != flow.entity)
-            has_children = any(flow.entity in each.foreign_keys.values() for each in others)
-            if former in self._tables or (self._is_added(former) and not has_children):
-                return ""
-            return (
-                f"It seems to be {former} under a new name. If so, rename that in the other databases too, and give "
-                f"[entities.{flow.entity}] the new `resource`."
-            )
+        """Why a table that has had this name does not follow, or an empty string."""
         is_covered = self._later.covers(TableDefinition(former, (), schema=former.rpartition(".")[0]))
         if former and (former in self._later.known or not is_covered):
             return f"It seems to be {former} under a new name, which is left out. To copy it, give it an entity."

@@ -71,11 +71,17 @@ class MigrationWatcher:
     def _review(self, started: float) -> None:
         self._unreviewed_since = min(self._unreviewed_since, started)
         unrest = QUIET_SECONDS - min(map(self._age, self._changed_at), default=math.inf)
+        tracker = self.worker.context.tracker(self._system)
+        tracker.look(self.worker.connector.catalogue())
+        if tracker.stops_stream:  # a table that seems to be new may be one with a flow
+            self._due = self._clock.monotonic() + LOOK_SECONDS
+            return
         with closing(Review(self._config, self._store, self._system, self._tables)) as review:
             if unrest > 0 and started - self._unreviewed_since < PATIENCE_SECONDS:
                 self._due = self._clock.monotonic() + unrest
                 return
             outcome = review.run(self._age, self._is_quiet)
+        tracker.note_reviewed(self._tables)
         if outcome.warnings != self.worker.details.get("warnings"):
             self._news_at = self._clock.monotonic()
         self.worker.warn(outcome.warnings)

@@ -2,7 +2,7 @@
 
 A table's *model* is the table of the same entity in the system that `table_like` names.
 
-- The hub alters only the tables that it has created.  It adds columns and removes NOT NULL, and drops nothing.
+- The hub alters only the tables that it has created.  It drops the rules that a model has given up, but no data.
 - With `schema = "whole"`, a table whose model is of the same kind is an exact copy, with all that belongs to it.
 - A flow without a `map` writes only the columns that its table is known to have.  When the table gains one, all records
   are delivered again.  So a change that comes before its column is late, and no dead letter.
@@ -17,6 +17,9 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `copier`      | creates those objects, and follows their changes                 |
 | `closest`     | the indexes, checks and enums of a table that is no exact copy   |
 | `uncopied`    | warns of data that no flow carries, such as large objects        |
+| `renaming`    | gives a copy the new names of its model                          |
+| `keys`        | drops the foreign and unique keys that a model has given up      |
+| `leftovers`   | the other rules that an exact copy has to lose, and renamed ones |
 | `declared`    | the tables of flows with `create_table`, which have no model     |
 | `keeper`      | the task of one system that creates and alters its tables        |
 | `sequences`   | the task that keeps its sequences in their ranges of ids         |

@@ -28,6 +28,17 @@ def is_copied_as_it_is(config: HubConfig, likeness: Likeness) -> bool:
     return is_alike and not has_own_columns and not is_masked
 
 
+def _names_old_parents(config: HubConfig, likeness: Likeness, table: TableDefinition) -> bool:
+    """In SQLite a foreign key is a part of its column, so it would get a new name that the parent's copy lacks."""
+    if config.systems[likeness.flow.system].type != "sqlite" or not config.namings:
+        return False
+    parents = {key.table for key in table.foreign_keys}
+    pairs = (
+        (flow, config.model_of(flow)) for flow in config.flows_of(likeness.flow.system) if flow.resource in parents
+    )
+    return any(model and (flow.resource, flow.key_paths) != (model.resource, model.key_paths) for flow, model in pairs)
+
+
 @dataclass
 class Scope:
     """The flows of one system that have their models in one other.  A table has the name of its model."""
@@ -36,6 +47,7 @@ class Scope:
     exact: set[str] = field(default_factory=set)  # those that the hub has created exactly, or is about to
     foreign: set[str] = field(default_factory=set)  # those that were there, so somebody else migrates their schema
     withheld: set[ObjectId] = field(default_factory=set)  # columns that wait for the hub file
+    formerly_exact: dict[str, Likeness] = field(default_factory=dict)  # by their own names, which may differ now
     follows_new_tables: bool = False  # so the file stands for a database, and not for a few chosen tables
 
     def add(self, config: HubConfig, likeness: Likeness, table: TableDefinition | None, known: Known) -> None:
@@ -43,12 +55,15 @@ class Scope:
         name, followed = likeness.model.name, config.followed.get(likeness.model_flow.system)
         self.follows_new_tables = bool(followed and followed.new_tables)
         is_exact = (table is None or known.is_exact) and is_copied_as_it_is(config, likeness)
+        is_exact &= not (table and _names_old_parents(config, likeness, table))
         if is_exact or name not in self.exact:
             self.likenesses[name] = likeness
         if is_exact:
             self.exact.add(name)
             new = (column for column, _ in untranslated(config, likeness) if table and not table.column(column))
             self.withheld.update(ObjectId("column", column, name) for column in new)
+        elif table is not None and known.is_exact:
+            self.formerly_exact[table.name] = likeness
         elif table is not None and not known.is_ours:
             self.foreign.add(name)
 

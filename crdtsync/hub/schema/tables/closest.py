@@ -7,7 +7,7 @@ not add one again that somebody has dropped from the copy.
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 import msgspec
@@ -15,6 +15,7 @@ import msgspec
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.connectors.sql.ddl import name_of
+from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, Column, SchemaRefused, TableDefinition
 from crdtsync.hub.kit.rules import Rule
 from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
@@ -61,6 +62,7 @@ class _Pass:
     warnings: list[str] = field(default_factory=list)
     retry_at: float | None = None
     has_changed_table: bool = False
+    is_blocked: bool = False  # the table still has a rule that its model has given up
 
 
 class Rules:
@@ -77,6 +79,9 @@ class Rules:
     def warnings(self, likeness: Likeness) -> list[str]:
         return self._passes[likeness.flow.name].warnings
 
+    def is_blocked(self, likeness: Likeness) -> bool:
+        return self._passes[likeness.flow.name].is_blocked
+
     def follow(self, catalogue: Catalogue, model: Catalogue, versions: object, likeness: Likeness) -> bool:
         """`versions` changes with the schema of either database.  Returns whether it has changed the table."""
         flow, began = likeness.flow, self._clock.monotonic()
@@ -89,23 +94,42 @@ class Rules:
             whole = replace(detailed(likeness, model).table(), foreign_keys=table.foreign_keys)
             wanted = {name_of(rule, table): rule for rule in catalogue.closest(whole).rules}
             added = {name: known.rules[name] for name in wanted if name in known.rules}
+            present = catalogue.detailed(table).rules if wanted.keys() != known.rules.keys() else ()
+            for name in sorted(known.rules.keys() - wanted.keys()):
+                rule = next((each for each in present if each.name.lower() == name.lower()), None)
+                if not self._drop(catalogue, likeness, name, rule, wanted.values(), now):
+                    added[name] = known.rules[name]
+            exact = [rule for rule in present if known.is_exact and rule.name not in known.rules]
             for name, rule in wanted.items():
                 is_due = (is_filled or rule.kind not in WAITING) and all(map(table.column, rule.columns()))
                 if not is_due or added.get(name) == (digest := state.digest(repr(rule))):
                     continue
-                if (name not in added and _is_there(rule, table)) or self._put(catalogue, likeness, rule, now):
+                is_there = name not in added and (_is_there(rule, table) or _is_among(rule, exact))
+                if is_there or self._put(catalogue, likeness, rule, now):
                     added[name] = digest
-            for name, rule in _leftovers(catalogue, table, known.rules.keys() - wanted.keys()).items():
-                added[name] = known.rules[name]
-                now.warnings.append(
-                    f"The table {flow.resource} in {flow.system} still has {rule}, which it no longer gets from "
-                    f"{flow.table_like}. The hub drops nothing. Drop it yourself once nothing needs it."
-                )
             msgspec.structs.replace(known, rules=added).save(self._store, flow)
         if now.retry_at is not None:
             now.retry_at = began + max(RETRY_SECONDS, REST_FACTOR * (self._clock.monotonic() - began))
         self._passes[flow.name] = now
         return now.has_changed_table
+
+    def _drop(
+        self, catalogue: Catalogue, likeness: Likeness, name: str, rule: Rule | None, wanted: Iterable[Rule], now: _Pass
+    ) -> bool:
+        """Returns whether it is gone.  An ordinary index refuses no row, and stays unless it only has a new name."""
+        flow = likeness.flow
+        leftover = f"The table {flow.resource} in {flow.system} still has {rule or name}, which it no longer gets from"
+        if rule is not None and rule.kind == "index" and not _is_among(rule, wanted):
+            now.warnings.append(f"{leftover} {flow.table_like}. Drop it yourself once nothing needs it.")
+            return False
+        try:
+            alterations_of(catalogue).drop_rule(flow.resource, name)
+        except SchemaRefused as error:
+            now.retry_at, now.is_blocked = 0.0, True
+            now.warnings.append(f"{leftover} {flow.table_like}, and cannot lose it: {error}. Drop it yourself.")
+            return False
+        now.has_changed_table = True
+        return True
 
     def _put(self, catalogue: Catalogue, likeness: Likeness, rule: Rule, now: _Pass) -> bool:
         flow = likeness.flow
@@ -129,7 +153,6 @@ def _is_there(rule: Rule, table: TableDefinition) -> bool:
     return rule.kind in ("index", "unique index") and rule.plain_columns in indexed
 
 
-def _leftovers(catalogue: Catalogue, table: TableDefinition, names: set[str]) -> dict[str, Rule]:
-    """Those of these rules that the table still has."""
-    present = {rule.name.lower(): rule for rule in catalogue.detailed(table).rules} if names else {}
-    return {name: present[name.lower()] for name in sorted(names) if name.lower() in present}
+def _is_among(rule: Rule, others: Iterable[Rule]) -> bool:
+    """Under any name."""
+    return any((each.kind, each.parts, each.condition) == (rule.kind, rule.parts, rule.condition) for each in others)

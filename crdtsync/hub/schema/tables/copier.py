@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import nullcontext
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 
-from crdtsync.hub.kit.catalogue import NOT_NULL, Catalogue, ObjectId, SchemaObject, SchemaRefused
+from crdtsync.hub.kit.alterations import alterations_of, is_rule
+from crdtsync.hub.kit.catalogue import NOT_NULL, Catalogue, ObjectId, SchemaObject, SchemaRefused, TableDefinition
 from crdtsync.hub.schema.tables.choice import Choice, Scope, lacking
+from crdtsync.hub.schema.tables.leftovers import Leftovers, with_name
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -64,6 +66,17 @@ class Copied:
             self._store.rows.put(self._prefix + state.digest(table), row)
         self._store.node.sync()
 
+    def note_rename(self, table: str, column: str, name: str) -> None:
+        """Before a table or one of its columns gets a new name.  What does not come to exist is forgotten later."""
+        changes: dict[ObjectId, str | None] = {}
+        for id, digest in self.digests.items():
+            if id.table == table or (id.kind == "foreign key" and not column):
+                moved = id._replace(table=name) if id.table == table and not column else id
+                changes |= {moved: digest, moved._replace(name=with_name(id.name, column or table, name)): digest}
+                if id.table == table and not column and id.name.startswith(f"{table}_"):  # MySQL renames its own names
+                    changes[moved._replace(name=name + id.name.removeprefix(table))] = digest
+        self.note(changes)
+
 
 @dataclass
 class Refusal:
@@ -91,12 +104,27 @@ class Copier:
         self._refusals: dict[ObjectId, Refusal] = {}
         self._held: dict[ObjectId, ObjectId] = {}
         self._settled: tuple[Scope, set[str]] | None = None  # of the last pass, unless a schema has changed since
+        self._undropped: dict[ObjectId, SchemaRefused] = {}  # the rules that the model has given up
         self.warnings: list[str] = []
         self.notes: list[str] = []  # for the status, about what needs nobody's attention
 
     @property
     def is_retry_due(self) -> bool:
         return any(each.retry_at <= self._clock.monotonic() for each in self._refusals.values())
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the copy may refuse or delete rows that its model keeps, while the hub tries to mend that."""
+        refused = (id for id, each in self._refusals.items() if each.error.is_passing and id in self._target.objects)
+        return bool(self._undropped) or any(id.kind == "column" or is_rule(self._target.objects[id]) for id in refused)
+
+    def note_rename(self, table: str, column: str, name: str) -> None:
+        self._copied.note_rename(table, column, name)
+
+    def columns_beyond(self, tables: Mapping[str, TableDefinition]) -> set[ObjectId]:
+        """The columns that the model has gained since these of its tables were read."""
+        ids = (id for id in self._model.objects if id.kind == "column" and id.table in tables)
+        return {id for id in ids if not tables[id.table].column(id.name)}
 
     def refresh(self, catalogue: Catalogue, model: Catalogue) -> bool:
         """Returns whether the system's own schema is new to it."""
@@ -149,8 +177,9 @@ class Copier:
 
         `finish` is called before others can see new tables and sequences.
         """
-        if self._settled == (scope, unfilled) and not self.is_retry_due:
+        if self._settled == (scope, unfilled) and not (self.is_retry_due or self._undropped):
             return []
+        removed = self._follow_leftovers(catalogue, scope)
         present = self._target.objects
         choice = Choice(list(self._model.objects.values()), present, scope)
         self._note(choice.wanted)
@@ -166,6 +195,8 @@ class Copier:
                 if are_together and len(work.made) > made_before:
                     finish()
         self._refusals = {id: each for id, each in self._refusals.items() if work.held.get(id) == id}
+        outdated = [present[each.id] for each in due if each.id in present and self._is_in_the_way(work, each)]
+        removed += self._drop(catalogue, outdated)
         absent: dict[ObjectId, str | None] = {id: None for id in self._refusals if id not in present}
         absent |= {id: STAND_IN for id in new if id.kind == "column" and id in work.held}
         self._copied.note(absent | {id: _digest(self._model.objects[id]) for id in work.made})
@@ -175,7 +206,45 @@ class Copier:
         self.notes = list(self._about_omissions(choice))
         if work.made:
             log.info("%s: copied from %s: %s", self._system, self._model_system, summary(work.made))
-        return work.made
+        return [*work.made, *removed]
+
+    def _follow_leftovers(self, catalogue: Catalogue, scope: Scope) -> list[ObjectId]:
+        """Rename what the model has renamed, and drop the rules that it has given up.  Returns those objects."""
+        self._undropped, renamed = {}, []
+        for old, new in self._leftovers(scope).renamed():
+            self._copied.note({new.id: self._copied.digests[old.id]})
+            with suppress(SchemaRefused):  # then it counts as a dropped object and a new one
+                alterations_of(catalogue).rename_object(old, new)
+                renamed.append(new.id)
+        if renamed:
+            self._read_target(catalogue)
+        if dropped := self._drop(catalogue, list(self._leftovers(scope).given_up())):
+            self._read_target(catalogue)
+        return [*renamed, *dropped]
+
+    def _leftovers(self, scope: Scope) -> Leftovers:
+        return Leftovers(self._model.objects, self._target.objects, list(self._copied.digests), scope)
+
+    def _read_target(self, catalogue: Catalogue) -> None:
+        catalogue.forget()
+        self._target.refresh(catalogue)
+
+    def _is_in_the_way(self, work: Pass, wanted: SchemaObject) -> bool:
+        """Whether it is a changed rule that has to wait for rows, which its earlier form may refuse."""
+        is_waiting = wanted.id in work.held and (wanted.id not in self._refusals or self.is_coming(wanted.id))
+        return is_waiting and is_rule(wanted) and wanted.id.kind not in ("foreign key", "trigger", "rule")
+
+    def _drop(self, catalogue: Catalogue, rules: list[SchemaObject]) -> list[ObjectId]:
+        dropped = []
+        for each in rules:
+            try:
+                alterations_of(catalogue).drop_object(each)
+                dropped.append(each.id)
+            except SchemaRefused as error:
+                self._undropped[each.id] = error
+        if dropped:
+            log.info("%s: dropped as in %s: %s", self._system, self._model_system, summary(dropped))
+        return dropped
 
     def _note(self, wanted: Sequence[SchemaObject]) -> None:
         """What is about to be created, or is like its model already, is the hub's to change from now on."""
@@ -266,10 +335,16 @@ class Copier:
         left = {id for id in self._copied.digests if id in present and id not in self._model.objects}
         for id in sorted(left):
             is_in_scope = id.kind not in ("column", NOT_NULL) and (not id.table or id.table in scope.exact)
-            if is_in_scope and left.isdisjoint(present[id].needs):
+            if error := self._undropped.get(id):
+                if not error.is_passing:
+                    yield (
+                        f"The {id} is no longer in {self._model_system}, but cannot be dropped from {self._system}: "
+                        f"{error}. Drop it yourself. The rows of its table wait until then."
+                    )
+            elif is_in_scope and left.isdisjoint(present[id].needs):
                 yield (
-                    f"The {id} is no longer in {self._model_system}, but still in {self._system}. The hub drops "
-                    "nothing. Drop it yourself once nothing needs it."
+                    f"The {id} is no longer in {self._model_system}, but still in {self._system}. "
+                    "Drop it yourself once nothing needs it."
                 )
 
 

@@ -57,8 +57,20 @@ class Differences:
         for name in self._dropped:
             yield (
                 f"The column {name!r} of {place} is no longer copied from {reader.system}, where it may have been "
-                "dropped or renamed. The hub drops no column. Drop it yourself once nothing needs it."
+                "dropped. The hub drops no column. Drop it yourself once nothing needs it."
             )
+        for column, model in self.too_narrow():
+            yield (
+                f"The column {column.name!r} of {place} is {column.declared}, but has become {model.declared} in "
+                f"{reader.system}. The hub does not make this change. Alter the column, so that all values fit."
+            )
+
+    def note_widened(self, model: Column) -> None:
+        self._copied = self._copied | {model.name: model.declared}
+
+    def too_narrow(self) -> Iterator[tuple[Column, Column]]:
+        """The columns whose models have got a type with other values, each with its model."""
+        flow = self._likeness.flow
         for column in () if self._is_exact else self._table.columns:
             model = self._wanted.get(column.name)
             if (
@@ -67,17 +79,14 @@ class Differences:
                 and _is_narrower(column, model)
                 and not (flow.schema == "whole" and model.declared.startswith("enum("))  # its values follow
             ):
-                yield (
-                    f"The column {column.name!r} of {place} is {column.declared}, but has become {model.declared} in "
-                    f"{reader.system}. The hub changes no type. Alter the column, so that all values fit."
-                )
+                yield column, model
 
 
 def untranslated(config: HubConfig, likeness: Likeness) -> Iterator[tuple[str, str]]:
     """(column, entity) for each reference that would point to the wrong row, since the hub file does not list it."""
     reader, names = likeness.model_flow, likeness.names()
-    paths = [reader.map.get(name, name if name in reader.key_paths else "") for name in reader.foreign_keys]
-    listed = {*reader.foreign_keys, *sql.columns_in(paths)}
+    paths = [reader.map.get(name, "") for name in reader.foreign_keys]
+    listed = {*map(reader.column_for, reader.foreign_keys), *sql.columns_in(paths)}
     for key in likeness.model.foreign_keys:
         if key.columns[0] in names and key.columns[0] not in listed:
             for parent in config.flows_of(reader.system):
@@ -92,6 +101,8 @@ def _is_narrower(column: Column, model: Column) -> bool:
         return False
     if column.kind != model.kind:
         return column.kind != "text" or column.size is not None
-    if column.size is None or column.kind not in ("text", "integer", "decimal"):
+    if column.kind in ("time", "datetime"):
+        return (model.scale or 0) > (6 if column.scale is None else column.scale)
+    if column.size is None or column.kind not in ("text", "bytes", "integer", "float", "decimal"):
         return False
     return model.size is None or model.size > column.size or (model.scale or 0) > (column.scale or 0)

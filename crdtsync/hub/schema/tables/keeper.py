@@ -13,10 +13,12 @@ from typing import NamedTuple
 import msgspec
 
 from crdtsync.hub.config.checks import connector_with_state, new_connector
+from crdtsync.hub.config.renames import stored_namings
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, TableDefinition
+from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, SchemaRefused, TableDefinition
 from crdtsync.hub.kit.data_versions import data_version
 from crdtsync.hub.operations import actions
 from crdtsync.hub.runtime.lifecycle import conditions
@@ -26,13 +28,17 @@ from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.checks import require_known
+from crdtsync.hub.schema.migrations.changes import holds_all_of
+from crdtsync.hub.schema.migrations.holds import HOLDS, HoldReader
 from crdtsync.hub.schema.tables import declared
 from crdtsync.hub.schema.tables.choice import Scope
 from crdtsync.hub.schema.tables.closest import Rules, detailed, without_triggers
 from crdtsync.hub.schema.tables.copier import Copier
 from crdtsync.hub.schema.tables.differences import Differences
+from crdtsync.hub.schema.tables.keys import Keys, with_keys_of_model
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
+from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted
 from crdtsync.hub.schema.tables.sequences import set_new_sequences
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -96,6 +102,10 @@ class TableKeeper:
         self._last_read: tuple[str, dict[str, TableDefinition | None]] = "", {}  # see `_definitions`
         self._rules = Rules(self._store)
         self._unfilled = [flow for flow in flows if flow.schema == "whole"]  # before their first copy
+        self._tracker, self._holds, self._migrated = context.tracker(system), HoldReader(self._store), Signal()
+        self._models = sorted({flow.table_like for flow in flows} - {""})
+        self._is_blocked = False  # a copy may refuse or delete rows that its model keeps
+        self._is_unfinished = False  # a migration is under way, or a table has yet to follow one
 
     def reason_to_wait(self) -> Reason | None:
         """The check of the tasks that use the tables."""
@@ -104,17 +114,20 @@ class TableKeeper:
     def _run(self, worker: Worker) -> Steps[None]:
         """A look reads every table.  Between two, a glance at what is cheap to read may call for one."""
         clock, seen, look_at = self._pipeline.clock, None, 0.0
+        migrations = Changes(self._store, HOLDS, self._migrated)
         try:
             while not worker.stopping:
                 started, catalogue = clock.monotonic(), worker.connector.catalogue()
                 self.worker.catalogue = catalogue
-                now = self._glance(catalogue) if self.has_begun else None
+                self._migrated.clear()
+                migrations.take()
+                now = self._glance(catalogue) if self.has_begun else None, self._looks_of_trackers()
                 rest = REST_FACTOR * (clock.monotonic() - started)
                 if now != seen or started >= look_at or any(each.is_retry_due for each in self._copiers.values()):
                     self._look(catalogue)
                     self._begin()
                     seen, spent = now, clock.monotonic() - started
-                    look_at, rest = clock.monotonic() + self._pause(spent, now), BUSY_REST_FACTOR * spent
+                    look_at, rest = clock.monotonic() + self._pause(spent, now[0]), BUSY_REST_FACTOR * spent
                 for model, (due, flows) in list(self._second_retries.items()):
                     if due <= started:
                         self._retry_refused(flows)
@@ -122,6 +135,7 @@ class TableKeeper:
                 worker.succeeded()
                 yield from self._rest(min(max(GLANCE_SECONDS, rest), LOOK_SECONDS_MAX))
         finally:
+            migrations.close()
             while self._model_systems:
                 self._model_systems.popitem()[1].close()
 
@@ -132,14 +146,14 @@ class TableKeeper:
             self.worker.context.changed.set()
 
     def _rest(self, seconds: float) -> Steps[None]:
-        """The end of the last first copy ends it, since indexes and foreign keys wait for that."""
+        """The end of the last first copy ends it, for the indexes and foreign keys.  So does a migration."""
         clock, copied = self._pipeline.clock, Signal()
         if not (self._unfilled and (self._copiers or self._rules.is_used)):
-            yield seconds
+            yield Wait(self._migrated, seconds)
             return
         deadline, waiting = clock.monotonic() + seconds, list(self._unfilled)
-        with closing(Changes(self._store, COPIED, copied)) as changes:
-            while not self.worker.stopping and clock.monotonic() < deadline:
+        with closing(Changes(self._store, COPIED, copied)) as changes, self._migrated.passed_on_to(copied):
+            while not (self.worker.stopping or self._migrated.is_set) and clock.monotonic() < deadline:
                 copied.clear()
                 changes.take()
                 while waiting and has_had_first_copy(self._store, waiting[-1]):
@@ -150,6 +164,8 @@ class TableKeeper:
 
     def _pause(self, spent: float, glance: Glance | None) -> float:
         """Until the next look.  It is long if a glance would notice all that can give the keeper work."""
+        if self._is_unfinished:
+            return min(max(LOOK_SECONDS, REST_FACTOR * spent), LOOK_SECONDS_MAX)
         is_waiting = self._missing_since or self._rules.is_used or self.worker.details.get("warnings")
         if glance is not None and all(glance.versions) and not is_waiting:
             return QUIET_FACTOR * LOOK_SECONDS_MAX
@@ -161,6 +177,10 @@ class TableKeeper:
             return None
         self._unfilled = [flow for flow in self._unfilled if not has_had_first_copy(self._store, flow)]
         return Glance(self._versions(catalogue), len(self._unfilled), list(self._store.bucket.keys(state.PAUSED)))
+
+    def _looks_of_trackers(self) -> list[object]:
+        """It changes when a migration has been noted in the system or in one of its models."""
+        return [(each.looks, each.held) for each in map(self._holds.of, (self._system, *self._models))]
 
     def _versions(self, catalogue: Catalogue) -> list[str]:
         return [
@@ -176,18 +196,28 @@ class TableKeeper:
         if not self.has_begun and any(self._known(flow).copied for flow in self._flows if flow.resource in tables):
             self._begin()
         wanted = [flow for flow in self._flows if flow.table_like and not self._store.is_paused(flow.name)]
-        likenesses = [likeness for flow in wanted if (likeness := self._likeness(flow))]
+        revisions = self._due_revisions(catalogue, wanted)
+        likenesses, unsettled, warnings = self._settled(catalogue, wanted, tables)
+        self._is_unfinished = bool(unsettled)
+        if self._has_outdated_names():
+            return
         likenesses = [each for each in likenesses if each.flow.resource in tables or self._is_due(each.flow)]
+        keys = self._loosen_keys(catalogue, [each for each in likenesses if each.flow.resource in tables], tables)
         exact = self._copy_exactly(catalogue, likenesses, tables)
         present = [each for each in likenesses if each.flow.resource in tables]
         if missing := [each for each in likenesses if each.flow.resource not in tables and each.flow.name not in exact]:
             tables |= self._create(catalogue, missing, present, tables)
-        warnings = [text for copier in self._copiers.values() for text in copier.warnings]
+        warnings += [text for copier in self._copiers.values() for text in copier.warnings]
+        self._is_blocked = keys.is_blocked or any(each.is_blocked for each in self._copiers.values())
         for each in present:
+            keys.restore(each, [] if each.flow.name in exact else present, tables)
             warnings += self._follow(catalogue, each, tables[each.flow.resource], is_exact=each.flow.name in exact)
         closest = [each for each in likenesses if each.flow.schema == "whole" and each.flow.name not in exact]
         warnings += self._follow_rules(catalogue, closest, tables)
-        self.worker.warn(warnings[:WARNINGS_MAX])
+        self.worker.warn([*keys.warnings, *warnings][:WARNINGS_MAX])
+        self._is_unfinished |= self._is_blocked
+        if not self._is_blocked:
+            self._tracker.note_followed({each: revisions[each] for each in revisions.keys() - unsettled})
         self.worker.details["notes"] = [text for copier in self._copiers.values() for text in copier.notes]
 
     def _read_tables(self, catalogue: Catalogue, flows: Sequence[Flow]) -> dict[str, TableDefinition]:
@@ -205,6 +235,80 @@ class TableKeeper:
             self._take(flow, found[flow.resource])
         return {resource: table for resource, table in found.items() if table is not None}
 
+    # -- migrations
+
+    def _due_revisions(self, catalogue: Catalogue, flows: Sequence[Flow]) -> dict[str, int]:
+        """By entity, the revisions of the models that this look is about to follow."""
+        followed, due = self._holds.of(self._system).followed, {}
+        for flow in flows:
+            if (revision := self._holds.of(flow.table_like).revisions.get(flow.entity, 0)) > followed.get(
+                flow.entity, 0
+            ):
+                due[flow.entity] = revision
+                self._model_catalogue(flow).forget()
+                catalogue.forget()
+        return due
+
+    def _has_outdated_names(self) -> bool:
+        """Then the hub is about to start all tasks again."""
+        running, systems = self._pipeline.config.namings, {self._system, *self._models}
+        return any(stored_namings(self._store, name) != [e for e in running if e.system == name] for name in systems)
+
+    def _settled(
+        self, catalogue: Catalogue, flows: Sequence[Flow], tables: dict[str, TableDefinition]
+    ) -> tuple[list[Likeness], set[str], list[str]]:
+        """Follow renames.  Returns the tables that may be altered now, the entities of the others, and warnings."""
+        config, likenesses, unsettled = self._pipeline.config, [], set()
+        renames = Renames(config, self._store, self._tracker, catalogue, self._before_rename)
+        is_outdated = self._has_outdated_names()
+        for flow in flows:
+            likeness, reader, table = self._likeness(flow), config.model_of(flow), tables.get(flow.resource)
+            assert reader is not None
+            is_held = any(flow.entity in self._holds.of(name).held for name in (flow.system, flow.table_like))
+            is_unknown = is_unnoted(self._store, reader, likeness.model if likeness else None)
+            is_unknown |= self._is_unnoted(flow, table) and (table is not None or renames.is_due(flow))
+            if is_held or is_unknown or is_outdated or (likeness and renames.follow(likeness, table)):
+                unsettled.add(flow.entity)
+            elif likeness:
+                likenesses.append(likeness)
+        renames.finish()
+        # A foreign key names its parent, in the model perhaps by another name than in the copy.
+        parents = {flow.resource for flow in flows if flow.entity in unsettled}
+        for each in likenesses if parents else ():
+            if (table := tables.get(each.flow.resource)) and any(key.table in parents for key in table.foreign_keys):
+                unsettled.add(each.flow.entity)
+        return [each for each in likenesses if each.flow.entity not in unsettled], unsettled, renames.warnings
+
+    def _is_unnoted(self, flow: Flow, table: TableDefinition | None) -> bool:
+        return self._pipeline.routes[flow.name].two_way and is_unnoted(self._store, flow, table)
+
+    def _before_rename(self, flow: Flow, column: str, name: str) -> None:
+        if self._known(flow).is_exact:
+            copier = self._copiers.get(flow.table_like) or Copier(self._store, self._system, flow.table_like)
+            copier.note_rename(flow.resource, column, name)
+
+    def _loosen_keys(self, catalogue: Catalogue, present: list[Likeness], tables: dict[str, TableDefinition]) -> Keys:
+        """Brings `tables` up to date."""
+        keys = Keys(self._pipeline.config, self._store, catalogue)
+        keys.loosen(present, tables)
+        if keys.changed:
+            catalogue.forget()
+            tables |= self._read_tables(catalogue, keys.changed)
+            self.worker.context.schema_changes[self._system] += 1
+            self._retry_refused(keys.changed)
+        return keys
+
+    def _widen(self, catalogue: Catalogue, flow: Flow, differences: Differences) -> None:
+        for column, model in list(differences.too_narrow()):
+            try:
+                if holds_all_of(model, column):
+                    alterations_of(catalogue).widen_column(flow.resource, model)
+                    differences.note_widened(model)
+                    log.info("%s: widened the column %s of %s", self._system, column.name, flow.resource)
+                    self._retry_refused([flow])
+            except SchemaRefused as error:
+                self._is_blocked |= error.is_passing
+
     # -- what is stored
 
     def _known(self, flow: Flow) -> Known:
@@ -217,18 +321,40 @@ class TableKeeper:
         """Let the flow write the columns that its table has, and have it deliver what those lack."""
         known = self._known(flow)
         if table is None:
-            if known.columns and flow.table_like and flow.name not in self._missing_since:
+            if (
+                known.columns
+                and flow.table_like
+                and flow.name not in self._missing_since
+                and not self._is_renamed(flow)
+            ):
                 self._note_vanished(flow)
             return
         self._missing_since.pop(flow.name, None)
-        columns = [column.name for column in table.columns]
+        mapper, names = self._pipeline.routes[flow.name].mapper, [column.name for column in table.columns]
+        columns = list(map(flow.first_name, names))
+        if is_in_doubt := self._is_unnoted(flow, table) or self._is_renaming(flow, known, columns):
+            names += map(flow.column_for, known.columns)  # a write fails, rather than lose the value of a renamed one
         if not (flow.map or sql.transforms_out(flow)):
-            self._pipeline.routes[flow.name].mapper.table_columns = frozenset(columns)
+            mapper.table_columns = frozenset(names)
+        if is_in_doubt:
+            return
         if known.is_incomplete or (known.columns and set(columns) - set(known.columns)):
             actions.backfill(self._store, flow.name, "out")
         elif set(known.columns) - set(columns):
             self._retry_refused([flow])
         self._note(flow, msgspec.structs.replace(known, columns=columns, is_incomplete=False))
+
+    def _is_renamed(self, flow: Flow) -> bool:
+        """Whether a table that is missing has the new name of its model."""
+        reader = self._pipeline.config.model_of(flow)
+        is_due = flow.follow_renames and reader is not None and reader.resource != flow.resource
+        return bool(is_due and reader and self.worker.connector.catalogue().table(reader.resource))
+
+    def _is_renaming(self, flow: Flow, known: Known, columns: list[str]) -> bool:
+        """Whether a column has the new name of its model, which the flow has yet to get."""
+        reader = self._pipeline.config.model_of(flow) if flow.follow_renames and known.is_ours else None
+        gone = set(known.columns) - set(columns)
+        return reader is not None and any(reader.renamed.get(name) in columns for name in gone)
 
     def _note_vanished(self, flow: Flow) -> None:
         """After a gap of this kind, only a person can have the missing rows deleted elsewhere."""
@@ -291,7 +417,7 @@ class TableKeeper:
         for each in likenesses if any(flow.schema == "whole" for flow in self._flows) else ():
             flow = each.flow
             scopes[flow.table_like].add(self._pipeline.config, each, tables.get(flow.resource), self._known(flow))
-        models = [model for model, scope in scopes.items() if scope.exact]
+        models = [model for model, scope in scopes.items() if scope.exact or scope.formerly_exact]
         self._copiers = {each: self._copiers.get(each) or Copier(self._store, self._system, each) for each in models}
         for model in models:
             self._copy_from(catalogue, model, scopes[model], tables)
@@ -306,6 +432,7 @@ class TableKeeper:
             self._retry_refused(flows)
             self._second_retries[model] = self._pipeline.clock.monotonic() + SECOND_RETRY_SECONDS, flows
         scope.exact = {name for name in scope.exact if copier.can_copy(name)}
+        scope.withheld |= copier.columns_beyond({name: each.model for name, each in scope.likenesses.items()})
         new = [name for name in scope.exact if scope.likenesses[name].flow.resource not in tables]
         scope.exact -= copier.with_broken_references(new, scope, self._model_systems[model].catalogue())
         missing = [each for name in sorted(scope.exact) if (each := scope.likenesses[name]).flow.resource not in tables]
@@ -341,6 +468,7 @@ class TableKeeper:
         if changed:  # a row that was refused may have come before its value of an enum
             self.worker.context.schema_changes[self._system] += 1
             self._retry_refused(changed)
+        self._is_blocked |= any(map(self._rules.is_blocked, ours))
         return [text for each in ours for text in self._rules.warnings(each)]
 
     # -- new tables
@@ -366,9 +494,11 @@ class TableKeeper:
 
     def _note_creation(self, missing: list[Likeness], *, is_exact: bool) -> None:
         for likeness in missing:
-            known, copied = self._known(likeness.flow), likeness.declared_types()
+            flow, known = likeness.flow, self._known(likeness.flow)
+            copied = {flow.first_name(name): declared for name, declared in likeness.declared_types().items()}
             refusal = "" if is_exact else known.refusal
-            self._note(likeness.flow, Known(True, known.columns, copied, bool(known.columns), is_exact, refusal))
+            new = Known(True, known.columns, copied, bool(known.columns), is_exact, refusal, names=known.names)
+            self._note(flow, with_keys_of_model(new, self._pipeline.config, likeness))
         if missing:
             self._store.node.sync()
 
@@ -377,11 +507,15 @@ class TableKeeper:
     def _follow(self, catalogue: Catalogue, likeness: Likeness, table: TableDefinition, *, is_exact: bool) -> list[str]:
         """Alter the table if it is the hub's.  Returns the warnings about what is left to a person."""
         flow, known = likeness.flow, self._known(likeness.flow)
-        differences = Differences(self._pipeline.config, likeness, table, known.copied, is_exact=is_exact)
+        copied = {flow.column_for(name): declared for name, declared in known.copied.items()}
+        differences = Differences(self._pipeline.config, likeness, table, copied, is_exact=is_exact)
+        if known.is_ours:
+            self._widen(catalogue, flow, differences)
         if is_exact:  # the copier adds them, unless the database refuses that
             ids = (ObjectId("column", name, likeness.model.name) for name in differences.lacking)
             differences.lacking = [id.name for id in ids if not self._copiers[flow.table_like].is_coming(id)]
-        self._note(flow, msgspec.structs.replace(known, copied=differences.copied()))
+        copied = {flow.first_name(name): declared for name, declared in differences.copied().items()}
+        self._note(flow, msgspec.structs.replace(known, copied=copied))
         if known.is_ours:
             differences.lacking = self._add_columns(catalogue, likeness, differences.lacking)
             for column in differences.needlessly_required():

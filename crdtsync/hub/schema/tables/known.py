@@ -11,7 +11,7 @@ from crdtsync.hub.store.state import State
 
 
 class Known(Struct):
-    """It is stored as a dict."""
+    """It is stored as a dict.  Columns have their first names; see `config/renames.py`."""
 
     is_ours: bool = False  # the hub has created it, or has set out to
     columns: list[str] = []  # at the last look that found it
@@ -20,6 +20,9 @@ class Known(Struct):
     is_exact: bool = False  # it was created from the statements of its model
     refusal: str = ""  # why it was not, although it should have been
     rules: dict[str, str] = {}  # the digests of those that it has got otherwise, by their names in the table
+    names: dict[str, list[str]] = {}  # the later names of its model's columns, and of its model; see `renaming.py`
+    foreign_keys: dict[str, str] = {}  # those of its model, by their columns, with what they do; see `keys.py`
+    unique_keys: list[str] = []  # likewise
 
     @classmethod
     def load(cls, store: State, flow: Flow) -> Known:
@@ -31,4 +34,4 @@ class Known(Struct):
 
 
 def _row_key(flow: Flow) -> str:
-    return state.TABLES + state.digest(flow.name, flow.resource)
+    return state.TABLES + state.digest(flow.name, flow.first_resource)

@@ -66,7 +66,9 @@ class Likeness:
         """The fields that come straight from a column of the model, with that column."""
         reader, columns = self.model_flow, [column.name for column in self.model.columns]
         if not reader.map:
-            return {name: name for name in columns if reader.all_columns or not reader.fields or name in reader.fields}
+            named = {reader.first_name(name): name for name in columns}
+            is_whole = reader.all_columns or not reader.fields
+            return {field: name for field, name in named.items() if is_whole or field in reader.fields}
         paths = {field: expressions.plain_path(path) or () for field, path in reader.map.items()}
         return {field: path[0] for field, path in paths.items() if len(path) == 1 and path[0] in columns}
 
@@ -74,18 +76,19 @@ class Likeness:
         """Empty if the flow has nothing to do with the field."""
         flow = self.flow
         is_withheld = field in flow.read_only or (field in flow.fields and flow.fields[field].pii and not flow.pii)
-        if is_withheld and not flow.inbound:
+        if (is_withheld or field in flow.withheld) and not flow.inbound:
             return ""
         if flow.map:
             return next(iter(sql.columns_in([flow.map.get(field, "")])), "")
-        return field if flow.all_columns or not (flow.inbound and flow.fields) or field in flow.fields else ""
+        is_listed = flow.all_columns or not (flow.inbound and flow.fields) or field in flow.fields
+        return flow.column_for(field) if is_listed else ""
 
     def _as_written(self, column: Column, key: tuple[str, ...]) -> Column:
         """The hub writes the values of a computed column, which a row that is made in this table cannot have."""
         flow = self.flow
         may_lack = bool(flow.read_only) or self._changes_values()
         is_personal = any(field.pii for field in flow.fields.values()) and flow.inbound and not flow.pii
-        is_personal |= self.may_be_blanked(column.name)
+        is_personal |= self.may_be_blanked(column.name) or flow.first_name(column.name) in flow.withheld
         is_generated_there = column.computed or (column.generated and column.name not in key)
         is_optional = column.name not in key and (may_lack or is_personal or is_generated_there)
         labels = () if self._changes_values() else column.labels
@@ -108,7 +111,7 @@ def new_tables(
     planned = {each.flow.resource: each.table() for each in missing}
     for likeness in missing:
         name = likeness.flow.resource
-        keys = _foreign_keys(likeness, [*missing, *others], {**existing, **planned})
+        keys = foreign_keys_for(likeness, [*missing, *others], {**existing, **planned})
         planned[name] = replace(planned[name], foreign_keys=tuple(keys))
     planned |= _with_deferrable_cycles(planned)
     tables = {**existing, **planned}
@@ -137,7 +140,7 @@ def _with_deferrable_cycles(tables: Mapping[str, TableDefinition]) -> dict[str, 
     return found
 
 
-def _foreign_keys(
+def foreign_keys_for(
     child: Likeness, parents: Sequence[Likeness], tables: Mapping[str, TableDefinition]
 ) -> Iterator[ForeignKey]:
     names = child.names()

@@ -101,5 +101,6 @@ def fields_in(flow: Flow, column: str) -> list[str]:
         return [KEY]
     if flow.map:
         return [name.lower() for name, path in flow.map.items() if column in map(str.lower, sql.columns_in([path]))]
+    column = next((first.lower() for first, name in flow.renamed.items() if name.lower() == column), column)
     is_listed = flow.all_columns or not flow.fields or column in map(str.lower, flow.fields)
     return [column] if is_listed or not flow.inbound else []

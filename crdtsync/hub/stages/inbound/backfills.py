@@ -128,6 +128,7 @@ class Backfills:
             return
         for page in worker.connector.scan(flow, backfill.position):
             check_page(page, "scan")
+            worker.context.tracker(flow.system).require_noted(flow, page.events)
             if follows_log and page.events and not (yield from _await_log(worker, has_read_until, self._clock.time())):
                 return
             if not (yield from self._take_page(worker, route, backfill, page)) or worker.paused:

@@ -40,7 +40,11 @@ class FieldReading(Struct, array_like=True):
 
 def remap_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
     """Yields between slices.  It can be repeated."""
-    rows, row_key, now = pipeline.state.rows, state.READINGS + state.digest(route.link_prefix), _readings(route.flow)
+    rows, row_key, now = (
+        pipeline.state.rows,
+        state.READINGS + state.digest(route.link_prefix),
+        _readings(route.flow.as_first_named()),
+    )
     stored = rows.get(row_key)
     before = now if stored is None else {name: FieldReading(*row) for name, row in stored.items()}
     moved, retyped = set(), set()

@@ -59,6 +59,7 @@ class Source:
             self._lag = float(connector.lag())
         self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
         self.gaps, self.slow_reads = self._intake.gaps, self._intake.slow_reads
+        self.tracker = context.tracker(system)
         self._flows = [route.flow for route in self._intake.routes]
         self._readers = {each.link_prefix: each for each in self._intake.routes if not each.flow.movements}
         self._backfills = Backfills(pipeline.state, pipeline.lock, self._intake, can_scan="scan" in methods)
@@ -196,6 +197,7 @@ class Source:
 
         After the hub's restore, a database's rows are edits from the time of its state; see `edits/echoes.py`.
         """
+        self.tracker.require_noted(flow, events)
         gap = verifications.open_gap(self._pipeline.state, flow.name)
         state_time = gap.state_time if gap and self._pipeline.routes[flow.name].exact else 0
         for event in events:

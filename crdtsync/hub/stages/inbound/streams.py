@@ -11,8 +11,12 @@ from typing import Any, Literal
 
 from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.kit.connector_faults import check_page
+from crdtsync.hub.kit.migrations import Migrating, on_migration
+from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.schema.migrations.holds import Hold
+from crdtsync.hub.schema.migrations.tracker import SETTLE_SECONDS
 from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.backfills import Backfills
@@ -62,15 +66,23 @@ class PageReader:
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
         # the page is stored, since every attempt would take and return messages until the system drops them.
         self._unstored: Page | None = None
+        self._blocked: Mapping[str, str] = {}  # by the connector
+        self._held: Mapping[str, Hold] = {}  # by a migration
 
     def is_failing(self, stream: Worker) -> bool:
         return stream.failures > 0
 
     def stream(self, worker: Worker) -> Steps[None]:
+        tracker = worker.context.tracker(self._system)
+        on_migration.set(tracker.look_for_stream if tracker.is_used else None)
         try:
             with self._dispatcher.attached(worker) if self._dispatcher else nullcontext(True) as is_ready:
                 if is_ready:
                     yield from self.read("stream", worker)
+        except Migrating:
+            worker.wait_for(conditions.MIGRATION.about(self._system))
+            worker.disconnect()
+            yield SETTLE_SECONDS
         finally:
             worker.disconnect()
         yield 0 if worker.paused else WAKE
@@ -93,6 +105,7 @@ class PageReader:
                 if worker.stopping:
                     return False
                 check_page(page, method)
+                page = self._after_migrations(page, worker) if method == "stream" else page
                 until = self._complete_until(page, asked)
                 try:
                     own = self._own_part(page, until, worker) if method == "stream" else page
@@ -130,6 +143,27 @@ class PageReader:
         self.unstarted.discard(method)
         return True
 
+    def _after_migrations(self, page: Page, worker: Worker) -> Page:
+        """A held table counts as one that cannot be read, and has a gap.  Raises Migrating."""
+        tracker = worker.context.tracker(self._system)
+        if not tracker.is_used:
+            return page
+        if tracker.has_answers():
+            tracker.look(worker.connector.catalogue())
+        if tracker.stops_stream:
+            raise Migrating
+        if page.events and (events := tracker.screen(page.events)) is not page.events:
+            page = dataclasses.replace(page, events=events)
+        self._blocked = self._blocked if page.blocked is None else page.blocked
+        if tracker.held or self._held:
+            new, self._held = tracker.held.keys() - self._held, tracker.held
+            held = {flow: f"{hold.reason.sentence} {hold.advice}" for flow, hold in self._held.items()}
+            page = dataclasses.replace(page, blocked={**self._blocked, **held})
+            for resource in (route.flow.resource for route in self._intake.routes if route.flow.name in new):
+                self._note_blocked(worker, page.blocked or {})  # first, so that nothing verifies it
+                self._note_gaps(Page(gaps=[Gap(f"A migration has held {resource}.", resource=resource)], rescan=True))
+        return page
+
     def _await_standby(self, worker: Worker, page: Page) -> Steps[None]:
         """The connector acknowledges the page when it is asked for the next.  Partitions have no connection."""
         config = self._pipeline.config
@@ -159,7 +193,7 @@ class PageReader:
             "changes it, the rows in other systems move with it. `crdtsync hub check` shows how to add the index."
             for flow in ambiguous
             if flow.entity in moved
-        ]
+        ] + worker.context.tracker(self._system).warnings()
 
     def _recheck_keys(self, worker: Worker) -> None:
         """A dump creates a table's indexes after its rows, and no event says so."""

@@ -48,7 +48,8 @@ class Mapper:
         self._transform = expressions.function(flow.transform) if flow.transform and flow.inbound else None
         outward = flow.transform_out if flow.inbound else flow.transform
         self._transform_out = expressions.function(outward) if outward else None
-        self._withheld = {*flow.read_only, *(() if flow.pii else fields.personal)}
+        self._withheld = {*flow.read_only, *flow.withheld, *(() if flow.pii else fields.personal)}
+        self._renamed, self._first_names = flow.renamed, {name: first for first, name in flow.renamed.items()}
         offers = offers_of(flow, fields.entity.fields)
         self._offers = {name: offers[name] for name in ruled_fields(flow, fields.entity.fields)}
         self._names: set[str] = set()  # of the last record that was read; they are valid
@@ -72,7 +73,7 @@ class Mapper:
 
     def _plain_columns(self, unmapped: dict[str, str] | None) -> Columns | None:
         """`unmapped` are the fields if the flow has no `map`."""
-        if set(map(len, self._key_paths)) != {1} or (self._paths and not self._columns):
+        if set(map(len, self._key_paths)) != {1} or ((self._paths or self._renamed) and not self._columns):
             return None
         return Columns(tuple(path[0] for path in self._key_paths), self._columns or unmapped)
 
@@ -85,6 +86,8 @@ class Mapper:
 
     def matches(self, record: dict[str, Any]) -> bool:
         """The flow's `where`: on the system's data for flows that read, on the record for those that only write."""
+        if self._renamed and self.flow.inbound and expressions.FUNCTION.fullmatch(self.flow.where):
+            record = _with_names(record, self._first_names)
         return self._where is None or bool(self._call("where", self._where, record))
 
     # -- inbound
@@ -127,6 +130,9 @@ class Mapper:
             values = {name: data[column] for name, column in self._columns.items() if column in data}
         elif self._getters:
             values = self._call("map", self._mapped, data)
+        elif self._renamed:
+            values = _with_names({n: v for n, v in data.items() if n not in self._key_columns}, self._first_names)
+            values = {name: values[name] for name in self._listed if name in values} if self._listed else values
         elif declared := self._listed:
             values = {name: data[name] for name in declared if name in data and name not in self._key_columns}
         else:
@@ -134,7 +140,9 @@ class Mapper:
             for name in self._key_columns:
                 values.pop(name, None)
         if self._transform is not None:
-            values = self._call("transform", self._transform, values, copy.deepcopy(data))
+            values = self._call(
+                "transform", self._transform, values, copy.deepcopy(_with_names(data, self._first_names))
+            )
             if values is None:
                 return None
             if not isinstance(values, dict):
@@ -160,11 +168,12 @@ class Mapper:
 
     def sends(self, name: str) -> bool:
         """Whether the flow writes this field."""
-        if name in self._withheld or name in self._key_columns:
+        column = self.flow.column_for(name) if self._renamed and not self._paths else name
+        if name in self._withheld or column in self._key_columns or not column:
             return name in self._paths and name not in self._withheld
         if self._paths:
             return name in self._paths
-        if self.table_columns is not None and name not in self.table_columns:
+        if self.table_columns is not None and column not in self.table_columns:
             return name == COPIES and self.flow.is_keyless
         return not (self.flow.inbound and self._listed) or name in self._listed
 
@@ -185,7 +194,8 @@ class Mapper:
         if self._offers:
             offered = {name: offer.level_in(values) for name, offer in self._offers.items()}
             values = {**values, **{name: level for name, level in offered.items() if level is not None}}
-        if self._sent.issuperset(values) and (self.table_columns is None or self.table_columns.issuperset(values)):
+        columns = self.table_columns
+        if self._sent.issuperset(values) and (columns is None or (columns.issuperset(values) and not self._renamed)):
             return dict(values)
         selected = {name: value for name, value in values.items() if self.sends(name)}
         self._sent = set(selected)
@@ -196,7 +206,7 @@ class Mapper:
         if self.fields.personal or has_references(values):
             values = self._unsealed(values)
         if not self._paths:
-            return values
+            return _with_names(values, self._renamed)
         if self._columns:
             return {self._columns[name]: value for name, value in values.items()}
         data: dict[str, Any] = {}
@@ -228,8 +238,16 @@ class Mapper:
             return data
         visible = dict(record) if self.flow.pii else {n: record[n] for n in record.keys() - self._withheld}
         visible |= self._unsealed({n: value for n, value in visible.items() if self.flow.pii or not is_sealed(value)})
-        data, visible = as_none(data), as_none(visible)
+        data, visible = _with_names(as_none(data), self._first_names), as_none(visible)
         found = self._call("transform", self._transform_out, copy.deepcopy(data), copy.deepcopy(visible))
         if found is not None and not isinstance(found, dict):
             raise Invalid(f"The transform must return a dict or None, not {type(found).__name__}.")
-        return None if found is None else self._call("transform", plain, found)
+        return None if found is None else _with_names(self._call("transform", plain, found), self._renamed)
+
+
+def _with_names(data: dict[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
+    """Without what has a name that another has taken."""
+    if not names:
+        return data
+    taken = set(names.values()) - names.keys()
+    return {names.get(name, name): value for name, value in data.items() if name not in taken}

@@ -10,6 +10,7 @@
 | `changed`    | a flow reads other records than before             | read it as it is now | none                  |
 | `identity`   | another system answers at the address              | it has moved         | none                  |
 | `pairing`    | rows of two databases may or may not be the same   | keep both            | merge them            |
+| `rename`     | a name has gone, and a similar one has appeared    | it was renamed       | it was dropped        |
 
 The node that runs the system opens one, and carries out the decision.  The node that merges closes it.
 """
@@ -29,7 +30,7 @@ from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
-Kind = Literal["deletions", "restore", "gap", "existing", "removals", "changed", "identity", "pairing"]
+Kind = Literal["deletions", "restore", "gap", "existing", "removals", "changed", "identity", "pairing", "rename"]
 Row = dict[str, Any]
 
 

@@ -115,6 +115,8 @@ class OutboundFlows:
             checks = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
             checks += [partial(source.reason_to_wait, flow)] if route.two_way else []
             checks += [partial(source.due_poll, flow)] if route.two_way and flow.schedule else []
+        if flow.table_like or (source.tracker.is_used and route.two_way):
+            checks.append(partial(source.tracker.reason_to_wait, flow))
         return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, checks, chores=[])
 
     def _add_group(self, flows: list[Delivery], *, is_joint: bool) -> None:

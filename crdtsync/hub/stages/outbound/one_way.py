@@ -44,10 +44,12 @@ class OneWay:
         flow, rows = route.flow, pipeline.state.rows
         self._pipeline, self._rows, self._route, self._flow, self._mapper = pipeline, rows, route, flow, route.mapper
         self.failures = Failures(pipeline.config, pipeline.state, route)
-        self._selects = bool(flow.map or flow.read_only or (route.mapper.fields.personal and not flow.pii))
+        self._selects = bool(
+            flow.map or flow.read_only or flow.withheld or (route.mapper.fields.personal and not flow.pii)
+        )
         # A flow that sends only part of the records remembers what it sent, to skip changes of the rest.
         self._remembers = self._selects or bool(flow.where or flow.transform or flow.restriction)
-        self._key_columns = {path for path in flow.key_paths if path not in flow.map}
+        self._key_columns = {path for path in flow.as_first_named().key_paths if path not in flow.map}
         if not self._remembers and not flow.dry_run:
             rows.put(state.UNNOTED + flow.name, True)
         self._unnoted = rows.get(state.UNNOTED + flow.name)  # the target may have records that are not remembered

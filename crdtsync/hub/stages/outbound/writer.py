@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from operator import attrgetter
 
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.config.routes import Route
@@ -10,10 +11,13 @@ from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Writ
 from crdtsync.hub.kit.connector_faults import check_results, describe
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.kit.terms import require_current_term
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import MustWait
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, explain
 from crdtsync.hub.safety.gate.gate import Gate
 from crdtsync.hub.safety.privacy.screen import Screen
+from crdtsync.hub.spec import COPIES
 from crdtsync.hub.stages.core.pages import Item
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.failures import Failures
@@ -29,6 +33,14 @@ def _without_json_null(write: Write) -> Write:
     return dataclasses.replace(write, data=data, changed=as_none(write.changed), known=known)
 
 
+def _without(write: Write, columns: set[str]) -> Write:
+    data, changed, known = (
+        {name: value for name, value in values.items() if name not in columns}
+        for values in (write.data, write.changed, write.known)
+    )
+    return dataclasses.replace(write, data=data, changed=changed, known=known)
+
+
 def _as_erasure(write: Write) -> Write:
     return dataclasses.replace(write, erase=True)
 
@@ -37,7 +49,7 @@ class Writer:
     def __init__(self, route: Route, gate: Gate, failures: Failures, worker: Worker, source: Source) -> None:
         self._flow, self._mapper, self._gate = route.flow, route.mapper, gate
         self._failures, self._worker, self._clock = failures, worker, worker.clock
-        self._source = source if route.two_way else None
+        self._source, self._tracker = source if route.two_way else None, source.tracker
         self._may_have_json_null = copies_json_null(worker.context.config, route.flow)
         # A system that keeps past versions loses those of a withheld record too.
         kind, mode = worker.context.config.systems[route.flow.system].type, getattr(route.flow.options, "mode", "")
@@ -80,6 +92,8 @@ class Writer:
             writes = [_as_erasure(w) if w.deleted and screen.present_verdict(w.key).hides else w for w in writes]
         if self._source is not None:
             self._source.require_no_unread_restart(self._flow)
+        if self._flow.table_like and (reason := self._tracker.reason_to_wait(self._flow)):
+            raise MustWait(reason)  # it has come up since the turn began, and before one of its records
         require_current_term()  # the node may have stood still since it planned
         try:
             results = connector.write(self._flow, writes)
@@ -90,5 +104,23 @@ class Writer:
                 return [Result("retry", f"The connector failed with {describe(error)}")]
             return [*self._call(items[: len(items) // 2]), *self._call(items[len(items) // 2 :])]
         check_results(results, writes)
+        if self._tracker.is_used and "rejected" in map(attrgetter("status"), results):
+            results = self._after_migration(writes, results)
         self._mapper.note_results(writes, results)
+        return results
+
+    def _after_migration(self, writes: list[Write], results: list[Result]) -> list[Result]:
+        """A write that was planned before a column went is no dead letter.  Raises MustWait if it may be renamed."""
+        flow, connector, columns = self._flow, self._worker.connector, self._mapper.table_columns
+        refused = [place for place, result in enumerate(results) if result.status == "rejected" and not result.curable]
+        if not refused or (table := connector.catalogue().table(flow.resource)) is None:
+            return results
+        gone = {name for place in refused for name in writes[place].data if not table.column(name)} - {COPIES}
+        if any(self._tracker.has_column(flow, name) or name in (columns or ()) for name in gone):
+            raise MustWait(conditions.MIGRATION.about(flow.system))
+        if gone and columns is not None:
+            places = [place for place in refused if not gone.isdisjoint(writes[place].data)]
+            again = connector.write(flow, [_without(writes[place], gone) for place in places])
+            by_place = dict(zip(places, again, strict=True))
+            return [by_place.get(place, result) for place, result in enumerate(results)]
         return results

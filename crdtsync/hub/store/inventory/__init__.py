@@ -9,5 +9,6 @@ state.  `operations/removal/` has it undo that.  Nothing here holds a secret.
 | `usage`      | the systems and tables that the hub has used                             |
 | `decisions`  | how each table's ids are kept, and what it has missed or got as a copy   |
 | `leftovers`  | the difference between those and the file, for the status and a plan     |
+| `renames`    | moves the entries of a table that was renamed                            |
 | `retirement` | keeps a hub that was removed, or a system without its ids, from starting |
 """

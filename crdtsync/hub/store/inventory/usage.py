@@ -14,6 +14,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.hub_objects import Use
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import renames
 from crdtsync.hub.store.state import State
 
 USAGE = state.ROOT + "inventory/systems/"  # + system: a `Usage`
@@ -112,7 +113,9 @@ def note_file(config: HubConfig, store: State) -> None:
         if flows := config.flows_of(name):
             before = usages.get(name)
             kept = Usage(system.type) if before is None or before.is_removed else replace(before, type=system.type)
-            usages[name] = kept.including(tables_of(flows))
+            renames.move_objects(store, name, present := renames.present_names(config, name))
+            renamed = [replace(each, resource=present.get(each.resource, each.resource)) for each in kept.tables]
+            usages[name] = replace(kept, tables=[]).including([*renamed, *tables_of(flows)])
     for name, usage in usages.items():
         if load(store, name) != usage:
             save(store, name, usage)

@@ -30,6 +30,9 @@ class Listing:
         self._counters: list[object] = []
         self._changed_at = self._stale_at = 0.0
 
+    def forget(self) -> None:
+        self._stale_at = 0.0
+
     def refresh(self) -> Listing:
         counters, now = self._db.query(COUNTERS), time.monotonic()
         if counters != self._counters:

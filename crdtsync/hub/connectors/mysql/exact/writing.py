@@ -11,7 +11,8 @@ from crdtsync.hub.connectors.mysql.database import Database, quote, table_name, 
 from crdtsync.hub.connectors.mysql.details import CONSTRAINT
 from crdtsync.hub.connectors.mysql.exact import collations, products
 from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
-from crdtsync.hub.connectors.mysql.tables import Column
+from crdtsync.hub.connectors.mysql.references import modify_column
+from crdtsync.hub.connectors.mysql.tables import Column, Tables
 from crdtsync.hub.connectors.sql.definitions import nullable
 from crdtsync.hub.kit.catalogue import SchemaObject, SchemaRefused
 
@@ -37,7 +38,9 @@ def update(db: Database, wanted: SchemaObject, present: SchemaObject) -> None:
             change = f"from {present.column.declared} to {wanted.column.declared}"
             raise SchemaRefused(f"its type has gone {change}, which could change values")
         line = nullable(wanted.line, guards.lexicon_of("")) if present.column.nullable else wanted.line
-        alter(db, _for_server(db, wanted, [f"{altering} MODIFY {line}"]))
+        with unavailable_on_error():
+            table = Tables(db).require(wanted.id.table)
+        modify_column(db, table, wanted.id.name, wanted.column.declared, _for_server(db, wanted, [line])[0])
     elif kind == "index":
         alter(db, _for_server(db, wanted, [f"{altering} DROP INDEX {quote(wanted.id.name)}, ADD {wanted.line}"]))
     elif kind in ("partitioning", "character set") or wanted.definition == "ENGINE=InnoDB":

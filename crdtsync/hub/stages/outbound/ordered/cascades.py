@@ -67,7 +67,7 @@ class Cascades:
         flow = child.flow
         for _, conflict in self._pipeline.state.rows.items(state.OPEN_CONFLICTS):
             field = conflict.get("field")
-            if conflict["entity"] == flow.entity and flow.map.get(field, field) in reference.columns:
+            if conflict["entity"] == flow.entity and flow.map.get(field, flow.column_for(field)) in reference.columns:
                 yield conflict["key"]
 
     def _in_doubt(self, flow: str, deletions: list[Write], parts: Parts) -> dict[str, Result]:

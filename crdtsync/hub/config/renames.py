@@ -1,0 +1,118 @@
+"""Gives a hub file the names that migrations have since given to its tables and columns.
+
+A table or a column keeps its *first name* in the hub: in the names of flows and fields, and in all stored state.  Only
+what a flow says to its database changes.  So a rename moves no record, and every policy stays with its field.  The file
+may use either name.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from crdtsync.hub.config.flow_groups import DATABASES, default_name
+from crdtsync.hub.kit.expressions import with_roots
+from crdtsync.hub.spec import Entity, Field, Flow, HubConfig, Naming
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+T = TypeVar("T")
+
+NAMINGS = state.ROOT + "additions/names/"  # + system: a list of `Naming`
+
+
+def stored_namings(store: State, system: str) -> list[Naming]:
+    return msgspec.convert(store.rows.get(NAMINGS + system, []), list[Naming])
+
+
+def store_namings(store: State, system: str, namings: Sequence[Naming]) -> None:
+    store.rows.put(NAMINGS + system, msgspec.to_builtins(namings))
+
+
+def naming_of(flow: Flow, namings: Sequence[Naming]) -> Naming | None:
+    """Of a flow as the file has it, or as `with_namings` has made it."""
+    own = (each for each in namings if (each.system, each.entity) == (flow.system, flow.entity))
+    return next((each for each in own if flow.first_resource in (each.first_resource, *each.resources)), None)
+
+
+def with_namings(config: HubConfig, namings: Sequence[Naming]) -> HubConfig:
+    """`config` has none yet."""
+    if not namings:
+        return config
+    by_entity: dict[str, list[Naming]] = {}
+    for naming in namings:
+        by_entity.setdefault(naming.entity, []).append(naming)
+    entities = {name: _entity(each, by_entity.get(name, ())) for name, each in config.entities.items()}
+    left = {(each.system, each.first_resource) for each in namings if each.resource != each.first_resource}
+    flows = []
+    for written in config.flows:
+        entity, own = entities[written.entity], by_entity.get(written.entity, [])
+        flow = replace(written, fields=entity.fields, foreign_keys=entity.foreign_keys)
+        if found := naming_of(flow, own):
+            flow = _renamed(flow, found, own)
+        elif (flow.system, flow.resource) in left and config.systems[flow.system].type in DATABASES:
+            flow.first_names = {"resource": f"{flow.resource}/{flow.entity}"}  # another table has had this name
+        _withhold(flow, config.without_additions.entities.get(flow.entity), own)
+        flows.append(flow)
+    file = config.without_additions
+    return dataclasses.replace(config, entities=entities, flows=flows, namings=list(namings), original=file)
+
+
+def _first_names(namings: Sequence[Naming]) -> dict[str, str]:
+    """By a column's present name, unless that is the first name of another."""
+    firsts = {first for naming in namings for first in naming.columns}
+    return {column: first for each in namings for first, column in each.columns.items() if column not in firsts}
+
+
+def _by_first_name(values: Mapping[str, T], firsts: Mapping[str, str]) -> dict[str, T]:
+    """What the file says under the present name counts more."""
+    as_first = {name: value for name, value in values.items() if name not in firsts}
+    return as_first | {firsts[name]: value for name, value in values.items() if name in firsts}
+
+
+def _entity(entity: Entity, namings: Sequence[Naming]) -> Entity:
+    if not (firsts := _first_names([each for each in namings if not each.is_mapped])):
+        return entity
+    fields = _by_first_name(entity.fields, firsts)
+    for name, first in firsts.items():
+        if name in entity.fields and first in entity.fields:
+            unset, later = msgspec.structs.asdict(Field()), msgspec.structs.asdict(entity.fields[name])
+            fields[first] = replace(entity.fields[first], **{k: v for k, v in later.items() if v != unset[k]})
+    references, loose = _by_first_name(entity.foreign_keys, firsts), _by_first_name(entity.loose_keys, firsts)
+    return replace(entity, fields=fields, foreign_keys=references, loose_keys=loose)
+
+
+def _renamed(flow: Flow, naming: Naming, of_entity: Sequence[Naming]) -> Flow:
+    """An entity's `key` is that of all its flows, so it may have the present names of another system."""
+    if flow.name == default_name(flow):
+        flow.name = default_name(replace(flow, resource=naming.first_resource))
+    columns = {} if flow.movements else naming.columns
+    first = _with_columns(flow, _first_names(of_entity)) if columns else {}
+    present = _with_columns(replace(flow, **first), columns) if columns else {}
+    first_names = {"resource": naming.first_resource, **first}
+    return replace(flow, resource=naming.resource, **present, first_names=first_names, renamed=dict(columns))
+
+
+def _with_columns(flow: Flow, names: Mapping[str, str]) -> dict[str, Any]:
+    """The keys of a flow that name columns.  The `where` of one that only writes names fields."""
+    paths = [with_roots(path, names) for path in flow.key_paths]
+    return {
+        "key": paths[0] if isinstance(flow.key, str) else paths,
+        "map": {field: with_roots(path, names) for field, path in flow.map.items()},
+        "where": with_roots(flow.where, names) if flow.inbound else flow.where,
+    }
+
+
+def _withhold(flow: Flow, written: Entity | None, namings: Sequence[Naming]) -> None:
+    """A new column beside personal data may be personal too.  A `map` that names its field says that it is wanted."""
+    is_restricted = not flow.pii or bool(flow.restriction and flow.restriction.region)
+    if flow.outbound and is_restricted and not flow.map:
+        firsts = _first_names(namings)
+        declared = {firsts.get(name, name) for name in written.fields} if written else set()
+        later = sorted({name for naming in namings for name in naming.later_fields})
+        flow.withheld = [name for name in later if name not in declared]
+        flow.cleared = [name for name in later if name in declared]

@@ -1,0 +1,108 @@
+"""Renames, widens and loosens the tables of a copy."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+from crdtsync.hub.connectors.mysql import details
+from crdtsync.hub.connectors.mysql.alterations import alter
+from crdtsync.hub.connectors.mysql.database import quote, table_name, unavailable_on_error
+from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
+from crdtsync.hub.connectors.mysql.references import foreign_key_lines, modify_column
+from crdtsync.hub.connectors.mysql.schema import Schema
+from crdtsync.hub.connectors.mysql.tables import Relation
+from crdtsync.hub.connectors.sql import ddl
+from crdtsync.hub.kit.alterations import Alterations
+from crdtsync.hub.kit.catalogue import Column, ForeignKey, SchemaObject, SchemaRefused, TableDefinition
+
+
+class MySQLAlterations(Alterations):
+    def __init__(self, schema: Schema, dialect: ddl.Dialect, describe: Callable[[Relation], TableDefinition]) -> None:
+        self._db, self._tables, self._dialect, self._describe = schema.db, schema.tables, dialect, describe
+
+    def _table(self, name: str) -> Relation:
+        with unavailable_on_error():
+            return self._tables.require(name)
+
+    def _alter(self, table: str, *clauses: str) -> None:
+        if clauses:
+            alter(self._db, [f"ALTER TABLE {table_name(table)} {', '.join(clauses)}"])
+
+    def rename_table(self, table: str, name: str) -> None:
+        alter(self._db, [f"RENAME TABLE {table_name(table)} TO {table_name(name)}"])
+
+    def rename_column(self, table: str, column: str, name: str) -> None:
+        """MySQL renames no column that a check uses, so the same statement replaces those."""
+        clauses = [f"RENAME COLUMN {quote(column)} TO {quote(name)}"]
+        for line in () if self._db.server.is_mariadb else details.lines_of(self._table(table)):
+            if (check := details.CONSTRAINT.match(line)) and line[check.end() :].startswith("CHECK"):
+                condition = line[check.end() :].replace(quote(column), quote(name))
+                clauses += [f"DROP CHECK {check[1]}", f"ADD {check[0]}{condition}"] * (condition != line[check.end() :])
+        self._alter(table, *clauses)
+
+    def widen_column(self, table: str, column: Column) -> None:
+        found = self._table(table)
+        if (present := found.columns.get(column.name)) is None:
+            return
+        plain, definition = replace(column, labels=(), ignores_case=False), self._describe(found)
+        columns = tuple(plain if each.name == column.name else each for each in definition.columns)
+        wider = self._dialect.type_of(plain, replace(definition, columns=columns))
+        line = details.column_line(found, column.name)
+        rest = line.removeprefix(f"{quote(column.name)} {present.declared}")
+        if rest == line:
+            raise SchemaRefused("the hub cannot read its definition")
+        if wider.startswith("LONG"):  # which takes a default only as an expression
+            rest = re.sub(r" DEFAULT ('(?:[^']|'')*')", r" DEFAULT (\1)", rest)
+        modify_column(self._db, found, column.name, wider, f"{quote(column.name)} {wider}{rest}")
+
+    def add_foreign_key(self, table: str, key: ForeignKey) -> None:
+        adding = f"ALTER TABLE {table_name(table)} ADD {self._dialect.later_foreign_key(table, key)}"
+        alter(self._db, ["SET foreign_key_checks = 0", adding])
+
+    def drop_foreign_key(self, table: str, key: ForeignKey) -> None:
+        wanted = key.columns, self._tables.name_of(key.table)
+        lines = foreign_key_lines(self._table(table))
+        self._alter(
+            table, *(f"DROP FOREIGN KEY {name}" for name, _, each in lines if (each.columns, each.table) == wanted)
+        )
+
+    def drop_unique_key(self, table: str, columns: tuple[str, ...]) -> None:
+        found = self._table(table)
+        unique = (each for each in found.indexes if each.unique and each.sql != "`PRIMARY`")
+        for index in (each for each in unique if set(each.columns) == set(columns)):
+            self._alter(table, *_dropping_index(found, index.sql))
+
+    def drop_rule(self, table: str, name: str) -> None:
+        found = self._table(table)
+        if f"CONSTRAINT {quote(name)} " in found.definition:
+            self._alter(table, f"DROP CONSTRAINT {quote(name)}")
+        elif f"KEY {quote(name)} " in found.definition:
+            self._alter(table, *_dropping_index(found, quote(name)))
+
+    def drop_object(self, present: SchemaObject) -> None:
+        assert isinstance(present, MySQLObject)
+        kind, name, table = present.id
+        if kind == "trigger":
+            alter(self._db, [f"DROP TRIGGER IF EXISTS {quote(name)}"])
+        elif kind == "index":
+            self._alter(table, *_dropping_index(self._table(table), quote(name)))
+        elif constraint := details.CONSTRAINT.match(present.line):
+            self._alter(table, f"DROP {'FOREIGN KEY' if kind == 'foreign key' else 'CONSTRAINT'} {constraint[1]}")
+        else:
+            super().drop_object(present)
+
+    def rename_object(self, present: SchemaObject, wanted: SchemaObject) -> None:
+        if present.id.kind != "index":
+            super().rename_object(present, wanted)
+        self._alter(present.id.table, f"RENAME INDEX {quote(present.id.name)} TO {quote(wanted.id.name)}")
+
+
+def _dropping_index(table: Relation, name: str) -> Iterator[str]:
+    """A foreign key needs an index that begins with its columns."""
+    yield f"DROP INDEX {name}"
+    others = [tuple(index.columns) for index in table.indexes if index.sql != name]
+    for columns in dict.fromkeys(key.columns for key in table.references):
+        if not any(each[: len(columns)] == columns for each in others):
+            yield f"ADD INDEX ({table.quoted(columns)})"

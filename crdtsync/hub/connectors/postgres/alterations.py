@@ -1,0 +1,106 @@
+"""Renames, widens and loosens the tables of a copy.  Each change is one transaction."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import replace
+
+from crdtsync.hub.connectors.postgres import rules
+from crdtsync.hub.connectors.postgres.database import Database, column_names_sql, table_name, unavailable_on_error
+from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
+from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter
+from crdtsync.hub.connectors.sql import ddl, quote
+from crdtsync.hub.kit.alterations import Alterations
+from crdtsync.hub.kit.catalogue import Column, ForeignKey, ObjectId, SchemaObject, SchemaRefused, TableDefinition
+
+FOREIGN_KEYS = f"""
+    SELECT conname, {column_names_sql("conrelid", "conkey")} FROM pg_constraint
+    WHERE contype = 'f' AND conparentid = 0 AND conrelid = to_regclass(%s) AND confrelid = to_regclass(%s)"""
+UNIQUE_KEYS = f"""
+    SELECT indexrelid::regclass::text, {column_names_sql("indrelid", "indkey[:indnkeyatts - 1]")},
+        (SELECT conname FROM pg_constraint WHERE conindid = indexrelid AND contype = 'u')
+    FROM pg_index WHERE indrelid = to_regclass(%s) AND indisunique AND NOT indisprimary
+        AND indpred IS NULL AND indexprs IS NULL"""
+LAST_NAME = re.compile(r'(?:"(?:[^"]|"")*"|[^." ]+)$')
+
+
+class PostgresAlterations(Alterations):
+    def __init__(
+        self, db: Database, writer: SchemaWriter, dialect: ddl.Dialect, table: Callable[[str], TableDefinition | None]
+    ) -> None:
+        self._db, self._writer, self._dialect, self._table = db, writer, dialect, table
+
+    def _run(self, *statements: str) -> None:
+        if statements:
+            self._writer.create(PostgresObject(ObjectId("alteration", ""), statements))
+
+    def _query(self, query: str, *tables: str) -> list[tuple[str, ...]]:
+        with unavailable_on_error():
+            return list(self._db.query(query, *map(table_name, tables)))
+
+    def rename_table(self, table: str, name: str) -> None:
+        """A name without a schema is in the default one."""
+        (old_schema, _, old), (schema, _, new) = table.rpartition("."), name.rpartition(".")
+        statements = [f"ALTER TABLE {table_name(table)} RENAME TO {quote(new)}"] if new != old else []
+        if schema != old_schema:
+            with unavailable_on_error():
+                schema = schema or self._db.one("SELECT current_schema")
+                if not self._db.one("SELECT true FROM pg_namespace WHERE nspname = %s", schema):
+                    statements.append(f"CREATE SCHEMA {quote(schema)}")
+            statements.append(f"ALTER TABLE {rules.beside(table, new)} SET SCHEMA {quote(schema)}")
+        self._run(*statements)
+
+    def rename_column(self, table: str, column: str, name: str) -> None:
+        self._run(f"ALTER TABLE {table_name(table)} RENAME COLUMN {quote(column)} TO {quote(name)}")
+
+    def widen_column(self, table: str, column: Column) -> None:
+        found = self._table(table)
+        present = found and found.column(column.name)
+        if found and present and (present.dialect or column.kind != "text"):  # citext has a check for its length
+            wider = self._dialect.type_of(replace(column, labels=(), ignores_case=False), found)
+            self._run(f"ALTER TABLE {table_name(table)} ALTER COLUMN {quote(column.name)} TYPE {wider}")
+
+    def add_foreign_key(self, table: str, key: ForeignKey) -> None:
+        self._run(f"ALTER TABLE {table_name(table)} ADD {self._dialect.later_foreign_key(table, key)} NOT VALID")
+
+    def drop_foreign_key(self, table: str, key: ForeignKey) -> None:
+        names = [name for name, columns in self._query(FOREIGN_KEYS, table, key.table) if tuple(columns) == key.columns]
+        self._run(*(f"ALTER TABLE {table_name(table)} DROP CONSTRAINT {quote(name)}" for name in names))
+
+    def drop_unique_key(self, table: str, columns: tuple[str, ...]) -> None:
+        for index, names, constraint in self._query(UNIQUE_KEYS, table):
+            if set(names) == set(columns):
+                dropping = f"ALTER TABLE {table_name(table)} DROP CONSTRAINT {quote(constraint or '')}"
+                self._run(dropping if constraint else f"DROP INDEX {index}")
+
+    def drop_rule(self, table: str, name: str) -> None:
+        self._run(
+            f"ALTER TABLE {table_name(table)} DROP CONSTRAINT IF EXISTS {quote(name)}",
+            f"DROP TRIGGER IF EXISTS {quote(name)} ON {table_name(table)}",
+            f"DROP INDEX IF EXISTS {rules.beside(table, name)}",
+        )
+
+    def drop_object(self, present: SchemaObject) -> None:
+        assert isinstance(present, PostgresObject)
+        if not present.drop:
+            raise SchemaRefused("the hub does not drop such an object")
+        self._run(present.drop)
+
+    def rename_object(self, present: SchemaObject, wanted: SchemaObject) -> None:
+        assert isinstance(present, PostgresObject) and isinstance(wanted, PostgresObject)
+        if present.id.kind == "sequence":
+            self._run(f"ALTER SEQUENCE {present.id.name} RENAME TO {_last_name(wanted.id.name)}")
+        elif present.drop.startswith("DROP INDEX "):
+            self._run(f"ALTER {present.drop.removeprefix('DROP ')} RENAME TO {_last_name(wanted.drop)}")
+        elif " DROP CONSTRAINT " in present.drop:
+            self._run(f"{present.drop.replace(' DROP ', ' RENAME ', 1)} TO {_last_name(wanted.drop)}")
+        else:
+            super().rename_object(present, wanted)
+
+
+def _last_name(text: str) -> str:
+    """In SQL, without its schema."""
+    match = LAST_NAME.search(text)
+    assert match is not None
+    return match[0]

@@ -1,0 +1,180 @@
+"""Renames, widens and loosens the tables of a copy.  Each change is one transaction, and no table is built anew."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+
+from crdtsync.hub.connectors.sql import ddl, quote, quoted
+from crdtsync.hub.connectors.sql.tokens import Token, find, listed, tokens
+from crdtsync.hub.connectors.sqlite import object_writer
+from crdtsync.hub.connectors.sqlite.database import Database, Transaction
+from crdtsync.hub.connectors.sqlite.definitions import add_line, column_line, editing_schema, remove_line, replace_line
+from crdtsync.hub.connectors.sqlite.details import lines_of
+from crdtsync.hub.connectors.sqlite.guards import LEXICON
+from crdtsync.hub.connectors.sqlite.layout import foreign_keys_of, layout_of
+from crdtsync.hub.connectors.sqlite.objects import SQLiteObject
+from crdtsync.hub.kit.alterations import Alterations
+from crdtsync.hub.kit.catalogue import Column, ForeignKey, SchemaObject, SchemaRefused, TableDefinition
+
+# The words that begin a constraint in a column's definition.
+CONSTRAINTS = (
+    "CONSTRAINT",
+    "PRIMARY",
+    "NOT",
+    "NULL",
+    "UNIQUE",
+    "CHECK",
+    "DEFAULT",
+    "COLLATE",
+    "REFERENCES",
+    "GENERATED",
+)
+DROPPED_INDEX = "crdtsync_dropped_index"
+
+
+class SQLiteAlterations(Alterations):
+    def __init__(
+        self, database: Database, dialect: ddl.Dialect, table: Callable[[str], TableDefinition | None]
+    ) -> None:
+        self._database, self._dialect, self._table = database, dialect, table
+
+    @contextmanager
+    def _changing(self) -> Iterator[Transaction]:
+        with self._database.writing() as db, object_writer.refusals():
+            yield db
+
+    def rename_table(self, table: str, name: str) -> None:
+        with self._changing() as db:
+            if table.lower() == name.lower():  # which SQLite takes for the name of an existing table
+                db.execute(f"ALTER TABLE {quote(table)} RENAME TO {quote(table := f'crdtsync_{table}')}")
+            db.execute(f"ALTER TABLE {quote(table)} RENAME TO {quote(name)}")
+
+    def rename_column(self, table: str, column: str, name: str) -> None:
+        with self._changing() as db:
+            db.execute(f"ALTER TABLE {quote(table)} RENAME COLUMN {quote(column)} TO {quote(name)}")
+
+    def widen_column(self, table: str, column: Column) -> None:
+        """Only a decimal's type matters.  A stored number stays valid under a type that keeps texts."""
+        if (found := self._table(table)) is None or (present := found.column(column.name)) is None:
+            return
+        wider = self._dialect.type_of(replace(column, labels=(), ignores_case=False), found)
+        with self._changing() as db:
+            line, name = column_line(db, table, column.name), quote(column.name)
+            replace_line(db, table, line, line.replace(f"{name} {present.declared}", f"{name} {wider}", 1))
+            if wider.startswith("DECIMAL_TEXT") and not present.declared.startswith("DECIMAL_TEXT"):
+                object_writer.store_values(db, table, column.name)
+
+    def add_foreign_key(self, table: str, key: ForeignKey) -> None:
+        with self._changing() as db:
+            add_line(db, table, self._dialect.later_foreign_key(table, key))
+
+    def drop_foreign_key(self, table: str, key: ForeignKey) -> None:
+        with self._changing() as db:
+            _drop_constraint(db, table, key.columns, "FOREIGN", "REFERENCES", key.table)
+
+    def drop_unique_key(self, table: str, columns: tuple[str, ...]) -> None:
+        with self._changing() as db:
+            while found := _unique_index(db, table, columns):
+                name, is_constraint = found
+                if is_constraint:
+                    _drop_unique_constraint(db, table, name, columns)
+                else:
+                    db.execute(f"DROP INDEX {quote(name)}")
+
+    def drop_rule(self, table: str, name: str) -> None:
+        with self._changing() as db:
+            db.execute(f"DROP INDEX IF EXISTS {quote(name)}")
+            db.execute(f"DROP TRIGGER IF EXISTS {quote(name)}")
+            for line in lines_of(layout_of(db, table).definition):
+                if line.startswith(f"CONSTRAINT {quote(name)} CHECK"):
+                    remove_line(db, table, line)
+
+    def drop_object(self, present: SchemaObject) -> None:
+        assert isinstance(present, SQLiteObject)
+        kind, name, table = present.id
+        found = tokens(present.line, LEXICON)
+        if kind == "constraint" and (unique := find(found, "UNIQUE")) is not None:
+            names = {tokens(part, LEXICON)[0].name for part in listed(present.line, found, unique + 1)}
+            self.drop_unique_key(table, tuple(names))
+            return
+        with self._changing() as db:
+            if kind == "constraint":
+                remove_line(db, table, present.line)
+            elif kind == "foreign key":
+                for key in list(foreign_keys_of(db, table)):
+                    if name == f"({', '.join(key.columns)}) to {key.table}":
+                        _drop_constraint(db, table, key.columns, "FOREIGN", "REFERENCES", key.table)
+            else:
+                db.execute(f"DROP {kind.upper()} IF EXISTS {quote(name)}")
+
+    def rename_object(self, present: SchemaObject, wanted: SchemaObject) -> None:
+        if present.id.kind != "index":
+            super().rename_object(present, wanted)
+        with self._changing() as db:
+            db.execute(f"DROP INDEX {quote(present.id.name)}")
+            object_writer.create(db, wanted)
+
+
+def _lower(names: Sequence[str]) -> set[str]:
+    return {name.lower() for name in names}
+
+
+def _drop_constraint(
+    db: Transaction, table: str, columns: Sequence[str], of_table: str, of_column: str, parent: str = ""
+) -> bool:
+    """Take the first constraint on these columns out of a table's SQL.  It begins with one of the two words."""
+    layout = layout_of(db, table)
+    for place, line in enumerate(lines_of(layout.definition)):
+        found = tokens(line, LEXICON)
+        if (at := find(found, of_column)) is None or (parent and found[at + 1].name != parent.lower()):
+            continue
+        if place < len(layout.columns) and {found[0].name} == _lower(columns):
+            replace_line(db, table, line, _without_clause(line, found, at))
+            return True
+        if place >= len(layout.columns) and (start := find(found, of_table)) is not None:
+            parts = listed(line, found, find(found, "(", start=start) or 0)
+            if {tokens(part, LEXICON)[0].name for part in parts} == _lower(columns):
+                remove_line(db, table, line)
+                return True
+    return False
+
+
+def _without_clause(line: str, found: Sequence[Token], at: int) -> str:
+    """A column's definition without the constraint that begins at this place of its tokens."""
+    start = at - 2 if at > 2 and found[at - 2].word == "CONSTRAINT" else at
+    end = find(found, *CONSTRAINTS, start=at + 1)
+    while end is not None and (found[end - 1].word == "SET" or line[found[end].end :].split()[:1] == ["DEFERRABLE"]):
+        end = find(found, *CONSTRAINTS, start=end + 1)
+    return line[: found[start - 1].end] + ("" if end is None else f" {line[found[end].start :]}")
+
+
+def _unique_index(db: Transaction, table: str, columns: Sequence[str]) -> tuple[str, bool] | None:
+    """Its name, and whether it belongs to a constraint."""
+    query = "SELECT name, origin FROM pragma_index_list(?) WHERE \"unique\" AND NOT partial AND origin != 'pk'"
+    for name, origin in db.rows(query, table):
+        if _lower([each or "" for (each,) in db.rows("SELECT name FROM pragma_index_info(?)", name)]) == _lower(
+            columns
+        ):
+            return name, origin == "u"
+    return None
+
+
+def _drop_unique_constraint(db: Transaction, table: str, index: str, columns: Sequence[str]) -> None:
+    """Its index becomes an ordinary one, which can be dropped.  SQLite numbers the others in the order of the SQL."""
+    stem, _, number = index.rpartition("_")
+    ordinary = f"CREATE INDEX {DROPPED_INDEX} ON {quote(table)} ({quoted(columns)})"
+    with editing_schema(db):
+        if not _drop_constraint(db, table, columns, "UNIQUE", "UNIQUE"):
+            raise SchemaRefused("the hub cannot find it in the table's SQL")
+        db.execute("UPDATE sqlite_master SET name = ?, sql = ? WHERE name = ?", (DROPPED_INDEX, ordinary, index))
+        query = "SELECT name FROM sqlite_master WHERE type = 'index' AND sql IS NULL AND tbl_name = ? COLLATE NOCASE"
+        for later in sorted(int(name.rpartition("_")[2]) for (name,) in db.rows(query, table)):
+            if later > int(number):
+                db.execute(
+                    "UPDATE sqlite_master SET name = ? WHERE name = ?", (f"{stem}_{later - 1}", f"{stem}_{later}")
+                )
+    db.execute(f"DROP INDEX {DROPPED_INDEX}")
+    if (finding := db.one(f"PRAGMA integrity_check({quote(table)})")) != "ok":
+        raise SchemaRefused(f"{object_writer.NEEDS_REBUILDING} ({finding})")

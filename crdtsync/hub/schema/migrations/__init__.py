@@ -1,0 +1,17 @@
+"""Notices the migrations of a database that is read, and says what each one means for its flows.
+
+The hub keeps a *model* of each table.  A stream reports that the schema may have changed before it yields the next
+page.  The hub then reads the catalogue, and derives typed changes from the difference.  Nothing here writes to a
+database: `schema/tables/` repeats the changes in the copies.
+
+| module          | job                                                                          |
+|-----------------|------------------------------------------------------------------------------|
+| `models`        | the model of a table, and how it is stored                                   |
+| `reading`       | reads the present models from the catalogue                                  |
+| `changes`       | which table is which, and the changes between two models                     |
+| `helper_tables` | knows the tables that tools make while they alter another                    |
+| `outcomes`      | what the changes of a table mean for one of its flows                        |
+| `questions`     | asks a person whether a table or a column was renamed                        |
+| `holds`         | the tables that wait, and the copies that have yet to follow                 |
+| `tracker`       | stores what a look has found, and screens the rows that are read             |
+"""

@@ -1,0 +1,322 @@
+"""Keeps the models of one system's tables up to date, and with them the names and the holds of its flows."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from msgspec.structs import replace
+
+from crdtsync.hub.config import renames
+from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.config.flow_groups import DATABASES
+from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.migrations import Migrating
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
+from crdtsync.hub.schema.migrations import outcomes, questions
+from crdtsync.hub.schema.migrations.changes import Change, Doubt, Kind, changes_between, match_columns, match_tables
+from crdtsync.hub.schema.migrations.holds import Hold, HoldReader, Holds, Question, load_holds, store_holds
+from crdtsync.hub.schema.migrations.models import (
+    TableModel,
+    former_names_of_release,
+    load_model,
+    load_models,
+    store_models,
+)
+from crdtsync.hub.schema.migrations.reading import Reading
+from crdtsync.hub.spec import Flow, HubConfig, Naming
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+SETTLE_SECONDS = 2.0  # for which another table may yet take the name of one that was renamed, before the hub follows
+DROPPED_MAX = 200  # columns that a model remembers
+
+
+@dataclass
+class _Look:
+    """What one look has found so far."""
+
+    before: dict[str, TableModel]
+    now: dict[str, TableModel]
+    flows: dict[str, list[Flow]]  # by the earlier name of their table
+    holds: Holds
+    namings: list[Naming]
+    doubts: dict[Doubt, Flow] = field(default_factory=dict)
+    held: dict[str, Hold] = field(default_factory=dict)  # by entity
+    revised: set[str] = field(default_factory=set)  # entities
+    changes: dict[str, list[Change]] = field(default_factory=dict)  # of the tables with flows, by their earlier names
+
+
+class Tracker:
+    """Any task of the system may call.  It alone writes the system's models, namings and holds."""
+
+    def __init__(self, config: HubConfig, store: State, system: str) -> None:
+        self._config, self._store, self._system = config, store, system
+        self.is_used = config.partition is None and config.systems[system].type in DATABASES
+        self._flows = [flow for flow in config.flows_of(system) if flow.inbound and self.is_used]
+        self._lock, self._reader = threading.RLock(), HoldReader(store)
+        self._renamed_at: dict[str, float] = {}  # by table, when a look first found it under another name
+        self._changing: frozenset[str] = frozenset()  # the entities whose names are about to change
+        self.is_outdated = False  # the flows have other names than the store, so the hub is about to replace them
+        self.held: dict[str, Hold] = {}  # by flow that reads
+        self._questions: list[Question] = []  # those that were open at the last look
+        self._columns: dict[str, frozenset[str]] = {}  # by resource
+        self._screened: dict[str, frozenset[str]] = {}  # by resource, the columns that its events may have
+
+    # -- for the stream
+
+    def look_for_stream(self, catalogue: Catalogue) -> Any:
+        """See `report_migration`."""
+        mark = self.look(catalogue)
+        if self.stops_stream:
+            raise Migrating
+        return mark
+
+    @property
+    def stops_stream(self) -> bool:
+        return self.is_outdated or bool(self._changing)
+
+    def has_answers(self) -> bool:
+        """Whether a person has answered since the last look."""
+        return any(not questions.is_open(self._store, each) for each in self._questions)
+
+    def screen(self, events: list[Event]) -> list[Event]:
+        """Drop the events of held tables.  A column that existed only between two looks may be a renamed one."""
+        if self.held:
+            resources = {flow.resource for flow in self._flows if flow.name in self.held}
+            events = [event for event in events if event.resource not in resources]
+        for event in events if self._screened else ():
+            known = self._screened.get(event.resource)
+            if known is not None and not known.issuperset(event.data):
+                event.data = {name: value for name, value in event.data.items() if name in known}
+        return events
+
+    def require_noted(self, flow: Flow, events: Sequence[Event]) -> None:
+        """Raises Unavailable if rows that were read from a table show a rename that the stream has yet to report."""
+        known, row = self._columns.get(flow.resource), next((each for each in events if not each.deleted), None)
+        is_unnoted = self.stops_stream and flow.entity in self._changing
+        if known is not None and row is not None and row.data.keys() - known - set(sql.KEYLESS_COLUMNS):
+            is_unnoted |= bool(known - row.data.keys()) or _has_personal_fields(flow)
+        if is_unnoted:
+            raise Unavailable(f"The table {flow.resource} is being migrated. The hub reads it again in a moment.")
+
+    def has_column(self, flow: Flow, name: str) -> bool:
+        """Whether the flow's table had it at the last look."""
+        return name in self._columns.get(flow.resource, ())
+
+    def warnings(self) -> list[str]:
+        """About the new columns that are withheld."""
+        found = []
+        for flow in self._flows:
+            naming = renames.naming_of(flow, self._config.namings)
+            for name in naming.later_fields if naming else ():
+                others = [each.name for each in self._config.flows_about(flow.entity) if name in each.withheld]
+                if others and self.has_column(flow, flow.column_for(name)):
+                    found.append(
+                        f"The new column {flow.column_for(name)!r} of {flow.resource} in {flow.system} may hold "
+                        f"personal data, so it is withheld from {', '.join(others)}. Add it to "
+                        f"[entities.{flow.entity}.fields] as {name!r}, with pii = true or pii = false."
+                    )
+        return found
+
+    # -- for the flows that write, and for `schema/tables/`
+
+    def reason_to_wait(self, flow: Flow) -> Reason | None:
+        if flow.entity in self._changing:
+            return conditions.MIGRATION.about(flow.system)
+        return self._reader.reason_to_wait(flow) if connector_can(self._config, self._system, "catalogue") else None
+
+    def note_followed(self, revisions: Mapping[str, int]) -> None:
+        """The copies of these entities have followed these revisions of their models."""
+        with self._lock:
+            holds = load_holds(self._store, self._system)
+            if (followed := holds.followed | dict(revisions)) != holds.followed:
+                store_holds(self._store, self._system, replace(holds, followed=followed))
+
+    def note_names(self, flow: Flow, change: Callable[[Naming], Naming]) -> None:
+        """For a rename that no look will find: in a table that is only written, or of what does not exist yet."""
+        with self._lock:
+            namings = renames.stored_namings(self._store, self._system)
+            _replace_naming(namings, flow, change(_naming(flow, namings)))
+            renames.store_namings(self._store, self._system, namings)
+            self.is_outdated, self._changing = True, self._changing | {flow.entity}
+        self._store.node.sync()
+
+    def note_reviewed(self, tables: Collection[str]) -> None:
+        """`schema/new_tables/` has looked at the new columns of these tables."""
+        with self._lock:
+            before = {name: model for name in tables if (model := load_model(self._store, self._system, name))}
+            store_models(self._store, self._system, before, {n: replace(m, new_columns=[]) for n, m in before.items()})
+
+    # -- looking
+
+    def look(self, catalogue: Catalogue) -> Any:
+        """Compare the tables with their models, and store what follows.  Returns the mark.  Raises Unavailable."""
+        with self._lock:
+            holds, namings = load_holds(self._store, self._system), renames.stored_namings(self._store, self._system)
+            self.is_outdated = namings != [each for each in self._config.namings if each.system == self._system]
+            if self.is_outdated or not self._flows:
+                return holds.mark
+            before = load_models(self._store, self._system)
+            now, flows, mark = Reading(self._config, self._system, catalogue, before).models(holds.mark)
+            look = _Look(before, now, flows, holds, list(namings))
+            self._compare(look)
+            self._changing = frozenset(each.entity for each in look.namings if each not in namings)
+            if self._is_settled(look):
+                self._store_result(look, mark, has_new_names=look.namings != namings)
+                return mark
+            return holds.mark
+
+    def _compare(self, look: _Look) -> None:
+        """Leaves in `look.now` the models to store."""
+        time, is_followed = self._store.clock.time(), self._system in self._config.followed
+        answers = questions.answers_to(self._store, self._system, look.holds.questions)
+        present, tables = dict(look.now), match_tables(look.before, look.now, answers, look.flows, time)
+        for doubt in tables.doubts:
+            if doubt.table not in look.flows:  # what may be a table that is left out stays out
+                tables.names[doubt.table] = doubt.name
+        doubts = {doubt.table: [doubt] for doubt in tables.doubts if doubt.table in look.flows and is_followed}
+        for name, old in look.before.items():
+            flows, new = look.flows.get(name, []), present.get(tables.names.get(name, ""))
+            personal = {flow.column_for(each) for flow in flows for each, spec in flow.fields.items() if spec.pii}
+            columns = match_columns(old, new, answers, personal) if new else None
+            unsettled = doubts.get(name) or [
+                each for each in (columns.doubts if columns else ()) if _reads(flows, old, each)
+            ]
+            if unsettled:
+                self._hold_for_answer(look, old, new.name if new else unsettled[0].name, unsettled)
+            elif new and columns:
+                changes = list(changes_between(old, new, columns.names, tables.names))
+                look.now[new.name] = _continued(old, new, changes, time, has_flows=bool(flows))
+                self._take_changes(look, old, new, changes)
+            elif flows:
+                look.now[name] = replace(old, is_missing=True)
+                look.changes[name] = [] if old.is_missing else [Change(Kind.TABLE_DROPPED, name)]
+        if is_followed:
+            self._note_origins(look)
+        else:
+            kept = {*look.flows, *(tables.names[name] for name in look.flows if name in tables.names)}
+            look.now = {name: model for name, model in look.now.items() if name in kept}
+
+    def _note_origins(self, look: _Look) -> None:
+        """A table that was left out stays out if it was renamed to make room for another."""
+        left_out = (old for name, old in look.before.items() if name not in look.flows)
+        origins = {old.identity.table: old.former_name or old.name for old in left_out if old.identity}
+        earlier = {} if look.before else former_names_of_release(self._store, self._system)
+        for name, model in look.now.items():
+            if not (name in look.before or name in look.flows or model.former_name):
+                former = origins.get(model.identity.table, "") if model.identity else ""
+                look.now[name] = replace(model, former_name=earlier.get(name, former))
+
+    def _hold_for_answer(self, look: _Look, old: TableModel, present_name: str, doubts: list[Doubt]) -> None:
+        """The table keeps its earlier model, so that each look finds the same doubts."""
+        look.now.pop(present_name, None)
+        look.now[old.name], flows = old, look.flows[old.name]
+        look.doubts |= dict.fromkeys(doubts, flows[0])
+        hold = Hold(conditions.RENAME.name, old.name, "`crdtsync hub conflicts list` shows the question.")
+        look.held |= dict.fromkeys((flow.entity for flow in flows), hold)
+
+    def _take_changes(self, look: _Look, old: TableModel, new: TableModel, changes: list[Change]) -> None:
+        for flow in look.flows.get(old.name, ()):
+            look.changes[old.name] = changes
+            vetted = self._fields_of_model(flow) if changes else ()
+            naming = outcomes.naming_after(_naming(flow, look.namings), changes, flow, vetted)
+            _replace_naming(look.namings, flow, naming)
+            if hold := outcomes.hold_after(look.holds.held.get(flow.entity), old, new, flow, naming):
+                look.held[flow.entity] = hold
+        for change in changes:
+            if change.kind in outcomes.FOLLOWED_FIRST:
+                parent = look.flows.get(change.name, ()) if change.kind is Kind.LOOSENED else ()
+                look.revised.update(flow.entity for flow in (*look.flows.get(old.name, ()), *parent))
+
+    def _fields_of_model(self, flow: Flow) -> list[str]:
+        reader = self._config.model_of(flow)
+        model = reader and load_model(self._store, reader.system, reader.resource)
+        return list(map(reader.first_name, model.columns)) if reader and model else []
+
+    def _is_settled(self, look: _Look) -> bool:
+        """A swap may take two transactions.  The hub's own renames in a copy need no such patience."""
+        now = self._store.clock.monotonic()
+        renamed = [
+            name
+            for name, changes in look.changes.items()
+            if any(each.kind is Kind.TABLE_RENAMED for each in changes) and not look.flows[name][0].follow_renames
+        ]
+        self._renamed_at = {name: self._renamed_at.get(name, now) for name in renamed}
+        return all(now >= at + SETTLE_SECONDS for at in self._renamed_at.values())
+
+    def _store_result(self, look: _Look, mark: Any, *, has_new_names: bool) -> None:
+        store, holds = self._store, look.holds
+        asked = questions.ask(store, holds.questions, look.doubts)
+        revisions = holds.revisions | {entity: holds.revisions.get(entity, 0) + 1 for entity in look.revised}
+        looks = holds.looks + any(look.changes.values())
+        now = replace(holds, held=look.held, revisions=revisions, questions=asked, looks=looks, mark=mark)
+        if (now, look.now) != (holds, look.before) or has_new_names:
+            with store.bucket.batch():
+                store_models(store, self._system, look.before, look.now)
+                store_holds(store, self._system, now)
+                if has_new_names:
+                    renames.store_namings(store, self._system, look.namings)
+        self.is_outdated = has_new_names
+        self._questions = [each for each in asked if questions.is_open(store, each)]
+        self._remember(look)
+        for table, changes in look.changes.items():
+            for change in (each for each in changes if each.former):
+                old = table if change.kind is Kind.TABLE_RENAMED else f"{table}.{change.former}"
+                log.info("%s: %s was renamed to %s", self._system, old, change.name)
+
+    def _remember(self, look: _Look) -> None:
+        held = {flow.name: look.held[flow.entity] for flow in self._flows if flow.entity in look.held}
+        columns, screened = {}, {}
+        for name, flows in look.flows.items():
+            if (model := look.now.get(name)) is None:
+                continue
+            for flow in flows:
+                columns[flow.resource] = frozenset(model.columns)
+                if flow.renamed or _has_personal_fields(flow):
+                    dropped = (each for each in model.dropped_columns if flow.column_for(flow.first_name(each)) == each)
+                    screened[flow.resource] = frozenset([*model.columns, *dropped, *sql.KEYLESS_COLUMNS])
+        self.held, self._columns, self._screened = held, columns, screened
+
+
+def _has_personal_fields(flow: Flow) -> bool:
+    return any(spec.pii for spec in flow.fields.values())
+
+
+def _reads(flows: Sequence[Flow], model: TableModel, doubt: Doubt) -> bool:
+    return any(doubt.column in sql.used_columns(flow, model.columns) for flow in flows)
+
+
+def _naming(flow: Flow, namings: Sequence[Naming]) -> Naming:
+    return renames.naming_of(flow, namings) or Naming.of(flow)
+
+
+def _replace_naming(namings: list[Naming], flow: Flow, naming: Naming) -> None:
+    if earlier := renames.naming_of(flow, namings):
+        namings[namings.index(earlier)] = naming
+    elif naming != Naming.of(flow):
+        namings.append(naming)
+
+
+def _continued(
+    old: TableModel, new: TableModel, changes: Sequence[Change], time: float, *, has_flows: bool
+) -> TableModel:
+    """The new model with the history of the old."""
+    dropped = [*old.dropped_columns, *(each.name for each in changes if each.kind is Kind.COLUMN_DROPPED)]
+    added = [*old.new_columns, *(each.name for each in changes if each.kind is Kind.COLUMN_ADDED)]
+    former, renamed_at = (old.former_name, old.renamed_at) if new.name == old.name else (old.name, time)
+    former = former if has_flows else old.former_name or former
+    return replace(
+        new,
+        former_name="" if new.name == former else former,
+        renamed_at=renamed_at,
+        dropped_columns=[name for name in dropped if name not in new.columns][-DROPPED_MAX:],
+        new_columns=[name for name in added if name in new.columns],
+    )
