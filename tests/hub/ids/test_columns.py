@@ -23,8 +23,10 @@ def decoded():
 
 @pytest.fixture(params=["decoded", "bytes", "texts"])
 def events(request):
+    # The routines look into a PackedEvent only once they have made one, so this comes first for "bytes" too.
+    texts = compiled.native.read_events("customers", PARSERS, TEXTS, 5, True, PackedEvent)
     if request.param == "texts":
-        return compiled.native.read_events("customers", PARSERS, TEXTS, 5, True, PackedEvent)
+        return texts
     return list(map(packed, decoded())) if request.param == "bytes" else decoded()
 
 
