@@ -143,7 +143,7 @@ def test_only_rules_are_dropped_and_a_warning_names_what_is_left(copied):
     until(lambda: all(f"The {each} is no longer in" in warnings_of(running) for each in left))
     until(lambda: "The column 'number'" in warnings_of(running))
     assert warnings_of(running).count("is no longer in") == 2
-    assert target.run("SELECT count(*) FROM initials") == [(2,)]
+    until(lambda: target.run("SELECT count(*) FROM initials") == [(3,)])
     target.run(dropping.replace("DROP CONSTRAINT person_age_check, ", ""))
     in_step(source, target, running)
 

@@ -79,7 +79,7 @@ class Site:
             until(lambda: status_of(self.running)["state"] == "healthy", 40)
         except AssertionError:
             found = status_of(self.running)
-            assert found["problems"] + found["warnings"] == []
+            assert found["problems"] + found["warnings"] == [], found["problems"] + found["warnings"]
 
     def follows_another_table(self, name="marker"):
         """Once it has, the hub has judged all tables from before."""

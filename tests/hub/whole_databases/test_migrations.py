@@ -65,10 +65,12 @@ def waits_for(site):
     return {each["waiting_for"]["condition"] for each in site.running.workers().values() if "waiting_for" in each}
 
 
-@pairs("postgres postgres", "mariadb mariadb", "mariadb postgres", quick=True)
+@pairs("postgres postgres", "mariadb mariadb", "mysql mysql", "postgres mysql", quick=True)
 def test_renames_follow_both_ways_while_the_hub_runs(site, kinds):
     source, target = with_notes(site, kinds)
     flows, text = set(site.running.pipeline.routes), site.file.read_text()
+    if kinds[0] == "mysql":  # which renames no column that a check uses
+        source.run("ALTER TABLE note DROP CHECK no_spam")
     source.run(
         "INSERT INTO note VALUES (2, 'b', NULL, 1)",
         "ALTER TABLE customer RENAME TO client",
