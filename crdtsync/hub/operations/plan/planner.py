@@ -26,7 +26,7 @@ from crdtsync.hub.runtime import continuity, reconfiguration
 from crdtsync.hub.runtime.inventories import take_inventory
 from crdtsync.hub.runtime.tasks.worker import message_for
 from crdtsync.hub.safety.gate.addresses import note_addresses
-from crdtsync.hub.safety.identity.checks import doubt
+from crdtsync.hub.safety.identity.checks import doubt, doubt_about_name
 from crdtsync.hub.schema.ids import apis, doubts
 from crdtsync.hub.schema.ids.origins import store_origins
 from crdtsync.hub.schema.ids.ranges.preview import Preview
@@ -126,16 +126,17 @@ class Planner:
     def _look_at(self, name: str) -> None:
         if not self._config.flows_of(name):
             return
-        if reason := doubt(self._store, self._systems[name].inner):
+        connector = self._systems[name].inner
+        if reason := doubt(self._store, connector) or doubt_about_name(self._config, self._store, connector):
             self._left_out.add(name)
             text = f"{reason} The hub would neither read nor write {name}."
             self._outcome.ask(Question("identity", name, "", self._config.redact(text)))
         else:
-            take_inventory(self._config, self._store, self._systems[name].inner)
+            take_inventory(self._config, self._store, connector)
             self._outcome.systems[name].tables += self._systems.plan_tables(name)
             if any(each.sql for each in self._config.entities.values()) and (flows := model_flows(self._config, name)):
-                describe_tables(self._config, self._store, self._systems[name].inner.catalogue(), flows)
-            changes, warnings = foresee(self._config, self._store, self._systems[name].inner)
+                describe_tables(self._config, self._store, connector.catalogue(), flows)
+            changes, warnings = foresee(self._config, self._store, connector)
             for text in changes + warnings:
                 self._outcome.note(name, text)
 

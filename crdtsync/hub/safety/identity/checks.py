@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from crdtsync.hub.config.checks import connector_with_state
+from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.safety.identity import judgement, known
@@ -34,6 +35,24 @@ def verdict_on(store: State, connector: Connector, before: Known | None, found: 
         return judgement.judge_by_position(found)
     use = Use(any(flow.inbound for flow in connector.flows), connector.keeps_only_copies)
     return judgement.judge(before, found, use, known.load_others(store, connector.system.name))
+
+
+def judge_by_former_names(config: HubConfig, store: State, system: str, found: Identity) -> Verdict | None:
+    """For a system that the hub does not know.  With local ids, the keys of a database's rows depend on its name."""
+    others = known.load_others(store, system) if id_columns(config, system) else {}
+    for name, other in others.items():
+        if name not in config.systems and (other.counter_in(found) or (found.ids and other.ids == found.ids)):
+            reason = f"It is the database that had the name {name}, and its local ids belong to that name."
+            return Verdict("doubt", reason, is_renamed=True)
+    return None
+
+
+def doubt_about_name(config: HubConfig, store: State, connector: Connector) -> str:
+    """Why a system that is new in the file cannot have its name, or "".  May raise Unavailable."""
+    name = connector.system.name
+    found = None if known.load(store, name) else identify(connector)
+    verdict = found and judge_by_former_names(config, store, name, found)
+    return explain(name, verdict.reason) if verdict else ""
 
 
 def doubt(store: State, connector: Connector) -> str:

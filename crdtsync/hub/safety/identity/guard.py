@@ -10,7 +10,6 @@ from contextlib import closing, suppress
 from msgspec.structs import replace
 
 from crdtsync.hub.config.checks import connector_with_state
-from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.safety.gate.claims import Claims
@@ -109,7 +108,8 @@ class Guard:
             return
         verdict = checks.verdict_on(self._store, connector, before, found)
         if before is None and verdict.kind != "doubt":
-            verdict = self._judge_by_former_names(found) or self._judge_by_other_positions(found)
+            renaming = checks.judge_by_former_names(self._pipeline.config, self._store, self.system, found)
+            verdict = renaming or self._judge_by_other_positions(found)
         if verdict.kind == "doubt" and not self._question.is_confirmed(found):
             reason = self._pipeline.config.redact(checks.explain(self.system, verdict.reason))
             conflict = self._question.ask(found, reason, is_renamed=verdict.is_renamed)
@@ -140,16 +140,6 @@ class Guard:
         if doubt != self.doubt:
             self.doubt = doubt
             self._note_doubt()
-
-    def _judge_by_former_names(self, found: Identity) -> Verdict | None:
-        """With local ids, the keys of a database's rows depend on its name."""
-        config = self._pipeline.config
-        others = known.load_others(self._store, self.system) if id_columns(config, self.system) else {}
-        for name, other in others.items():
-            if name not in config.systems and (other.counter_in(found) or (found.ids and other.ids == found.ids)):
-                reason = f"It is the database that had the name {name}, and its local ids belong to that name."
-                return Verdict("doubt", reason, is_renamed=True)
-        return None
 
     def _judge_by_other_positions(self, found: Identity) -> Verdict:
         """A target has no position of its own.  It may be the very server that another system's log came from."""
