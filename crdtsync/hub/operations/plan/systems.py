@@ -152,4 +152,4 @@ class Systems:
         if model_flow is None:
             return None
         model = self[flow.table_like].inner.catalogue().table(model_flow.resource)
-        return Likeness(flow, model_flow, model) if model is not None and model.columns else None
+        return Likeness.of(self._config, flow, model_flow, model) if model is not None and model.columns else None

@@ -59,11 +59,21 @@ class Differences:
                 f"The column {name!r} of {place} is no longer copied from {reader.system}, where it may have been "
                 "dropped. The hub drops no column. Drop it yourself once nothing needs it."
             )
+        if numeric := self._unfit_for_hub_keys():
+            yield (
+                f"The table {place} has numbers in {', '.join(numeric)}, but local ids can be texts such as till-7. "
+                "Move its folder away, and the hub creates and fills it again. Or give its flow a new `resource`."
+            )
         for column, model in self.too_narrow():
             yield (
                 f"The column {column.name!r} of {place} is {column.declared}, but has become {model.declared} in "
                 f"{reader.system}. The hub does not make this change. Alter the column, so that all values fit."
             )
+
+    def _unfit_for_hub_keys(self) -> list[str]:
+        likeness = self._likeness
+        ours = {name for source, name in likeness.names().items() if source in likeness.with_hub_keys}
+        return [column.name for column in self._table.columns if column.name in ours and column.kind != "text"]
 
     def note_widened(self, model: Column) -> None:
         self._copied = self._copied | {model.name: model.declared}

@@ -395,7 +395,7 @@ class TableKeeper:
         if model is None or not model.columns:
             return None
         self._let_write(model_flow, model)
-        return Likeness(flow, model_flow, model)
+        return Likeness.of(self._pipeline.config, flow, model_flow, model)
 
     def _let_write(self, model_flow: Flow, model: TableDefinition) -> None:
         """Rows with a model's new column may come back to it before its own keeper has noticed that column."""

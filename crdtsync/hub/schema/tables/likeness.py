@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from crdtsync.hub.config.ids import id_columns, is_database
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.kit.cycles import cycles_in_need
 from crdtsync.hub.safety.privacy.columns import blanked_fields
-from crdtsync.hub.spec import Field, Flow
+from crdtsync.hub.spec import Field, Flow, HubConfig
 
 KINDS: dict[str, ColumnKind] = {  # by the type of a field
     "integer": "integer",
@@ -28,6 +29,15 @@ class Likeness:
     flow: Flow
     model_flow: Flow
     model: TableDefinition
+    with_hub_keys: frozenset[str] = frozenset()  # the model's columns that arrive as texts such as till-7
+
+    @staticmethod
+    def of(config: HubConfig, flow: Flow, model_flow: Flow, model: TableDefinition) -> Likeness:
+        """A database gets local ids of its own.  Any other system gets the hub's keys in their place."""
+        if is_database(config, flow.system):
+            return Likeness(flow, model_flow, model)
+        ids = id_columns(config, model_flow.system, flow.entity).get(model_flow.resource)
+        return Likeness(flow, model_flow, model, frozenset((ids.id, *ids.references, *ids.typed) if ids else ()))
 
     def names(self) -> dict[str, str]:
         """For each column of the model that is copied, its name in the flow's table."""
@@ -46,7 +56,8 @@ class Likeness:
     def table(self) -> TableDefinition:
         """Without its foreign keys."""
         names, key = self.names(), tuple(sql.key_columns(self.flow))
-        copied = [replace(column, name=names[column.name]) for column in self.model.columns if column.name in names]
+        typed = (self._as_received(column) for column in self.model.columns if column.name in names)
+        copied = [replace(column, name=names[column.name]) for column in typed]
         columns = {column.name: self._as_written(column, key) for column in copied}
         columns |= {name: Column(name, "text", nullable=False) for name in key if name not in columns}
         for field in (*self.flow.map, *self.model_flow.map, *(() if self.flow.all_columns else self.flow.fields)):
@@ -57,6 +68,11 @@ class Likeness:
         kept = (rule for rule in self.model.rules if rule.kind == "index" or not self._changes_values())
         rules = tuple(rule.renamed(names) for rule in kept if rule.columns() <= names.keys())
         return TableDefinition(self.flow.resource, tuple(columns.values()), key, unique, rules=rules)
+
+    def _as_received(self, column: Column) -> Column:
+        if column.name not in self.with_hub_keys:
+            return column
+        return Column(column.name, "text", column.declared, nullable=column.nullable)
 
     def _changes_values(self) -> bool:
         """Then the rows need not keep to the rules of the model."""
