@@ -224,7 +224,8 @@ def test_a_table_that_the_hub_has_added_reaches_a_further_database_and_becomes_t
     has(site.depot, "SELECT * FROM later", [(7, "a")])
     running.stop()
 
-    assert "now need an entity in the file: later" in site.init("--two-way")
+    said = site.init("--two-way")
+    assert "now need an entity in the file: later" in said and "Tables with rows in both" not in said
     assert site.config.entities["later"].ids == "local"
     hub(site.config)
     site.branch.run("INSERT INTO later (name) VALUES ('b')")
@@ -256,4 +257,32 @@ def test_two_postgresql_databases_keep_equal_ids_when_sqlite_joins(site, databas
         site.depot.run(f"INSERT INTO {in_depot} (total) VALUES (3)")
         has(office, f"SELECT total FROM {table} ORDER BY total", [(1,), (2,), (3,)])
         has(branch, f"SELECT * FROM {table} ORDER BY total", office.run(f"SELECT * FROM {table} ORDER BY total"))
+    running.stop()
+
+
+@pytest.mark.long
+def test_a_postgresql_copy_that_becomes_two_way_keeps_equal_ids(site, database, hub):  # noqa: F811
+    office, branch = database("postgres"), database("postgres")
+    for table in ("behind", "clashing"):
+        office.run(f"CREATE TABLE {table} (id serial PRIMARY KEY, name text, city text)")
+        office.run(f"INSERT INTO {table} (name, city) VALUES ('Ada', 'Oslo'), ('Bo', 'Oslo'), ('Cy', 'Oslo')")
+    assert init(site.file.parent, office, branch).code == 0
+    running = hub(site.config)
+    has(branch, "SELECT count(*) FROM behind, clashing", [(9,)])
+    running.stop()
+    office.run("UPDATE behind SET city = 'Rome' WHERE id = 3; DELETE FROM behind WHERE id = 1")
+    office.run("INSERT INTO clashing (name, city) VALUES ('Di', 'Bern')")
+    branch.run("INSERT INTO clashing VALUES (4, 'Flo', 'Graz')")
+
+    said = site.init("--two-way")
+    assert "has been a copy" in said and "will ask" not in said and "copies them back" not in said
+    assert {name: each.ids for name, each in site.config.entities.items()} == {"behind": "ranges", "clashing": "local"}
+    running = hub(site.config)
+    has(branch, "SELECT * FROM behind ORDER BY id", [(2, "Bo", "Oslo"), (3, "Cy", "Rome")])
+    for each, name in ((office, "Gus"), (branch, "Hal")):
+        has(each, "SELECT name FROM clashing WHERE name IN ('Di', 'Flo') ORDER BY name", [("Di",), ("Flo",)])
+        each.run(f"INSERT INTO clashing (name, city) VALUES ('{name}', 'Riga')")
+    has(office, "SELECT count(*) FROM clashing", [(7,)])
+    query = "SELECT * FROM clashing WHERE name NOT IN ('Di', 'Flo') ORDER BY id"
+    has(branch, query, office.run(query))
     running.stop()

@@ -10,9 +10,12 @@ from deltalake import write_deltalake
 
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.verify import verify
+from crdtsync.hub.store import state
+from tests.cli.running import call
 from tests.hub.clock import clock
+from tests.hub.helpers import rows, until
 from tests.hub.whole_databases.copying import is_in_step
-from tests.hub.whole_databases.databases import init
+from tests.hub.whole_databases.databases import SQLite, init, status_of
 
 
 def has(lake, name, columns, expected):
@@ -205,3 +208,25 @@ def test_a_scheduled_flow_loads_only_at_its_times(hub, written, shop, lake):
     clock.sleep(45)
     assert lake.rows("customer", "name") == [("Ada",), ("Grace",)]
     has(lake, "customer", "name", [("Grace",)])
+
+
+@pytest.mark.long
+def test_a_lake_gets_the_rows_of_a_database_that_joins_with_local_ids(hub, written, shop, lake, tmp_path):
+    shop.run("CREATE TABLE visit (page TEXT PRIMARY KEY, customer_id INT REFERENCES customer)")
+    shop.run("INSERT INTO visit VALUES ('a', 1)")
+    file, till = tmp_path / "hub.toml", SQLite(tmp_path / "till.db")
+    file.write_text(written(shop, lake))
+    with hub(file.read_text()):
+        has(lake, "visit", "customer_id", [(1,)])
+
+    said = call("hub", "init", str(file), "--to", till.url, "--two-way").err
+    assert "cannot hold: customer, visit. If they exist, move their folders away" in said
+    running = hub(file.read_text())
+    until(lambda: till.rows("SELECT page FROM visit") and "has numbers in customer_id" in str(status_of(running)))
+    till.run("INSERT INTO customer (name) VALUES ('Till')", "INSERT INTO visit VALUES ('b', 3)")
+    until(lambda: len(rows(running, state.DEAD_LETTERS)) == 2)
+    for name in ("customer", "visit"):
+        shutil.move(lake.root / name, tmp_path)
+    has(lake, "customer", "id name", [("1", "Ada"), ("2", "Grace"), ("till-3", "Till")])
+    has(lake, "visit", "customer_id", [("1",), ("till-3",)])
+    until(lambda: not rows(running, state.DEAD_LETTERS) and "has numbers" not in str(status_of(running)))

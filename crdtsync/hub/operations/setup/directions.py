@@ -48,5 +48,4 @@ def make_two_way(toml: TomlText, layout: Layout, targets: Sequence[str], entitie
 
 def _turn(toml: TomlText, layout: Layout, system: str, old: str, new: str, entities: set[str]) -> None:
     staying = dict.fromkeys(flow.entity for flow in layout.config.flows_of(system) if flow.entity not in entities)
-    placed = {name for section in layout.config.spelled_out.values() for name in section["entities"]}
-    FlowTables(toml, system).turn(old, new, entities, [name for name in staying if name not in placed])
+    FlowTables(toml, system).turn(old, new, entities, [name for name in staying if name not in layout.section_entities])

@@ -35,17 +35,22 @@ def choose_ids(
         return []
     numbered = [subject for subject in compared if _can_have_local_ids(subject, targets)]
     config = _with_local_ids(subjects, numbered, load)
+    notes: list[str] = []
     try:
         tallies, paired = _compare(config, source, targets)
     except Unavailable as error:
         tallies, paired = {}, set()
-        notes = [f"The rows could not be compared, so the hub does so at its start. {config.redact(str(error))}"]
-    else:
-        notes = [note for name, found in tallies.items() for note in _about_rows(source, name, found, compared)]
+        notes.append(f"The rows could not be compared, so the hub does so at its start. {config.redact(str(error))}")
+    colliding = _take_out_copies(tallies, targets)
+    notes += [note for name, found in tallies.items() for note in _about_rows(source, name, found, compared)]
     by_subject = {
         each.name: [found[each.name] for found in tallies.values() if each.name in found] for each in compared
     }
-    disagreeing = [each for each in compared if not all(tally.ids_agree for tally in by_subject[each.name])]
+    disagreeing = [
+        each
+        for each in compared
+        if each.name in colliding or not all(tally.ids_agree for tally in by_subject[each.name])
+    ]
     if changed := [each for each in disagreeing if each.ids == "ranges" and each in numbered]:
         notes.append(f'The ids of these tables disagree, so they get ids = "local": {_tables(changed)}.')
     if kept := [each for each in numbered if each.ids == "ranges" and each.name in paired and each not in changed]:
@@ -57,10 +62,25 @@ def choose_ids(
             f"The keys of these tables disagree, and cannot be translated: {_tables(stuck)}. Give equal rows one key "
             "and different rows different ones before the first start, or they become conflicts and dead letters."
         )
-    for subject in compared:
+    merged = {each.subject.name for target in targets for each in target.placements if each.exists and not each.is_copy}
+    for subject in (each for each in compared if each.name in merged):
         subject.ask_above = _ask_above(subject, by_subject[subject.name], is_numbered=subject in numbered)
     entities.link(subjects)
     return notes
+
+
+def _take_out_copies(tallies: dict[str, Tallies], targets: Sequence[Target]) -> set[str]:
+    """Remove the tallies of copies, and return the entities of which a copy has given an id to a row of its own.
+
+    Any other difference may only mean that the copy is behind, as it always is while the source is being written.
+    """
+    colliding = set()
+    for target in targets:
+        found = tallies.get(target.address.name, {})
+        for entity in (each.subject.name for each in target.placements if each.is_copy):
+            if found.pop(entity, Tally()).collisions:
+                colliding.add(entity)
+    return colliding
 
 
 def _can_have_local_ids(subject: Subject, targets: Sequence[Target]) -> bool:

@@ -52,11 +52,12 @@ class Layout:
     def __init__(self, config: HubConfig, source: str) -> None:
         self.config, self.source, self.wildcards = config, source, _wildcards(config)
         self.group = config.followed.get(source, Group())
-        placed = {name for section in config.spelled_out.values() for name in section["entities"]}
-        flows = [flow for flow in config.flows_of(source) if flow.inbound and holds_rows(config, flow)]
-        # The source's flows, by entity.  A section such as [shop] keeps its tables in one database.
-        self.readers = {flow.entity: flow for flow in reversed(flows) if flow.entity not in placed}
-        self.readers = dict(reversed(self.readers.items()))
+        # A section such as [shop] keeps the tables of its entities in one database.
+        self.section_entities = {name for section in config.spelled_out.values() for name in section["entities"]}
+        self.readers: dict[str, Flow] = {}  # the source's first flow that reads each other entity
+        for flow in config.flows_of(source):
+            if flow.inbound and holds_rows(config, flow) and flow.entity not in self.section_entities:
+                self.readers.setdefault(flow.entity, flow)
 
     def flows_in(self, target: str) -> list[Flow]:
         """Return its flows that copy a table of the source."""

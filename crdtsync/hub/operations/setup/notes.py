@@ -4,16 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from crdtsync.hub.config.ids import is_local
 from crdtsync.hub.connectors.numbering import Numbering
 from crdtsync.hub.operations.setup.addresses import Address
 from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.names import listed
 from crdtsync.hub.operations.setup.targets import Target
+from crdtsync.hub.spec import HubConfig
 
 KEPT_UNTIL_DECIDED = "Rows that differ from the source's under the same key wait for your decision. Other rows stay."
 GUARDS = (
     "If you have triggers in {}, the hub alters them so that its own writes do not repeat their effects "
     "(guard_triggers = true). `crdtsync hub plan` lists each change."
+)
+UNUSED = (
+    "Once the hub runs with this file, remove the slots and triggers that it no longer needs: "
+    "crdtsync hub remove {} --unused"
+)
+COPY_TURNS = (
+    "{0} has been a copy. Rows that only {0} has are added to the others, but its edits and deletions of copied rows "
+    "are undone. So begin to write there once the hub runs with this file."
 )
 
 
@@ -44,6 +54,18 @@ def about_target(target: Target, *, two_way: bool) -> Iterator[str]:
             yield f"{each.resource} in {name} lacks these columns, which are not copied there: {lacking}."
         if each.resource != table.name and not each.exists:
             yield f"{table.name} is named {each.resource} in {name}."
+
+
+def about_lakes(before: HubConfig, after: HubConfig) -> Iterator[str]:
+    """A table of Delta Lake keeps its integer columns when an entity gets local ids."""
+    changed = {name for name in before.entities if is_local(after, name) and not is_local(before, name)}
+    holding = {name for name, each in after.entities.items() if changed & {name, *each.foreign_keys.values()}}
+    for lake in (name for name, system in before.systems.items() if system.type == "delta"):
+        if tables := [flow.resource for flow in before.flows_of(lake) if flow.entity in holding]:
+            yield (
+                f"Ids can now be texts such as till-7, which these tables of {lake} cannot hold: {listed(tables)}. "
+                "If they exist, move their folders away. The hub then creates and fills them again."
+            )
 
 
 def about_copied_triggers(source: Address, target: Address, db: Numbering) -> Iterator[str]:

@@ -35,13 +35,14 @@ class Revision:
     insecure: bool
 
     @property
-    def is_gaining(self) -> bool:
-        return self.two_way != self.layout.two_way_targets
+    def gaining(self) -> list[str]:
+        """The targets that become two-way, added or turned."""
+        return [name for name in self.two_way if name not in self.layout.two_way_targets]
 
     def apply(self, toml: TomlText) -> None:
         """`toml` is the text of the layout's file."""
         self._write_systems(toml)
-        if self.is_gaining:
+        if self.gaining:
             two_way = {subject.name for subject in self.subjects.old if not subject.is_one_way}
             directions.make_two_way(toml, self.layout, self.turned, two_way)
         self._write_source_flows(FlowTables(toml, self.layout.source))
@@ -63,12 +64,11 @@ class Revision:
                 replica_identity=address.name in self.two_way,
             )
             toml.add_tables(tables, after=("systems",))
-        gaining = [name for name in self.two_way if name not in self.layout.two_way_targets]
         keys: list[tuple[str, str, str | bool]] = [(name, "ids", "ranges") for name in ranged]
-        if gaining and not self.layout.two_way_targets:
+        if self.gaining and not self.layout.two_way_targets:
             keys.append((source, "guard_triggers", True))
         postgres = [name for name, system in config.systems.items() if system.type == "postgres"]
-        keys += [(name, "set_replica_identity", True) for name in gaining if name in postgres]
+        keys += [(name, "set_replica_identity", True) for name in self.gaining if name in postgres]
         for name, key, value in keys:
             if name in written and key not in written[name]:
                 toml.set(("systems", name, key), value)
@@ -84,6 +84,9 @@ class Revision:
         changes = {(subjects.ids_before[each.name], each.ids) for each in (*subjects.old, *subjects.followed)}
         if ("ranges", "local") in changes and self.layout.two_way_targets:
             return [each.name for each in databases if each.type == "postgres"]
+        if ("shared", "local") in changes and self.turned and all(each.type == "postgres" for each in databases):
+            has_one_node = len({frozenset(config.systems[each.name].nodes) for each in present}) == 1
+            return [each.name for each in databases] if has_one_node else []
         were_equal = any(before == "ranges" or before != after for before, after in changes)
         return names if were_equal and (self.added or self.turned) else []
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
@@ -55,6 +56,7 @@ class _Steps:
 
     def __init__(self, editor: FileEditor, request: Request) -> None:
         self._editor, self._request, self._notes = editor, request, list[str]()
+        self._filled: set[str] = set()  # the targets that a hub has run with
         self._layout = layout = Layout(editor.config, source_of(editor.config, request.source))
         self._source = lookup.address_of(layout.config, layout.source)
         self._named = lookup.target_addresses(layout.config, request.targets)
@@ -71,6 +73,8 @@ class _Steps:
         request, names = self._request, [each.name for each in self._named]
         if request.one_way:
             directions.make_one_way(self._editor.toml, self._layout, names)
+            if self._editor.has_changed:
+                self._notes.append(notes.UNUSED.format(shlex.quote(str(self._editor.path))))
             self._read_again()
         before = self._layout.two_way_targets
         gaining = [each.name for each in self._named if request.two_way and not (each.is_lake or each.name in before)]
@@ -145,7 +149,7 @@ class _Steps:
         types = {each.name: each.type for each in (*addresses, *self._added)}
         types |= {name: system.type for name, system in layout.config.systems.items()}
         has_ranges = all(types[name] == "postgres" for name in (layout.source, *revision.two_way))
-        subjects.choose_ids(is_gaining=revision.is_gaining, is_two_way=bool(revision.two_way), has_ranges=has_ranges)
+        subjects.choose_ids(is_gaining=bool(revision.gaining), is_two_way=bool(revision.two_way), has_ranges=has_ranges)
         whole = [target_of(each, tables[each.name], self._source, subjects.all) for each in (*addresses, *self._added)]
         if not self._needs_followed(subjects, whole):
             subjects.drop(subjects.followed)
@@ -159,6 +163,8 @@ class _Steps:
             if address.name not in self._layout.config.systems and isinstance(connector, NumbersRows):
                 self._refuse_second_name(connector)
                 self._notes += notes.about_copied_triggers(self._source, address, connector.numbering())
+            elif (found := identify(connector)) and any(mark.system == address.name for mark in found.marks):
+                self._filled.add(address.name)
             return connector.catalogue().tables()
 
     def _connect(self, address: Address) -> AbstractContextManager[Connector]:
@@ -221,13 +227,18 @@ class _Steps:
         return gained
 
     def _merged(self, revision: Revision, whole: Target, gained: Target) -> Target:
-        name = whole.address.name
-        placements = gained.placements
-        if name not in (*revision.turned, *(each.name for each in self._added)):
-            placements = [each for each in placements if each.subject not in revision.subjects.followed]
+        """Return a two-way target with only the tables whose rows have to be compared with the source's."""
+        name, followed = whole.address.name, revision.subjects.followed
+        is_added = whole.address in self._added
+        placements = [each for each in gained.placements if is_added or each.subject not in followed]
         if name in revision.turned:
-            turning = directions.turning_entities(self._layout, name, self._layout.readers)
-            placements = [*placements, *(each for each in whole.placements if each.subject.name in turning)]
+            entities = directions.turning_entities(self._layout, name, self._layout.readers)
+            turning = [each for each in gained.placements if each.subject in followed]
+            turning += [each for each in whole.placements if each.subject.name in entities]
+            if name in self._filled:  # the comparison can only change ranges into local ids
+                turning = [each for each in turning if each.subject.ids == "ranges" and each.subject.is_numbered]
+                turning = [dataclasses.replace(each, is_copy=True) for each in turning]
+            placements += turning
         return dataclasses.replace(whole, placements=[each for each in placements if not each.subject.is_one_way])
 
     # -- notes
@@ -246,7 +257,10 @@ class _Steps:
         layout, subjects = self._layout, revision.subjects
         if subjects.followed:
             names = listed([subject.table.name for subject in subjects.followed])
-            yield f"These tables have followed through `new_tables`, and now need an entity in the file: {names}."
+            yield (
+                f"These tables have followed through `new_tables`, and now need an entity in the file: {names}. "
+                "If you had taken one of them out by hand, remove its entity again."
+            )
         yield from notes.loose_ends(subjects.all, among=subjects.new)
         for target in revision.targets:
             if target.address not in self._added:
@@ -254,7 +268,9 @@ class _Steps:
                 target = dataclasses.replace(target, placements=placements)
             yield from notes.about_target(target, two_way=target.address.name in revision.two_way)
         yield from notes.about_schemas(self._source, [each for each in revision.targets if each.address in self._added])
-        gaining = [name for name in revision.two_way if name not in layout.two_way_targets]
+        yield from (notes.COPY_TURNS.format(name) for name in revision.turned if name in self._filled)
+        yield from notes.about_lakes(layout.config, config)
+        gaining = revision.gaining
         for name in gaining:
             if copied := [flow.resource for flow in config.flows_of(name) if not config.two_way(flow)]:
                 yield f"Changes of these tables in {name} do not reach {layout.source}: {listed(copied)}."

@@ -23,6 +23,7 @@ class Placement:
     columns: dict[str, str]  # by their names in the source; without those that an existing table lacks
     exists: bool
     has_own_columns: bool = False  # that the source's table lacks
+    is_copy: bool = False  # a hub has kept it as a one-way copy, and so knows which of its rows are the source's
 
 
 @dataclass
