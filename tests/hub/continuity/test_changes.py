@@ -51,6 +51,31 @@ def test_a_copy_becomes_two_way_while_changes_are_due_and_both_sides_insert(site
     both.have(both.all, invoice=[("third", 0, "Di")], visit=[])
 
 
+def test_a_due_change_reaches_a_former_copy_whose_value_looks_like_a_form_of_the_new_one(sites):
+    both, office, branch = copied(sites, tables=ONLY_CUSTOMERS)
+    with both.undelivered():
+        office.run(update("customer", "Ada", city="Oslo "))
+    both.start(branch, tables=ONLY_CUSTOMERS)
+    both.have(both.all, customer=[("Ada", "Oslo "), BO, CY])
+
+
+def test_edits_count_while_a_map_comes_or_goes_that_only_quotes_their_column(sites):
+    both = sites("sqlite", "sqlite")
+    office, branch = both
+    office.run('ALTER TABLE customer ADD "credit limit" DECIMAL(6, 2)')
+    both.start(branch, tables=ONLY_CUSTOMERS)
+    both.settle(branch, tables=ONLY_CUSTOMERS)
+    plain = (both.folder / "hub.toml").read_text()
+    columns = """map = { name = "name", city = '"city"', "credit limit" = '"credit limit"' }"""
+    quoted = plain.replace("all_columns = true", columns)
+    for text, first, second in ((quoted, "Rome", "Bern"), (plain, "Riga", "Graz")):
+        both.stop()
+        office.run(update("customer", "Ada", city=first))
+        branch.run(update("customer", "Bo", city=second))
+        both.run(text)
+        both.have(both.all, customer=[("Ada", first), ("Bo", second), CY])
+
+
 def test_the_state_of_a_release_without_decisions_is_enough(sites):
     both, office, branch = copied(sites, tables=ONLY_CUSTOMERS)
     both.stop()

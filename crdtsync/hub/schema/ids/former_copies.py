@@ -52,6 +52,10 @@ class History:
         """Whether the copy may never have got the record."""
         return bool(self._undelivered) and self._undelivered[0].kind == "create"
 
+    def may_be_behind_in(self, field: str) -> bool:
+        """Whether the copy may still have an earlier value of the field."""
+        return any(field in (change.old or ()) for change in self._undelivered)
+
     @property
     def possible_values(self) -> list[Snapshot]:
         """What the copy can have from the hub, beside the present values.  Each has only some fields."""

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.schema.ids import new_references
@@ -37,6 +38,14 @@ class FieldReading(Struct, array_like=True):
     type: str = ""
     pii: bool = False
 
+    @property
+    def source(self) -> str:
+        """The expression, or the column that it names: `map` may quote a name that `all_columns` reads as it is."""
+        try:
+            return column_of(self.expression) or self.expression
+        except ValueError:  # the bare name of a column, such as one with a space
+            return self.expression
+
 
 def remap_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
     """Yields between slices.  It can be repeated."""
@@ -50,7 +59,7 @@ def remap_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
     moved, retyped = set(), set()
     for name in {*before, *now}:
         old, new = before.get(name) or FieldReading(name), now.get(name) or FieldReading(name)
-        if old.expression != new.expression and name in now:
+        if old.source != new.source and name in now:
             moved.add(name)
         elif (old.type, old.pii) != (new.type, new.pii):
             retyped.add(name)

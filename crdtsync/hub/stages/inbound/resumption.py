@@ -159,7 +159,7 @@ class _CopiedRows:
         """Whether the row may differ only because a change has not been delivered."""
         ours = record.merged.values
         is_recent = record.merged.version >= self._copy.delivered_until
-        return is_recent and not all(_is_form(values[name], ours[name]) for name in values.keys() & ours.keys())
+        return is_recent and any(values[name] != ours[name] for name in values.keys() & ours.keys())
 
     def _link(self, record: Record, reading: Reading, values: Snapshot, history: History) -> None:
         merged, link, states = record.merged, record.links[self._route.link_prefix], history.possible_values
@@ -172,7 +172,8 @@ class _CopiedRows:
         self._assume_written(record, link, EXISTS, True, True)
         for name in values.keys() & merged.values.keys() - self._fields.ledgers:
             found, ours = values[name], merged.values[name]
-            if _is_form(found, ours):
+            # An earlier value can look like a form of the present one, as 2 does of 2.4.
+            if found == ours or (_is_form(found, ours) and not history.may_be_behind_in(name)):
                 self._assume_written(record, link, name, ours, found)
             elif has_edits and not any(name in each and _is_form(found, each[name]) for each in states):
                 self._assume_written(record, link, name, ours, ours)
