@@ -40,7 +40,7 @@ def _settings(values):
 
 class Hub:
     def __init__(self, folder, text):
-        self._folder, self._address, self._process = folder, f"127.0.0.1:{free_port()}", None
+        self._folder, self.address, self._process = folder, f"127.0.0.1:{free_port()}", None
         self.file, self.log = folder / "hub.toml", folder / "hub.log"
         self.log.touch()
         self.file.write_text(text)
@@ -53,7 +53,7 @@ class Hub:
         """It leaves a running hub alone."""
         if self._process is not None:
             return
-        command = [sys.executable, "-m", "crdtsync", "start", "node", "--hub", "hub.toml", "--serve", self._address]
+        command = [sys.executable, "-m", "crdtsync", "start", "node", "--hub", "hub.toml", "--serve", self.address]
         command += ["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--metrics", ""]
         starts = self._starts()
         with self.log.open("ab") as log:
@@ -110,7 +110,7 @@ class Hub:
 
     def command(self, *arguments):
         assert self.is_running, "The hub has ended by itself."
-        return call("hub", *map(str, arguments), "--node", self._address, "-o", "json")
+        return call("hub", *map(str, arguments), "--node", self.address, "-o", "json")
 
     def strict_status(self):
         """(whether `status --strict` passes, its output).  A hub that does not answer yet has no flows."""

@@ -1,10 +1,13 @@
 """A seed invents databases, writes, failures and migrations.  A real hub has to keep all databases like an oracle.
 
 The oracle is a further database of the source's kind, which has no hub and runs every statement.  The hub is a process
-of its own, with the unedited file of `hub init`.  At each *agreement*, and at the end, all of this has to come true:
+of its own, with the file of `hub init`.  Seeds from 100 on change that file as an operator would, and some end with
+`hub remove`.  At each *agreement*, and at the end, all of this has to come true:
 
 - Every database has the oracle's rows.  Rows are paired by their column `tag`, and a generated id stands for the tag
   of its row.  What the oracle cannot know, such as the present time, equals the source's value.
+- No row's id has changed, and databases whose ids were equal have equal ids.
+- A database that has left the file has the rows that it had then.
 - Every database of the oracle's kind has its schema.  The others have its tables, columns and foreign keys.
 - The status has no problem, warning, conflict, dead letter or backlog.  It may only report past latency.
 - At the end, `hub verify` finds nothing, and the hub's log shows no bug, such as a traceback.
@@ -14,9 +17,10 @@ depends on timing, and the comparison exempts no row.
 
 | module         | job                                                                     |
 |----------------|-------------------------------------------------------------------------|
-| `setups`       | the kinds of database, and the direction                                |
+| `setups`       | the kinds of database, the direction, and whether the file changes      |
 | `plan`         | the steps of a seed, each of which names an event                       |
-| `events/`      | what a step does: traffic, failures and migrations                      |
+| `events/`      | what a step does: traffic, failures, migrations and changes of the file |
+| `commands`     | edits the file, applies it, and runs `hub remove`, also with kills      |
 | `dice`         | the random choices of a step                                            |
 | `column_types` | the types, with their values                                            |
 | `shapes`       | invents tables, to which `triggers` adds                                |
@@ -25,7 +29,7 @@ depends on timing, and the comparison exempts no row.
 | `dialects`     | spells values and definitions for each kind of database                 |
 | `application`  | runs each statement in the oracle, and then in one of the `sites`       |
 | `claims`       | keeps the writers apart                                                 |
-| `trial`        | runs a plan, and checks `rows`, `catalogues` and the status             |
+| `trial`        | runs a plan, and checks `rows`, `ids`, `catalogues` and the status      |
 | `journal`      | the statements, for the report of a failure                             |
 | `shrinking`    | leaves steps out of a failing plan                                      |
 
@@ -33,7 +37,7 @@ Running it
 ----------
 
     pytest tests/hub/randomised                             # the quick seeds
-    pytest tests/hub/randomised -m "long or not long" -n 3  # all sixty
+    pytest tests/hub/randomised -m "long or not long" -n 3  # all ninety
     RANDOMISED_SEEDS=7,100-159 pytest tests/hub/randomised/test_randomised.py
 
 A failure prints what is wrong, the statements, the end of the hub's log, and the command that replays it.  A seed fixes
@@ -62,6 +66,9 @@ Write one function in a module of `events/`, and register it with the decorator,
 - Choose only with `dice`, from `trial.schema` and the oracle, and never from what the hub has done so far.
 - Do nothing if there is nothing to choose, since shrinking may have left any earlier step out.
 - Before a migration, claim what the other sites must not use until they have got it.  Then update `trial.schema`.
+
+A change of the file has no weight: `plan.py` places it, so that it finds something to change.  It keeps `trial.sites`
+and `trial.writers` in step with the file.
 
 A kind of write is a function and a weight in `writes.py`, and a type is a line in `column_types.py`.  An addition gives
 the seeds other plans, so keep a fault that a seed has found as a test of its own.

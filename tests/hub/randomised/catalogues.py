@@ -11,6 +11,27 @@ MARIADB_TRIGGERS = """
     FROM information_schema.triggers WHERE trigger_schema = database()"""
 MARIADB_GUARD = re.compile(r"BEGIN\s+IF @crdtsync_writing IS NULL THEN\s+(.*?);?\s+END IF;\s+END", re.S)
 SQLITE_GUARD = re.compile(r"WHEN NOT EXISTS \(SELECT 1 FROM crdtsync_writing\)")
+TRACES = {
+    POSTGRES: """
+        SELECT name FROM (
+            SELECT relname::text FROM pg_class UNION SELECT proname FROM pg_proc UNION SELECT nspname FROM pg_namespace
+            UNION SELECT pg_get_triggerdef(oid) FROM pg_trigger
+        ) AS objects (name) WHERE name LIKE '%crdtsync%'
+        UNION SELECT 'the publication ' || pubname FROM pg_publication
+        UNION SELECT 'the slot ' || slot_name FROM pg_replication_slots WHERE database = current_database()
+        UNION SELECT 'the replica identity of ' || relname FROM pg_class
+        WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace AND relreplident <> 'd'""",
+    MARIADB: """
+        SELECT table_name FROM information_schema.tables WHERE table_schema = database() AND table_name LIKE 'crdtsync%'
+        UNION SELECT trigger_name FROM information_schema.triggers
+        WHERE trigger_schema = database() AND concat(trigger_name, action_statement) LIKE '%crdtsync%'""",
+    SQLITE: "SELECT name FROM sqlite_schema WHERE sql LIKE '%crdtsync%'",
+}
+
+
+def traces(site):
+    """Return the names of what a hub has created or altered, which is all that `definitions` passes over."""
+    return sorted(name for (name,) in site.run(TRACES[site.kind]))
 
 
 def definitions(site):

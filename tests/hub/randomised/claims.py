@@ -19,6 +19,7 @@ class Claim:
 class Claims:
     def __init__(self):
         self._by_site = defaultdict(Claim)
+        self.unsynced = set()  # the names of the tables that are out of the hub's file
 
     def allow(self, site, claim):
         return all(
@@ -35,6 +36,9 @@ class Claims:
     def take(self, site, claim):
         self._by_site[site].changes |= claim.changes
         self._by_site[site].needs |= claim.needs
+        if any(("table", name) in claim.needs for name in self.unsynced):
+            # The other sites do not get this change, so the deletion of a parent would have another effect there.
+            self._by_site[None].needs |= {thing for thing in claim.needs if thing[0] == "value"}
 
     def release(self):
         self._by_site.clear()

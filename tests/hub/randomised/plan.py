@@ -32,7 +32,8 @@ class Plan(NamedTuple):
 
 
 def _events(setup, dice, floods):
-    weights = {name: event.weight for name, event in EVENTS.items() if event.weight and event.when(setup)}
+    events = sorted(EVENTS.items(), key=lambda item: item[1].run.__module__)  # whichever module was imported first
+    weights = {name: event.weight for name, event in events if event.weight and event.when(setup)}
     flood_chance = 0.85 if POSTGRES in setup.writers else 0.3  # see `flood`
 
     def disturbance(*, may_flood):
@@ -47,10 +48,29 @@ def _events(setup, dice, floods):
     yield from disturbance(may_flood=False) if dice.chance(0.3) else ["write"] * 3  # during the first copy
     yield "agree"
     # Restarts and migrations make the hub verify, which would repair what a faulty stream or writer has got wrong.
-    for _ in range(2):
+    for _ in range(1 if setup.changes_file else 2):
         yield from [*["write"] * 5, "agree"]
-    for _ in range(DISTURBED_ROUNDS):
+    for change in _file_changes(setup, dice) if setup.changes_file else ():
+        yield from disturbance(may_flood=False) if dice.chance(0.3) else ["write"]
+        yield from [change, "write", "write", "agree"]
+    for _ in range(0 if setup.changes_file else DISTURBED_ROUNDS):
         for place in range(dice.choice((1, 1, 2))):
             yield from disturbance(may_flood=place == 0)
         yield from ["write", "agree"]
     yield from ["write"] * 3
+    if setup.changes_file and dice.chance(0.5):
+        yield "remove_hub"
+
+
+def _file_changes(setup, dice):
+    """Return the changes in a random order, in which each still finds something to change."""
+    turns = ["make_one_way", "make_two_way"] if setup.starts_two_way else ["make_two_way", "make_one_way"]
+    turns = [*turns, turns[0]][: dice.weighted({0: 2, 2: 3} if setup.starts_two_way else {1: 3, 2: 2, 3: 1})]
+    databases = ["add_database"] * setup.adds_database
+    if len(setup.kinds) > 2 and (not setup.adds_database or dice.chance(0.5)):
+        databases.append(dice.choice(("remove_database", "edit_database_out")))
+    others = {"remove_table_and_add_it_again": 3, "leave_column_out_and_take_it_in": 2, "try_faulty_file": 1}
+    series = [turns, databases, [dice.weighted(others)]]
+    order = [each for each in series for _ in each]
+    dice.shuffle(order)
+    return [each.pop(0) for each in order]

@@ -8,21 +8,30 @@ from tests.hub.randomised.dice import Dice
 KINDS = POSTGRES, MARIADB, SQLITE = "postgres", "mariadb", "sqlite"
 # Two databases of one kind come twice, since they alone can have some types, triggers and migrations.
 PAIRS = [*itertools.product(KINDS, KINDS), *zip(KINDS, KINDS, strict=True)]
+FIRST_CHANGING_SEED = 100  # from here on, a seed changes its hub file
 
 
 class Setup(NamedTuple):
+    """It covers the whole trial, so that a seed's tables suit every database and direction that its file will have."""
+
     kinds: tuple[str, ...]  # the source's first
-    is_two_way: bool
+    is_two_way: bool  # at any time
+    starts_two_way: bool
+    changes_file: bool = False
+    adds_database: bool = False  # the last one is not in the first file
 
     @classmethod
     def of(cls, seed):
         """Any 36 seeds in a row have each pair of kinds, one-way and two-way."""
         dice, (lap, pair) = Dice(seed, "setup"), divmod(seed, len(PAIRS))
-        third = [dice.choice(KINDS)] if dice.chance(0.2) else []
-        return cls((*PAIRS[pair], *third), is_two_way=(lap + pair) % 3 != 0)
+        changes_file, is_two_way = seed >= FIRST_CHANGING_SEED, (lap + pair) % 3 != 0
+        third = [dice.choice(KINDS)] if dice.chance(0.6 if changes_file else 0.2) else []
+        adds_database = changes_file and bool(third) and dice.chance(0.7)
+        return cls((*PAIRS[pair], *third), is_two_way or changes_file, is_two_way, changes_file, adds_database)
 
     def __str__(self):
-        return f"{self.source} {'<->' if self.is_two_way else '->'} {', '.join(self.kinds[1:])}"
+        targets = (" and later " if self.adds_database else ", ").join(self.kinds[1:])
+        return f"{self.source} {'<->' if self.starts_two_way else '->'} {targets}"
 
     @property
     def source(self):
@@ -30,7 +39,7 @@ class Setup(NamedTuple):
 
     @property
     def writers(self):
-        """The kinds of the databases to which the application writes."""
+        """The kinds of the databases to which the application may write."""
         return self.kinds if self.is_two_way else self.kinds[:1]
 
     @property
@@ -41,7 +50,3 @@ class Setup(NamedTuple):
     def has_one_kind_of_writer(self):
         """Whether every write meets the source's exact schema, with its triggers and its later rules."""
         return len(set(self.writers)) == 1
-
-    @property
-    def has_local_ids(self):
-        return self.is_two_way and set(self.kinds) != {POSTGRES}

@@ -31,7 +31,7 @@ def test_the_quick_seeds_have_each_kind_of_database_as_a_writer():
 def test_the_seeds_have_every_event_and_every_pair_of_kinds_in_both_ways():
     plans = [Plan.of(seed) for seed in SEEDS]
     assert {step.event for plan in plans for step in plan.steps} == set(EVENTS)
-    assert len({(plan.setup.kinds[:2], plan.setup.is_two_way) for plan in plans}) == 2 * len(KINDS) ** 2
+    assert len({(plan.setup.kinds[:2], plan.setup.starts_two_way) for plan in plans}) == 2 * len(KINDS) ** 2
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,10 @@ import pytest
 from tests.hub.randomised.plan import Plan
 from tests.hub.randomised.shrinking import shrunk
 from tests.hub.randomised.trial import trial_of
+from tests.lengths import long_share
 
-SEEDS = range(60)
+STEADY_FILE, CHANGING_FILE = range(60), range(100, 130)
+SEEDS = [*STEADY_FILE, *CHANGING_FILE]
 QUICK = (7, 33)
 PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))
 SHRINK_SECONDS = float(os.environ.get("RANDOMISED_SHRINK", "0"))
@@ -24,7 +26,8 @@ def numbers(text):
 
 def seeds():
     chosen = numbers(os.environ.get("RANDOMISED_SEEDS", ""))
-    return chosen or [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in SEEDS]
+    share = sorted({*QUICK, *STEADY_FILE, *long_share(CHANGING_FILE, at_least=6)})
+    return chosen or [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
 
 
 def replay_command(plan):

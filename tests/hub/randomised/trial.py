@@ -12,6 +12,7 @@ from tests.hub.randomised.claims import Claim
 from tests.hub.randomised.column_types import AMOUNT, PRELUDES, TAG
 from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.events.registry import EVENTS
+from tests.hub.randomised.ids import Ids
 from tests.hub.randomised.journal import Journal, shortened
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE
@@ -40,35 +41,52 @@ def trial_of(plan, folder, server_of, patience):
 
 
 class Trial:
-    """What an event works with.  `patience` is for how many seconds a wrong state may last without any change."""
+    """What an event works with.  `patience` is for how many seconds a wrong state may last without any change.
+
+    `sites` are those of `all_sites` that the hub's file has now, in its order, and `writers` those that the hub reads.
+    """
 
     def __init__(self, plan, folder, oracle, sites, patience):
-        self.setup, self.oracle, self.sites, self.source = plan.setup, oracle, sites, sites[0]
-        self.writers = sites if plan.setup.is_two_way else sites[:1]
+        self.setup, self.oracle, self.all_sites, self.source = plan.setup, oracle, sites, sites[0]
+        self.sites = sites[: -1 if plan.setup.adds_database else None]
+        self.writers = self.sites[: None if plan.setup.starts_two_way else 1]
+        self.ids = Ids(self.sites, self.writers)
+        self.departed = {}  # by site that has left the file, the schema and the rows that it had then
         self.journal, self.hub = Journal(), Hub(folder, "")
         self.hub.file.unlink()  # `hub init` writes it
         self.application = Application(oracle, self.journal)
         self.schema = self.application.schema
         self._plan, self._folder, self._patience = plan, folder, patience
-        self._agreements, self.migrated_at = 0, 0.0
+        self._markers, self._agreed_at, self.migrated_at = 0, 0.0, 0.0
+        self._is_finished = False
         self._definitions = None  # the oracle's, until the next migration
         self._has_right_schema = set()  # the sites, until the next migration
 
     @property
     def has_agreed(self):
-        return self._agreements > 0
+        return self._agreed_at > 0
+
+    @property
+    def has_followed_migrations(self):
+        return self._agreed_at > self.migrated_at
 
     def run(self):
         self._prepare(Dice(self._plan.seed))
         for step in self._plan.steps:
             self.journal.note("", f"-- step {step.number}: {step.event}")
             EVENTS[step.event].run(self, Dice(self._plan.seed, step.number))
+        if not self._is_finished:
+            self.finish()
+        assert not (bug := BUG.search(self.hub.log.read_text())), f"The hub has logged a bug of its own: {bug[0]}"
+
+    def finish(self):
+        """Make the last checks that need a hub."""
         self.journal.note("", "-- the end")
         self.agree()
         self._verify()
         self._has_right_schema.clear()
         self._await_nothing_wrong()
-        assert not (bug := BUG.search(self.hub.log.read_text())), f"The hub has logged a bug of its own: {bug[0]}"
+        self._is_finished = True
 
     def claim(self, *things):
         """Keep the other sites from using these until the next agreement.  If one has used any, agree first."""
@@ -87,26 +105,37 @@ class Trial:
         """Start the hub unless it runs.  Before its first start, `hub init` writes its file."""
         if not self.hub.file.exists():
             databases = (site.database for site in self.sites)
-            done = init(self._folder, *databases, options=["--two-way"] if self.setup.is_two_way else [])
+            done = init(self._folder, *databases, options=["--two-way"] if self.setup.starts_two_way else [])
             assert done.code == 0, f"`hub init` has failed:\n{done.out}{done.err}"
         self.hub.start()
 
     def agree(self):
-        """Wait until all databases equal the oracle and the status is healthy.  Then any site may write anything.
-
-        Equal rows alone would not show that the hub has read a change that was taken back.  So each writer ends with
-        a change of its row in the table `marker`.
-        """
+        """Wait until all databases equal the oracle and the status is healthy.  Then any site may write anything."""
         self.start_hub()
-        if not self._agreements:
+        if not self.has_agreed:
             self._await_nothing_wrong()
             self.application.claims.release()
-        self._agreements += 1
-        for site in self.writers:
-            with self.application.transaction(site) as transaction:
-                assert transaction.run(Update(self.schema["marker"], [site.name], {"count": self._agreements}))
+        self._write_markers()
         self._await_nothing_wrong()
         self.application.claims.release()
+        self._agreed_at = time.monotonic()
+
+    def await_markers(self):
+        """Wait until a further change of each writer has reached all databases, which need not agree otherwise."""
+        self._write_markers()
+        self.await_none(lambda: list(self._wrong_markers()))
+
+    def _write_markers(self):
+        """Equal rows alone would not show that the hub has read a change that was taken back."""
+        self._markers += 1
+        for site in self.writers:
+            with self.application.transaction(site) as transaction:
+                assert transaction.run(Update(self.schema["marker"], [site.name], {"count": self._markers}))
+
+    def wrong_databases(self):
+        """Return how the rows and the schemas differ from the oracle's at this moment."""
+        self._has_right_schema.clear()
+        return [*self._wrong_rows(rows.read(self.oracle, self.schema)), *self._wrong_schemas()]
 
     def await_repair(self):
         """Have the hub verify until all is right again.  It passes over rows whose delivery may be under way."""
@@ -129,22 +158,27 @@ class Trial:
         statements = ["PRAGMA journal_mode = WAL"] if kind == SQLITE and dice.chance(0.7) else PRELUDES.get(kind, [])
         self.migrate([*statements, dialects.create_table(marker, self.schema, kind, dice)])
         with self.application.transaction(self.source) as transaction:
-            transaction.run(Insert(marker, [{"tag": site.name, "count": 0} for site in self.writers]))
+            writers = self.all_sites[: len(self.setup.writers)]
+            transaction.run(Insert(marker, [{"tag": site.name, "count": 0} for site in writers]))
 
     def _await_nothing_wrong(self, remedy=lambda: None):
         expected = rows.read(self.oracle, self.schema)
+        self.await_none(lambda: self._wrong(expected), remedy, details=lambda: self._wrong_rows(expected))
+
+    def await_none(self, find_wrong, remedy=lambda: None, details=list):
+        """Wait until `find_wrong()` returns no sentences.  A failure also shows `details()` and the status."""
         began = changed = time.monotonic()
         last = None
         while True:
             looked = time.monotonic()
             assert self.hub.is_running, "The hub has ended by itself."
-            if not (wrong := self._wrong(expected)):
+            if not (wrong := find_wrong()):
                 return
             if wrong != last:
                 last, changed = wrong, looked
             if looked > min(changed + self._patience, began + 4 * self._patience):
-                wrong = dict.fromkeys([*wrong, *self._wrong_rows(expected), *self._wrong_status()])
-                verdict = "" if any(self._wrong_status()) else " The status says that all is well."
+                wrong = dict.fromkeys([*wrong, *details(), *self.wrong_status()])
+                verdict = "" if any(self.wrong_status()) else " The status says that all is well."
                 raise AssertionError("\n".join([f"The databases do not come to agree.{verdict}", *wrong]))
             remedy()
             # The looks get rarer, and leave the hub most of a busy machine.
@@ -156,13 +190,18 @@ class Trial:
             list(self._wrong_markers())
             or list(self._wrong_rows(expected))
             or list(self._wrong_schemas())
-            or list(self._wrong_status())
+            or list(self.wrong_status())
         )
 
     def _wrong_markers(self):
-        for site in self.sites if self._agreements else ():
-            for row in site.read(self.schema["marker"], ["tag", "count"], [each.name for each in self.writers]):
-                if str(row["count"]) != str(self._agreements):
+        for site in self.sites if self._markers else ():
+            try:
+                found = site.read(self.schema["marker"], ["tag", "count"], [each.name for each in self.writers])
+            except ERRORS as error:  # it has just been added
+                yield f"{site.name}: {str(error).splitlines()[0]}"
+                continue
+            for row in found:
+                if str(row["count"]) != str(self._markers):
                     yield f"{site.name}: the last change of {row['tag']} has not arrived"
 
     def _wrong_rows(self, expected):
@@ -176,8 +215,11 @@ class Trial:
             source = source or found
             is_exact = site.kind == self.oracle.kind and self.setup.has_one_kind_of_writer
             wrong = list(rows.differences(schema, expected, found, is_exact=is_exact))
-            wrong = wrong or rows.copy_differences(schema, source, found, has_same_ids=not self.setup.has_local_ids)
-            yield from (f"{site.name}: {each}" for each in wrong)
+            wrong = wrong or rows.copy_differences(schema, source, found, has_same_ids=site in self.ids.equal)
+            yield from (f"{site.name}: {each}" for each in (*wrong, *self.ids.changes(site, schema, found)))
+        for site, (former_schema, had) in self.departed.items():
+            wrong = rows.differences(former_schema, had, rows.read(site, former_schema), is_exact=True)
+            yield from (f"{site.name}, which has left: {each}" for each in wrong)
 
     def _wrong_schemas(self):
         for site in self.sites:
@@ -192,7 +234,7 @@ class Trial:
             if not wrong:
                 self._has_right_schema.add(site)
 
-    def _wrong_status(self):
+    def wrong_status(self):
         passes, status = self.hub.strict_status()
         complaints = [*status["problems"], *status["warnings"]]
         yield from (f"status: {each}" for each in complaints if not PAST_LATENCY.search(each))

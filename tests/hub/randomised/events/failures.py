@@ -29,9 +29,9 @@ def kill_and_start_hub(trial, dice):
 @event(weight=4, when=lambda setup: set(setup.kinds) != {SQLITE})
 def restart_server(trial, dice):
     """Crash a server or shut it down, and start it again.  That hits all databases of its kind."""
-    site, is_crash = dice.choice([each for each in trial.sites if each.server]), dice.chance(0.6)
+    site, is_crash = dice.choice([each for each in trial.all_sites if each.server]), dice.chance(0.6)
     trial.journal.note(site.name, f"-- the server {'crashes' if is_crash else 'shuts down'}")
-    for each in (trial.oracle, *trial.sites):
+    for each in (trial.oracle, *trial.all_sites):
         each.disconnect()
     if is_crash:
         site.server.kill()

@@ -49,10 +49,14 @@ def write_steadily(trial, dice):
     """Keep the hub busy for a second with small transactions, so that whatever it does meets a change under way."""
     for _ in range(STEADY_RATE):
         due = time.monotonic() + 1 / STEADY_RATE
-        with trial.application.transaction(dice.choice(trial.writers)) as transaction:
-            if table := dice.one(writes.usable_tables(transaction)):
-                dice.choice((writes.insert, writes.update))(transaction, table, dice, 1)
+        write_one_row(trial, dice)
         time.sleep(max(0, due - time.monotonic()))
+
+
+def write_one_row(trial, dice):
+    with trial.application.transaction(dice.choice(trial.writers)) as transaction:
+        if table := dice.one(writes.usable_tables(transaction)):
+            dice.choice((writes.insert, writes.update))(transaction, table, dice, 1)
 
 
 @event()

@@ -1,0 +1,30 @@
+"""Holds generated ids to two rules: a row keeps its id, and databases whose ids were equal keep equal ids."""
+
+from tests.hub.randomised.setups import POSTGRES
+
+
+class Ids:
+    """`equal` has the sites in which every row must have the id that it has in the source."""
+
+    def __init__(self, sites, writers):
+        self._source, self.equal, self._are_local = sites[0], set(sites), False
+        self._first_seen = {}  # by site, table and tag
+        self.note_writers(writers)
+
+    def note_writers(self, writers):
+        """Only PostgreSQL has ranges.  Once another kind is one of several writers, ids are local for good."""
+        if len(writers) > 1 and any(site.kind != POSTGRES for site in writers):
+            self._are_local = True
+            self.equal = {site for site in self.equal if site.kind == self._source.kind == POSTGRES}
+
+    def note_new_site(self, site):
+        if not self._are_local:
+            self.equal.add(site)
+
+    def changes(self, site, schema, found):
+        """Yield a sentence for each row whose id differs from an earlier call.  `found` is a result of `rows.read`."""
+        for table in schema.values():
+            for row in found[table.name] if table.has_generated_key else ():
+                first = self._first_seen.setdefault((site, table.name, row["tag"]), row["id"])
+                if first != row["id"]:
+                    yield f"in {table.name}, the id of {row['tag']} has changed from {first} to {row['id']}"
