@@ -10,6 +10,7 @@ from crdtsync.hub.store.inventory import decisions
 from tests.hub.clock import clock
 from tests.hub.continuity.sites import TABLES, customer, delete, ids, invoice, update, visit, wait_for
 from tests.hub.helpers import rows
+from tests.hub.whole_databases.databases import status_of
 from tests.lengths import first_few
 
 ADA, BO, CY = ("Ada", "Oslo"), ("Bo", "Oslo"), ("Cy", "Oslo")
@@ -203,6 +204,16 @@ def test_a_column_returns_after_writes_on_both_sides(sites):
     assert wait_for(lambda: len(ids(office)) == len(ids(branch)) == 5)
     both.run(text)
     both.have(both.all, customer=[("Ada", "Rome"), ("Bo", "Bern"), CY, ("Di", "Riga"), ("Ed", "Graz")])
+
+
+@pytest.mark.long
+def test_a_column_that_is_left_out_on_purpose_is_no_warning(sites):
+    both, office, branch = copied(sites, two_way=True, tables=ONLY_CUSTOMERS)
+    both.run((both.folder / "hub.toml").read_text().replace("all_columns = true", 'map = { name = "name" }'))
+    office.run(customer("Di"))
+    assert wait_for(lambda: "Di" in ids(branch))
+    clock.sleep(5)
+    assert not status_of(both.running)["warnings"]
 
 
 @pytest.mark.long

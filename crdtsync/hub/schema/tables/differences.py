@@ -55,6 +55,8 @@ class Differences:
         for name in self.lacking:
             yield f"The table {place} has no column {name!r}, so it is not copied. Add it, or give the flow a `map`."
         for name in self._dropped:
+            if (flow.map or reader.map) and self._likeness.model.column(name):  # the file leaves it out on purpose
+                continue
             yield (
                 f"The column {name!r} of {place} is no longer copied from {reader.system}, where it may have been "
                 "dropped. The hub drops no column. Drop it yourself once nothing needs it."
