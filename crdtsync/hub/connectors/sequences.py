@@ -95,7 +95,9 @@ def lagging_sequences(sequences: Sequences, catalogue: Catalogue, tables: Mappin
             if (reached := sequences.highest_row(sequence, places, last, int(highest * USABLE_SHARE))) > last:
                 advice = f"The hub may not set it. Have its owner move it past {sequence.sign * reached}."
                 stays = "" if sequence.may_set else advice
-                yield HubObject(SEQUENCE, sequence.name, tables[places[0].table], former=reached, stays=stays)
+                # One that several tables share has to keep its range for as long as the hub has any of them.
+                table, *others = {tables[each.table] for each in (*places, *sequence.fills) if each.table in tables}
+                yield HubObject(SEQUENCE, sequence.name, "" if others else table, former=reached, stays=stays)
     except Busy:
         raise Unavailable(BUSY) from None
 

@@ -6,6 +6,7 @@ one of them is deleted or gets another key.  Such a deletion is not passed on, s
 
 A row that the hub has inserted is a copy, even if only its echo says so, as after a restore of the hub or a failover.
 Rows that a backfill has found in both databases are one record, unless they differ and the entity has `ask_above`.
+Ranges imply it: rows that got one id while no hub kept the ranges apart, as after `hub remove`, are two rows.
 Other sources, such as a payment's webhook, use a key to name a record that exists, so their rows only edit it.
 """
 
@@ -65,6 +66,7 @@ class Creations:
         # With local ids, the rows under one of the hub's keys are always one record.
         shared = [route for route in routes if route.mapper.fields.entity.ids != "local"]
         self._ask_above = next((route.mapper.fields.entity.ask_above for route in shared), None)
+        self._has_ranges = any(route.mapper.fields.entity.ids == "ranges" for route in shared)
         self._matter = len(shared) > 1 and any(route.two_way for route in shared)
 
     def review(self, work: Work, record: Record, *, has_remote_edits: bool) -> dict[str, Any] | None:
@@ -119,7 +121,7 @@ class Creations:
         mark = record.merged.conflicts.get(WHOLE_RECORD)
         if mark is not None and mark.since is not None and later.edit.time <= mark.since:
             return False
-        if self._differed_at_start(record, rows):
+        if self._differed_at_start(work, record, rows):
             return True
         if not any(each.route.two_way for each in rows) or not _has_new_row(work, record, rows):
             return False
@@ -135,9 +137,11 @@ class Creations:
         record.merged_changed = True
         return False
 
-    def _differed_at_start(self, record: Record, rows: list[Creator]) -> bool:
+    def _differed_at_start(self, work: Work, record: Record, rows: list[Creator]) -> bool:
         """Whether two-way tables had different rows before the hub, of which nobody has been told."""
         limit, id = self._ask_above, as_id(record.key)
+        if limit is None and self._has_ranges and id is not None:
+            limit = 0 if any(has_generated_key(work.state, each.route.flow) for each in rows) else None
         if limit is None or (limit and id is not None and id <= limit):
             return False
         for one, other in combinations([each for each in rows if each.route.two_way], 2):
