@@ -13,6 +13,7 @@ from crdtsync.hub.operations import Rejected
 from crdtsync.hub.operations.reload import reload
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.logs import reloads
 from crdtsync.hub.store.pii import is_sealed
 from tests.hub.clock import clock
@@ -168,6 +169,10 @@ def test_webhooks_follow_the_file(from_file, systems):
     running.reload(crdtsync.hub.parse(FILE))
     assert running.address == ""
     socket.create_server(("127.0.0.1", int(address.rpartition(":")[2]))).close()
+
+    running.reload(crdtsync.hub.parse(listening("127.0.0.1:0")))
+    retirement.retire(running.pipeline.state)
+    assert post("web", "D") == 503  # nothing would deliver it
 
 
 @pytest.mark.long

@@ -16,6 +16,7 @@ from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.connector_faults import ConnectorBug, check_receipt, describe
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Backpressure
+from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.standbys import await_standby
 from crdtsync.listener import content_coding
@@ -85,8 +86,10 @@ class Inbox:
                 await asyncio.sleep(0)
 
     def _store(self, group: list[tuple[str, list[bytes], bool, asyncio.Future[None]]]) -> None:
-        """Raises Unavailable if a reload has removed a system since its request began.  Nothing would read it."""
+        """Raises Unavailable if nothing would read the events, since the hub or their system has been removed."""
         store, config, events = self._pipeline.state, self._pipeline.config, dict[str, list[bytes]]()
+        if retirement.is_retired(store):
+            raise Unavailable("The hub was removed.")
         for system, packed, _, _ in group:
             if system not in config.systems:
                 raise Unavailable(f"The hub file no longer has the system {system}.")
