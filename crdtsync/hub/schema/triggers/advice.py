@@ -35,19 +35,19 @@ def warnings(system: System, verdicts: Sequence[Verdict], lacking_privilege: str
         if each.needs_guard and not (system.guard_triggers or has_guard):
             yield (
                 f"{subject(system, each)} runs again for the hub's writes: {each.reason}. To let the hub guard it, set "
-                f"guard_triggers = true under {table}, and restart the hub."
+                f"guard_triggers = true under {table}, and run: crdtsync hub reload"
             )
         elif each.reason and has_guard and not each.needs_guard:
             yield (
                 f"{subject(system, each)} has a guard, but should run for the hub's writes: {each.reason}. To let the "
-                f"hub take that out, set guard_triggers = true under {table}, and restart the hub."
+                f"hub take that out, set guard_triggers = true under {table}, and run: crdtsync hub reload"
             )
         elif each.doubt:
             choice, other = ("guard", "run") if each.needs_guard else ("run", "guard")
             yield (
                 f"{subject(system, each)} {'is skipped' if each.needs_guard else 'runs'} for the hub's writes. "
                 f'{each.doubt} If that is right, add triggers.{json.dumps(each.trigger.label)} = "{choice}" under '
-                f'{table}, and otherwise "{other}". Then restart the hub.'
+                f'{table}, and otherwise "{other}". Then run: crdtsync hub reload'
             )
 
 
