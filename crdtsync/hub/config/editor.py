@@ -13,12 +13,14 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.config.additions import merge
 from crdtsync.hub.config.file import load, parse
-from crdtsync.hub.config.toml_text import TomlText
-from crdtsync.hub.spec import HubConfig, Keys
+from crdtsync.hub.config.toml_text import TomlText, table_text
+from crdtsync.hub.spec import Addition, HubConfig, Keys
 from crdtsync.support.portable import sync_directory, sync_file
 
 BYTE_ORDER_MARK = "\ufeff"
+OF_MODEL = ("table_like", "schema", "follow_renames")  # the keys of a flow that need the system in `table_like`
 
 
 class FileEditor:
@@ -104,9 +106,8 @@ class FileEditor:
         self._remove_from_flows("system", name)
         document = self.toml.read()
         for index, flow in enumerate(document.get("flows", ())):
-            if flow.get("table_like") == name:
-                self.toml.delete(("flows", index, "table_like"))
-                self.toml.delete(("flows", index, "schema"))
+            for key in OF_MODEL if flow.get("table_like") == name else ():
+                self.toml.delete(("flows", index, key))
         for place, field in _fields(document):
             if name in field.get("order", ()) and not self._remove_name((*place, "order"), field["order"], name):
                 self.toml.set((*place, "merge"), "lww")
@@ -117,6 +118,26 @@ class FileEditor:
                 self.toml.delete((section,))
                 for entity in spelled_out["entities"]:
                     self._remove_entity(entity)
+
+    def write_additions(self, additions: Sequence[Addition]) -> None:
+        """Spell out what the hub has added to the file, so that it no longer depends on the hub's state."""
+        written, merged = self.toml.read(), self.toml.read()
+        merge(merged, additions)
+        for name in dict.fromkeys(each.entity for each in additions if each.entity in merged["entities"]):
+            self._complete(("entities", name), written.get("entities", {}).get(name, {}), merged["entities"][name])
+        for index, flow in enumerate(merged.get("flows", ())):
+            if index < len(written["flows"]):
+                self._complete(("flows", index), written["flows"][index], flow)
+            else:
+                self.toml.add_tables(table_text("[[flows]]", flow), after=("flows",))
+
+    def _complete(self, place: Keys, written: Mapping[str, Any], wanted: Mapping[str, Any]) -> None:
+        for key, value in wanted.items():
+            before = written.get(key)
+            if isinstance(before, dict) and isinstance(value, dict):
+                self._complete((*place, key), before, value)
+            elif value not in (before, {}, {"merge": before}):  # a field can be written as its policy alone
+                self.toml.set((*place, key), value)
 
     def note_known_tables(self, system: str, tables: Sequence[str]) -> None:
         """List tables in a system's `known_tables`, if it has that key.  They then follow only with an entity."""

@@ -15,6 +15,7 @@ from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.safety.gate.addresses import holds_records
 from crdtsync.hub.safety.gate.claims import Claims
 from crdtsync.hub.safety.identity.restores import OUTDATED
+from crdtsync.hub.store.inventory import draining
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import State
 
@@ -39,7 +40,7 @@ class LifeCycles:
     def __init__(self, store: State, hub: Description, tasks: dict[str, dict[str, Row]], asked: Set[str]) -> None:
         """`tasks` has for each role the tasks of the node that holds it.  `asked` are the flows with a question."""
         self._store, self._hub, self._tasks, self._asked = store, hub, tasks, asked
-        self._now = store.clock.time()
+        self._now, self._draining = store.clock.time(), draining.entities(store)
         self._copied_at = max((task["succeeded"] for task in self._copying_tasks()), default=0.0)
 
     def add_to(self, row: Row, flow: FlowInfo) -> None:
@@ -120,4 +121,5 @@ class LifeCycles:
             has_begun=has_begun,
             is_copying=is_copying,
             seconds_behind=(row["freshness"] or 0) if has_backlog else 0,
+            is_being_removed=flow.entity in self._draining,
         )

@@ -1,13 +1,16 @@
 """A table or a system leaves: by `hub remove`, or by an edit of the file, which the plan and the status then name."""
 
 import shlex
+from unittest import mock
 
 import pytest
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations import NotFound, Rejected
+from crdtsync.hub.operations.pending import Drain
 from crdtsync.hub.operations.plan import plan
+from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.leaving.removing import allow_pauses, edit, removal, remove, schema, sql_warnings, staying, warnings
@@ -78,6 +81,92 @@ def test_a_table_that_a_migration_has_brought_stays_out(database, write_file, st
     running = start()
     clock.sleep(30)
     assert branch.run("SELECT * FROM later") == [("a",)] and is_healthy(running)
+
+
+@long
+def test_the_source_leaves_and_the_others_keep_the_tables_that_its_migrations_have_brought(database, write_file, start):
+    office, branch, till = (database("sqlite") for _ in range(3))
+    office.run(*PEOPLE)
+    write_file(office, branch, till)
+    running = start()
+    has(till, NAMES, [("Ada",)])
+    clock.sleep(5)
+    office.run(
+        "CREATE TABLE club (id integer PRIMARY KEY, name text)",
+        "ALTER TABLE person ADD club integer REFERENCES club (id)",
+        "INSERT INTO club VALUES (1, 'Chess')",
+    )
+    for each in (branch, till):
+        has(each, "SELECT name FROM club", [("Chess",)])
+    assert "Migrations no longer reach" in str(removal(running, systems=[name_of(office)]).plan()["notes"])
+    remove(running, systems=[name_of(office)])
+    branch.run("INSERT INTO club (name) VALUES ('Go')")
+    till.run("INSERT INTO club (name) VALUES ('Polo')", "UPDATE person SET club = last_insert_rowid()")
+    has(branch, "SELECT club.name FROM person JOIN club ON club.id = club", [("Polo",)])
+    assert is_healthy(running)
+
+
+@long
+def test_a_renamed_table_stays_when_another_goes_and_can_go_from_a_stopped_node(database, write_file, start, tmp_path):
+    (office,), branch = shops(database, "sqlite"), database("sqlite")
+    office.run(*PEOPLE)
+    write_file(office, branch)
+    with crdtsync.open(tmp_path / "data") as node, start(node=node) as running:
+        has(branch, NAMES, [("Ada",)])
+        clock.sleep(5)
+        office.run("ALTER TABLE person RENAME TO human", "ALTER TABLE human RENAME COLUMN name TO called")
+        has(branch, "SELECT called FROM human", [("Ada",)])
+        remove(running, tables=["sale"], unused=True)
+        assert is_healthy(running) and not status_of(running)["leftovers"]
+        assert not removal(running, tables=["sale"]).plan()["systems"]
+    office.run("INSERT INTO human (called) VALUES ('Bo')")
+    tables = ("--table", "human", "--table", "pet")
+    done = call("hub", "remove", str(tmp_path / "hub.toml"), "--node", str(tmp_path / "data"), "--yes", *tables)
+    assert done.code == 0 and branch.run("SELECT called FROM human") == [("Ada",), ("Bo",)], done.err
+    assert not office.run("SELECT name FROM sqlite_master WHERE type = 'trigger' AND tbl_name = 'human'")
+
+
+def test_a_request_is_refused_before_it_can_do_harm_and_flows_show_that_they_drain(database, write_file, start):
+    office, branch = database("sqlite"), database("sqlite")
+    office.run(*PEOPLE)
+    write_file(office, branch)
+    running = start()
+    has(branch, NAMES, [("Ada",)])
+    with pytest.raises(Rejected, match="without a table, and its local ids would go"):
+        removal(running, tables=["person", "pet"])
+    with mock.patch("os.access", return_value=False), pytest.raises(Rejected, match="may not write to that file"):
+        removal(running, tables=["pet"])
+
+    seen, look = set(), Drain.look
+
+    def look_at_phases(drain):
+        seen.update(row["entity"] for row in status_of(running)["flows"] if row["phase"] == "draining")
+        return look(drain)
+
+    with mock.patch.object(Drain, "look", look_at_phases):
+        remove(running, tables=["pet"])
+    assert seen == {"pet"}
+
+
+@long
+def test_ids_that_both_sides_have_given_out_meanwhile_overwrite_no_row(database, write_file, start):
+    office, branch = database("postgres"), database("postgres")
+    office.run("CREATE TABLE person (id serial PRIMARY KEY, name text)", "CREATE SEQUENCE shared")
+    office.run(*(f"CREATE TABLE {name} (id int PRIMARY KEY DEFAULT nextval('shared'))" for name in ("gone", "kept")))
+    text = write_file(office, branch)
+    running = start()
+    has(branch, "SELECT * FROM kept", [])
+    assert is_healthy(running)
+    branch.run("INSERT INTO gone DEFAULT VALUES", "INSERT INTO person (name) VALUES ('Ada')")
+    outcome = remove(running, tables=["gone", "person"])
+    assert "sequence person_id_seq" in str(outcome) and "sequence shared" not in str(outcome)
+
+    office.run("INSERT INTO person (name) VALUES ('Bo')")
+    branch.run("INSERT INTO person (name) VALUES ('Cy')")
+    running.config.path.write_text(text)
+    running.reload()
+    until(lambda: status_of(running)["conflicts_by_entity"]["person"])
+    assert (office.run(NAMES), branch.run(NAMES)) == ([("Ada",), ("Bo",)], [("Ada",), ("Cy",)])
 
 
 @long

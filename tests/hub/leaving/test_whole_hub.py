@@ -7,6 +7,7 @@ from unittest import mock
 import pytest
 
 import crdtsync
+from crdtsync.cli.commands.hub import finding
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sqlite import SQLite
@@ -66,6 +67,18 @@ def test_changes_that_cannot_be_delivered_stop_it_unless_they_are_given_up(pair)
     assert [schema(office), schema(branch)] == before and branch.run(STOCK) == [(100,)]
 
 
+def test_a_change_that_is_refused_on_the_way_stops_it_until_a_plan_has_shown_that(pair):
+    office, branch, before, running = pair
+    branch.run("CREATE UNIQUE INDEX one_name ON product (name)")
+    (planned := removal(running)).plan()
+    office.run("INSERT INTO product VALUES ('other', 'Lamp', 1, NULL)")
+    with pytest.raises(Rejected, match=r"Nothing was removed.*\nDead letters are not delivered, and there are 1"):
+        planned.carry_out()
+    assert "Dead letters" in str(removal(running).plan()["notes"])
+    remove(running)
+    assert schema(office) == before[0]
+
+
 @long
 def test_a_system_that_is_down_under_steady_writes_is_given_up_in_time(pair):
     office, branch, before, running = pair
@@ -102,7 +115,9 @@ def test_a_flow_with_a_schedule_does_not_wait_for_its_next_run(database, write_f
 def test_partitions_deliver_and_halt_too(database, write_file, start, tmp_path):
     office, branch = shops(database, "sqlite", "sqlite")
     before, text = [schema(office), schema(branch)], write_file(office, branch)
-    text = re.sub(r"(?m)^(all_columns|table_like|schema|new_tables) = .*|^known_tables = [^]]*]", "", text)
+    text = re.sub(
+        r"(?m)^(all_columns|table_like|schema|follow_renames|new_tables) = .*|^known_tables = [^]]*]", "", text
+    )
     (tmp_path / "hub.toml").write_text(text.replace("[entities.sale]", "[entities.sale]\npartitions = 2"))
     running = start()
     settle(office, branch)
@@ -238,6 +253,33 @@ def test_the_command_finds_a_stopped_node_asks_and_delivers(database, write_file
     assert call("hub", "remove", "hub.toml", "--yes").code == 0
     assert [schema(office), schema(branch)] == before and office.run(STOCK) == branch.run(STOCK) == [(92,)]
     assert "nothing to remove" in call("hub", "remove", "hub.toml", "--yes").out
+
+
+@long
+def test_the_file_of_another_hub_on_the_same_database_does_not_remove_this_one(database, write_file, start, tmp_path):
+    office, branch, reports = shops(database, "sqlite", "sqlite", "sqlite")
+    (other := tmp_path / "reports.toml").write_text(write_file(office, reports, two_way=False))
+    (file := tmp_path / "hub.toml").unlink()
+    write_file(office, branch)
+    with crdtsync.open(tmp_path / "data") as node, start(node=node) as running:
+        settle(office, branch)
+        assert not finding.has_run(crdtsync.hub.load(other), running.pipeline.state)
+        assert finding.has_run(crdtsync.hub.load(file.rename(tmp_path / "moved.toml")), running.pipeline.state)
+    refused = call("hub", "remove", str(other), "--node", str(tmp_path / "data"), "--yes", "--force")
+    assert "hub.toml, which has other flows than" in refused.err and office.run("SELECT * FROM crdtsync_hubs")
+
+
+def test_a_running_node_stands_for_the_others_of_its_cluster(monkeypatch):
+    monkeypatch.setattr(finding, "_directories", lambda *folders: ["a", "b"])
+    config, both = mock.Mock(), frozenset("ab")
+    for states, expected in (
+        ([(False, both), (True, both)], ["b"]),
+        ([(False, both), (False, both)], ["a", "b"]),
+        ([(True, frozenset("a")), (True, frozenset("b"))], ["a", "b"]),
+    ):
+        found = [finding._Found(node, *each) for node, each in zip("ab", states, strict=True)]
+        with mock.patch.object(finding, "_look_at", side_effect=found):
+            assert finding.nodes_of(config, mock.Mock()) == expected
 
 
 def test_a_hub_whose_state_is_lost_is_removed_by_the_names_of_its_objects(pair, tmp_path):

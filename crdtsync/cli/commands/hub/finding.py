@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from crdtsync.cli.options import DEFAULT_NODE, Remote
 from crdtsync.cli.stopped_nodes import opened_copies
@@ -16,10 +16,24 @@ if TYPE_CHECKING:
     from crdtsync.hub.store.state import State
 
 
+class _Found(NamedTuple):
+    node: str
+    is_running: bool
+    cluster: frozenset[str]  # the nodes that have run a hub with this state
+
+
 def nodes_of(config: HubConfig, remote: Remote) -> list[str]:
-    """Return the directories beside the file or in the working directory that fit, or else the default address."""
-    found = [str(path) for path in _directories(config.folder, Path.cwd()) if _fits(config, remote, str(path))]
-    return found or [DEFAULT_NODE] * _fits(config, remote, DEFAULT_NODE)
+    """Return the directories beside the file or in the working directory that fit, or else the default address.
+
+    One that is running stands for the other nodes of its cluster.
+    """
+    places = map(str, _directories(config.folder, Path.cwd()))
+    found = [each for place in places if (each := _look_at(config, remote, place))]
+    if not found:
+        return [DEFAULT_NODE] if _look_at(config, remote, DEFAULT_NODE) else []
+    running = [each.node for each in found if each.is_running]
+    is_one_cluster = len({each.cluster for each in found}) == 1
+    return running[:1] if running and is_one_cluster else [each.node for each in found]
 
 
 def _directories(*folders: Path) -> Iterator[Path]:
@@ -32,14 +46,16 @@ def _directories(*folders: Path) -> Iterator[Path]:
                     yield path
 
 
-def _fits(config: HubConfig, remote: Remote, node: str) -> bool:
-    from crdtsync.hub.store.state import State
+def _look_at(config: HubConfig, remote: Remote, node: str) -> _Found | None:
+    """Return None unless the node has run the file."""
+    from crdtsync.hub.store.state import HEARTBEATS, State
 
     with suppress(CrdtsyncError, OSError), ExitStack() as stack:
         copies = opened_copies(Path(node), stack) if node != DEFAULT_NODE else None
-        opened = copies[0] if copies else stack.enter_context(remote.client([node]))
-        return has_run(config, State(opened, config.hub.bucket))
-    return False
+        store = State(copies[0] if copies else stack.enter_context(remote.client([node])), config.hub.bucket)
+        if has_run(config, store):
+            return _Found(node, not copies, frozenset(store.bucket.keys(HEARTBEATS)))
+    return None
 
 
 def has_run(config: HubConfig, store: State) -> bool:
@@ -49,12 +65,14 @@ def has_run(config: HubConfig, store: State) -> bool:
     from crdtsync.hub.safety.identity import checks, known
     from crdtsync.hub.store.inventory import usage
 
-    if (path := store.rows.get(usage.FILE)) is not None and Path(path).resolve() == config.path.resolve():
+    if usage.is_last_file(config, store):
         return True
+    if usage.other_file(config, store):
+        return False
     for name in config.systems:
         with suppress(Unavailable), closing(new_connector(config, name)) as connector:
             if (before := known.load(store, name)) and (found := checks.identify(connector)):
-                is_same_shop = connector.is_shop and path is None and found.ids == before.ids
+                is_same_shop = connector.is_shop and store.rows.get(usage.FILE) is None and found.ids == before.ids
                 if before.counter_in(found) or is_same_shop:
                     return True
     return False

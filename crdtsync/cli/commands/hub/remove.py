@@ -126,7 +126,7 @@ def _no_state(remote: Remote) -> CrdtsyncError:
 def _plan_lines(plan: Row, file: Path) -> Iterator[str]:
     yield f"This removes {'the whole hub' if plan['whole'] else 'a part of the hub'}. All rows stay."
     if plan["delivers"]:
-        yield "Pending changes are delivered first."
+        yield "Pending changes are delivered first. Later ones reach no other system."
     if plan["edits_file"]:
         yield f"{file} is changed accordingly."
     for system in plan["systems"]:
@@ -157,6 +157,8 @@ def _outcome_lines(outcome: Row, *, is_whole: bool) -> Iterator[str]:
         yield from _remarks(system)
     if not outcome["complete"]:
         yield "The removal is not finished. Correct the error and run this command again, or pass --force to give up."
+    elif any(system["error"] for system in outcome["systems"]):
+        yield "The rest was given up. To remove it later, keep the hub's directory and run this command again."
     elif is_whole:
         yield "The hub is removed. You can stop its node, and delete the directory if it holds nothing else of yours."
     else:

@@ -17,7 +17,7 @@ from crdtsync.hub.operations.reading import wait_until
 from crdtsync.hub.operations.reload import reload
 from crdtsync.hub.operations.status import differing_files, heartbeats
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.store.inventory import retirement
+from crdtsync.hub.store.inventory import draining, retirement
 from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.state import State
 from crdtsync.query.descriptions import FORMER
@@ -60,6 +60,7 @@ class Hubs:
         finally:
             if running is not None:
                 running.stop()
+            draining.end(self._store)
 
     def _without_new_flows(self, config: HubConfig) -> HubConfig:
         """A hub that runs only to deliver must set nothing up, and accept no webhooks."""
@@ -73,6 +74,7 @@ class Hubs:
         clock, drain = self._store.clock, Drain(self._store, entities)
         before, stuck, moved_at = dict[str, Pending](), list[Pending](), clock.monotonic()
         while pending := drain.look():
+            draining.announce(self._store, entities)
             now = {each.flow: each for each in pending}
             if now.keys() != before.keys() or any(each.is_ahead_of(before[each.flow]) for each in pending):
                 moved_at = clock.monotonic()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -10,7 +11,7 @@ from crdtsync.hub.config.editor import FileEditor
 from crdtsync.hub.kit.hub_objects import HubObject
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.inventory import retirement
+from crdtsync.hub.store.inventory import decisions, retirement
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.inventory.leftovers import Needs, leftovers
 from crdtsync.hub.store.inventory.usage import Usage
@@ -69,11 +70,17 @@ class Scope:
         if not request.is_whole and (store is None or is_retired):
             raise Rejected("Only the whole hub can be removed, since it has no state or is being removed already.")
         self.config = file if store is None else added.with_additions(file, store)
+        if store is not None and (other := usages.other_file(self.config, store)):
+            raise Rejected(
+                f"The hub at this node runs {other}, which has other flows than {file.path}.",
+                hint="Name that file, or pass the node of this one with --node.",
+            )
         self.usages = self._usages()
         self.entities = self._entities()  # that go from all systems
         self._editor: FileEditor | None = None
         self.kept_flows = [] if request.is_whole else self._kept_flows()
         self.parts = list(self._parts())
+        self._refuse_unasked_loss_of_ids()
 
     def _usages(self) -> dict[str, Usage]:
         if self._store is not None:
@@ -85,9 +92,11 @@ class Scope:
         tables = [each for usage in self.usages.values() for each in usage.tables if each.entity]
         tables += usages.tables_of(self.config.flows)
         entities = {*self.config.entities, *(each.entity for each in tables)}
+        removed = decisions.entities(self._store) if self._store else []  # so that a request can be repeated
         found = set()
         for name in self._request.tables:
             meant = {name} & entities or {each.entity for each in tables if each.resource == name}
+            meant = meant or {name}.intersection(removed)
             if not meant:
                 raise NotFound(f"The hub has no table or entity {name!r}.", hint=f"It has: {_listed(entities)}.")
             if len(meant) > 1:
@@ -106,16 +115,27 @@ class Scope:
             return self.config.flows
         self._refuse_untranslated_references()
         assert self._store is not None and self.config.written is not None
+        _require_writable(self.config)
         editor = self._editor = FileEditor(self.config.path, self.config.written.environment)
+        additions = [each for each in self.config.additions if each.entity not in entities]
+        editor.write_additions([each for each in additions if each.system in systems])  # or they would go with it
         for name in entities:
             for flow in self.config.flows_about(name):
                 editor.note_known_tables(flow.system, [flow.resource])
             editor.remove_entity(name)
         for name in systems:
             editor.remove_flows_of(name)
-        edited = editor.check()
-        additions = [each for each in self.config.additions if each.entity not in entities]
-        return added.extended(edited, [each for each in additions if each.system not in systems]).flows
+        additions = [each for each in additions if each.system not in systems]
+        return added.extended(editor.check(), additions, self.config.namings).flows
+
+    def _refuse_unasked_loss_of_ids(self) -> None:
+        """A system without flows loses its pairs of ids, and can then never be used again under its name."""
+        for name in () if self._request.is_whole else sorted({*self.whole_systems} - {*self._request.systems}):
+            if any(flow.has_local_ids for flow in self.config.flows_of(name)):
+                raise Rejected(
+                    f"That would leave {name} without a table, and its local ids would go for good.",
+                    hint=f"If you want that, add --system {name}, or remove the whole hub.",
+                )
 
     def _refuse_untranslated_references(self) -> None:
         for child, parent in self.references():
@@ -132,6 +152,12 @@ class Scope:
             typed = (parent for key in entity.loose_keys.values() for parent in key.entities.values())
             parents = self.entities.intersection([*entity.foreign_keys.values(), *typed])
             yield from ((name, parent) for parent in sorted(parents) if name not in self.entities)
+
+    def losing_their_model(self) -> list[str]:
+        """The systems that stay, and have followed the migrations of one that goes."""
+        staying = {flow.system for flow in self.kept_flows}
+        following = (flow.system for flow in self.config.flows if flow.table_like in self._request.systems)
+        return sorted(staying.intersection(following))
 
     def _parts(self) -> Iterator[Part]:
         request = self._request
@@ -175,6 +201,15 @@ class Scope:
         for name in systems:
             editor.remove_system(name)
         return editor.save()
+
+
+def _require_writable(config: HubConfig) -> None:
+    path = config.path.resolve()
+    if not (os.access(path, os.W_OK) and os.access(path.parent, os.W_OK)):
+        raise Rejected(
+            f"This command has to edit {config.path}, and may not write to that file or its folder.",
+            hint="Make that edit yourself once the hub has caught up. Run `crdtsync hub reload`, and then this again.",
+        )
 
 
 def _need_of(flow: Flow) -> HubObject:

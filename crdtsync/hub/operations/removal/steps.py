@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import Rejected
@@ -19,6 +20,27 @@ from crdtsync.hub.store.state import State
 
 PATIENCE_SECONDS = 30.0  # without any progress, after which a flow counts as stuck
 NAMED_MAX = 10
+
+
+class Unsettled(NamedTuple):
+    """What waits for a person, and so is never delivered."""
+
+    dead_letters: int = 0
+    conflicts: int = 0
+
+    @classmethod
+    def of(cls, store: State, entities: set[str]) -> Unsettled:
+        found = status(store)
+        return cls(
+            sum(row["dead_letters"] for row in found["flows"] if row["entity"] in entities),
+            sum(count for entity, count in found["conflicts_by_entity"].items() if entity in entities),
+        )
+
+    def sentences(self, beyond: Unsettled) -> Iterator[str]:
+        if self.dead_letters > beyond.dead_letters:
+            yield f"Dead letters are not delivered, and there are {self.dead_letters:,}. See: crdtsync hub dlq list"
+        if self.conflicts > beyond.conflicts:
+            yield f"Open conflicts stay undecided, and there are {self.conflicts:,}. See: crdtsync hub conflicts list"
 
 
 class Removal:
@@ -41,6 +63,7 @@ class Removal:
             self._hubs.require_support()
         self._scope, self._undoings = self._work()
         self._findings: list[Findings] = []
+        self._unsettled = Unsettled()  # as the plan has shown it
 
     def _work(self) -> tuple[Scope, list[Undoing]]:
         scope = Scope(self._file, self._store, self._request)
@@ -51,6 +74,8 @@ class Removal:
     def plan(self) -> Row:
         """What it would do, ready for JSON.  It changes nothing."""
         self._findings = [each.look() for each in self._undoings]
+        if self._store is not None and (entities := {flow.entity for flow in self._running_flows()}):
+            self._unsettled = Unsettled.of(self._store, entities)
         return {
             "whole": self._request.is_whole,
             "tables": sorted(self._scope.entities),
@@ -95,8 +120,9 @@ class Removal:
         if self._store is None or self._hubs is None:
             yield "Without the hub's state, pending changes are not delivered. Make sure that no hub is running."
             return
-        if entities := {flow.entity for flow in self._running_flows()}:
-            yield from _unsettled(status(self._store), entities)
+        yield from self._unsettled.sentences(beyond=Unsettled())
+        if systems := self._scope.losing_their_model():
+            yield f"Migrations no longer reach {', '.join(systems)}. To follow another system, set `table_like`."
         if len(remaining := {flow.system for flow in self._scope.kept_flows}) == 1 and self._request.systems:
             yield f"The hub stays in {remaining.pop()}. Without --system, this command removes all of it."
         for child, parent in self._scope.references():
@@ -110,17 +136,23 @@ class Removal:
     def _deliver(self, patience: float) -> list[str]:
         """Returns what is given up."""
         flows, force = self._flows_to_drain(), self._request.force
-        if self._hubs is None or not flows:
+        if self._store is None or self._hubs is None or not flows:
             return []
         systems = {flow.system for flow in flows}
         for each in () if force else self._findings:
             if each.error and each.system in systems:
                 raise _refusal([f"{each.system}: {each.error}"])
-        entities = {flow.entity for flow in flows}
+        entities, counted = {flow.entity for flow in flows}, {flow.entity for flow in self._running_flows()}
         stuck = [each.text for each in self._hubs.deliver(self._scope.config, entities, patience)]
         if stuck and not force:
             raise _refusal(stuck)
-        return stuck
+        unseen = list(Unsettled.of(self._store, counted).sentences(beyond=self._unsettled))
+        if unseen and not force:
+            raise Rejected(
+                "\n".join(["Nothing was removed, since some of the pending changes now wait for a person.", *unseen]),
+                hint="Settle them while the hub runs, or run this command again to leave them as they are.",
+            )
+        return stuck + unseen
 
     def _stop_using(self) -> None:
         if self._store is None or self._hubs is None:
@@ -139,14 +171,6 @@ class Removal:
                 f"The running hub still has the flow {flows[0].name}, so its file is not {self._scope.config.path}.",
                 hint=f"Give it that file. {AGAIN}",
             )
-
-
-def _unsettled(found: Row, entities: set[str]) -> Iterator[str]:
-    """What waits for a person, and so is never delivered.  `found` is the status."""
-    if letters := sum(row["dead_letters"] for row in found["flows"] if row["entity"] in entities):
-        yield f"Dead letters are not delivered, and there are {letters:,}. See: crdtsync hub dlq list"
-    if conflicts := sum(count for entity, count in found["conflicts_by_entity"].items() if entity in entities):
-        yield f"Open conflicts stay undecided, and there are {conflicts:,}. See: crdtsync hub conflicts list"
 
 
 def _refusal(reasons: list[str]) -> Rejected:

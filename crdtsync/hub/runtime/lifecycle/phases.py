@@ -20,7 +20,10 @@ class Phase(StrEnum):
 
 MEANINGS = {
     Phase.NEEDS_PERSON: "a question about the flow or its system is open; see `crdtsync hub conflicts list`",
-    Phase.DRAINING: "its tasks are finishing what is under way, for a reload, a handover or the hub's removal",
+    Phase.DRAINING: (
+        "its tasks are ending for a reload, a handover or the hub's removal, or it has its copy and delivers what is "
+        "pending for `hub remove`"
+    ),
     Phase.RECOVERING: "a gap in a log, or a restore, has not been verified yet",
     Phase.PREPARING: "it has not begun its first copy, or the hub is still getting its system ready",
     Phase.COPYING: "its first copy or a later backfill is under way",
@@ -38,13 +41,15 @@ class Facts(NamedTuple):
     has_begun: bool  # its first copy, if it gets one
     is_copying: bool
     seconds_behind: float
+    is_being_removed: bool  # `hub remove` awaits its pending changes
 
 
 def phase_of(facts: Facts, of_wait: Phase | None) -> Phase:
     """Return the flow's phase.  `of_wait` is that of the condition for which it waits, if it does."""
+    has_copy = facts.has_begun and not (facts.is_copying or facts.has_gap)  # which a removal has to await too
     applies = {
         Phase.NEEDS_PERSON: facts.has_question,
-        Phase.DRAINING: False,  # only a wait says so
+        Phase.DRAINING: facts.is_being_removed and has_copy and of_wait not in (Phase.RECOVERING, Phase.PREPARING),
         Phase.RECOVERING: facts.has_gap,
         Phase.PREPARING: not facts.has_begun,
         Phase.COPYING: facts.is_copying,

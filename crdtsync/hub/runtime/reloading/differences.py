@@ -11,23 +11,23 @@ from typing import Any
 from msgspec import Struct
 
 from crdtsync.hub.config.file import FILLED_IN
+from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.spec import Entity, Flow, HubConfig
 from crdtsync.hub.store import state
 
-NAMES_MAX = 10  # in one sentence
 SENTENCES_MAX = 30
 
 
 def differences(old: HubConfig, new: HubConfig) -> list[str]:
     """Return one sentence for each kind of change."""
-    found = [f"Changed {_listed(keys)} in [hub]."] if (keys := _changed_keys(old.hub, new.hub)) else []
+    found = [f"Changed {listed(keys)} in [hub]."] if (keys := _changed_keys(old.hub, new.hub)) else []
     found += _of_tables("system", "systems", old.systems, new.systems)
     if [name for name in old.systems if name in new.systems] != [name for name in new.systems if name in old.systems]:
         found.append("Changed the order of the systems.")
     found += _of_tables("entity", "entities", old.entities, new.entities)
     found += _of_tables("flow", "flows", *({flow.name: flow for flow in each.flows} for each in (old, new)))
     if followed := [name for name in new.systems if old.followed.get(name) != new.followed.get(name)]:
-        found.append(f"Changed which new tables of {_listed(followed)} follow.")
+        found.append(f"Changed which new tables of {listed(followed)} follow.")
     if len(found) > SENTENCES_MAX:
         return [*found[:SENTENCES_MAX], f"There are {len(found) - SENTENCES_MAX:,} more kinds of change."]
     return found
@@ -42,7 +42,7 @@ def shared_digest(file: HubConfig) -> str:
 
 def _of_tables(one: str, many: str, old: Mapping[str, Struct], new: Mapping[str, Struct]) -> Iterator[str]:
     def named(names: Sequence[str]) -> str:
-        return f"the {one if len(names) == 1 else many} {_listed(names)}"
+        return f"the {one if len(names) == 1 else many} {listed(names)}"
 
     if added := [name for name in new if name not in old]:
         yield f"Added {named(added)}."
@@ -51,7 +51,7 @@ def _of_tables(one: str, many: str, old: Mapping[str, Struct], new: Mapping[str,
     by_keys: defaultdict[str, list[str]] = defaultdict(list)
     for name, table in new.items():
         if name in old and (keys := _changed_keys(old[name], table)):
-            by_keys[_listed(keys)].append(name)
+            by_keys[listed(keys)].append(name)
     yield from (f"Changed {keys} of {named(names)}." for keys, names in by_keys.items())
 
 
@@ -75,8 +75,3 @@ def _keys_of(table: Struct) -> dict[str, Any]:
 def _values_of(table: Struct) -> dict[str, Any]:
     names = zip(table.__struct_encode_fields__, table.__struct_fields__, strict=True)
     return {key: getattr(table, attribute) for key, attribute in names}
-
-
-def _listed(names: Sequence[str]) -> str:
-    more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
-    return ", ".join(names[:NAMES_MAX]) + more

@@ -9,6 +9,7 @@ from typing import Any
 
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.hub_objects import SLOT, HubObject
+from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import usage as usages
@@ -16,7 +17,6 @@ from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.inventory.usage import Usage
 from crdtsync.hub.store.state import State
 
-NAMED_MAX = 12  # tables or objects in one sentence
 SERVERS = ("postgres", "mysql", "mariadb", "")  # the types of system that may need a URL once they have left the file
 
 
@@ -26,16 +26,18 @@ class Needs:
     def __init__(self, flows: Sequence[Flow], usage: Usage) -> None:
         self._usage, self._ever_used = usage, {each.name for each in usage.tables}
         self.tables = {each.name: each for each in usages.tables_of(flows)}
-        self.reads = any(flow.inbound for flow in flows)
+        self._read = {name for name, each in self.tables.items() if each.is_read}
+        self.reads = bool(self._read)
 
     def include(self, found: HubObject) -> bool:
-        """A guard can be on a table that no flow has ever had, if a trigger writes to that."""
+        """Whether any of the flows needs the object."""
         if found.is_replaced:
             return False
-        if not found.table or not (found.serves_reading or found.table in self._ever_used):
-            return self.reads if found.serves_reading else bool(self.tables)
-        table = self.tables.get(found.table)
-        return table is not None and (table.is_read or not found.serves_reading)
+        if found.serves_reading:
+            return found.table in self._read if found.table else self.reads
+        if found.table and found.table in self._ever_used:
+            return found.table in self.tables
+        return bool(self.tables)  # also a guard on a table that no flow has had, to which another trigger writes
 
     @property
     def are_all(self) -> bool:
@@ -77,11 +79,11 @@ class Leftover:
         if self.has_left:
             yield f"The system {self.system} has left the hub file."
         elif self.tables:
-            yield f"These tables of {self.system} have left the hub file: {_listed(self.tables)}."
+            yield f"These tables of {self.system} have left the hub file: {listed(self.tables)}."
         else:
             yield f"The hub no longer uses all that it has put into {self.system}."
         if self.objects:
-            yield f"Still there: {_listed([each.label for each in self.objects])}."
+            yield f"Still there: {listed([each.label for each in self.objects])}."
         if not self.is_known:
             slot = f"the replication slot crdtsync_{self.database}_{self.system}, which fills the disk, and "
             slot = slot if self.database and self.type in ("postgres", "") else ""
@@ -119,8 +121,3 @@ def leftover(store: State, system: str, usage: Usage, flows: Sequence[Flow]) -> 
     tables = [each.name for each in gone if each.entity not in entities or each.name in used]
     tables += sorted(used - {"", *tables, *needs.tables})
     return Leftover(system, usage.type, False, tables, objects) if tables or objects else None
-
-
-def _listed(names: Sequence[str]) -> str:
-    more = len(names) - NAMED_MAX
-    return ", ".join(names[:NAMED_MAX]) + (f" and {more:,} more" if more > 0 else "")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -121,6 +122,26 @@ def note_file(config: HubConfig, store: State) -> None:
             save(store, name, usage)
     if store.rows.get(FILE) != (path := file_of(config)):
         store.rows.put(FILE, path)
+
+
+def is_last_file(config: HubConfig, store: State) -> bool:
+    """Whether the hub that has started last has had its file at this path."""
+    path = store.rows.get(FILE)
+    return path is not None and Path(path).resolve() == config.path.resolve()
+
+
+def other_file(config: HubConfig, store: State) -> str:
+    """Names the file of this state if `config` is that of another hub, which may well use the same databases.
+
+    A file can have moved, so the path alone does not tell: each of the two must have a flow that the other lacks.
+    """
+    if is_last_file(config, store):
+        return ""
+    used = {(name, each.entity) for name, usage in load_all(store).items() for each in usage.tables}
+    published = store.rows.get(state.CONFIG, {"flows": []})
+    running = {(flow["system"], flow["entity"]) for flow in published["flows"]}
+    written = {(flow.system, flow.entity) for flow in config.flows}
+    return str(store.rows.get(FILE, "a file")) if running - written and written - used else ""
 
 
 def file_of(config: HubConfig) -> str:
