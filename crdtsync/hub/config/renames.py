@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from crdtsync.errors import ConfigError
 from crdtsync.hub.config.flow_groups import DATABASES, default_name
 from crdtsync.hub.kit.expressions import with_roots
 from crdtsync.hub.spec import Entity, Field, Flow, HubConfig, Naming
@@ -40,7 +41,7 @@ def naming_of(flow: Flow, namings: Sequence[Naming]) -> Naming | None:
 
 
 def with_namings(config: HubConfig, namings: Sequence[Naming]) -> HubConfig:
-    """`config` has none yet."""
+    """`config` has none yet.  Raises ConfigError."""
     if not namings:
         return config
     by_entity: dict[str, list[Naming]] = {}
@@ -58,8 +59,23 @@ def with_namings(config: HubConfig, namings: Sequence[Naming]) -> HubConfig:
             flow.first_names = {"resource": f"{flow.resource}/{flow.entity}"}  # another table has had this name
         _withhold(flow, config.without_additions.entities.get(flow.entity), own)
         flows.append(flow)
+    _refuse_second_entities(config, flows)
     file = config.without_additions
     return dataclasses.replace(config, entities=entities, flows=flows, namings=list(namings), original=file)
+
+
+def _refuse_second_entities(config: HubConfig, flows: Sequence[Flow]) -> None:
+    """To `hub init`, and to a reader of the file, a table under its new name seems to have no entity."""
+    local = [flow for flow in flows if flow.inbound and config.entities[flow.entity].ids == "local"]
+    renamed = {(flow.system, flow.resource): flow for flow in local if flow.resource != flow.first_resource}
+    for flow in local:
+        if (first := renamed.get((flow.system, flow.resource), flow)).entity != flow.entity:
+            raise ConfigError(
+                f"{config.where('entities', flow.entity)}: The table {flow.resource} is the former "
+                f"{first.first_resource} of the entity {first.entity}, whose rows another entity would double. Take "
+                f"{flow.entity} out of the file, with the `foreign_keys` to it.",
+                changed="",
+            )
 
 
 def _first_names(namings: Sequence[Naming]) -> dict[str, str]:

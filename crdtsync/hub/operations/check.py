@@ -14,7 +14,7 @@ from crdtsync.hub.config import load, wildcards
 from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
 from crdtsync.hub.config.columns import TYPE_NAMES
 from crdtsync.hub.config.derived import definition_of
-from crdtsync.hub.config.ids import holds_rows
+from crdtsync.hub.config.ids import holds_rows, is_database
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.connector import Connector, Problem, Unavailable
@@ -93,9 +93,8 @@ def check_system(
         yield finding("ok", config.where(*keys_of(config, name, Problem(text, flow))), name, config.redact(text))
     for problem in problems:
         where = config.where(*keys_of(config, name, problem))
-        message = config.redact(
-            f"{problem.message} {_table_advice(config, problem)} {wildcards.advice(config, problem)}"
-        )
+        advice = (each(config, problem) for each in (_table_advice, wildcards.advice, _rename_advice))
+        message = config.redact(" ".join([problem.message, *advice]))
         yield finding("warning" if problem.warning else "error", where, name, message)
     if all(problem.warning for problem in problems):
         outcome = "passed its checks" if connect else "has valid settings; no connection was made"
@@ -112,6 +111,16 @@ def _table_advice(config: HubConfig, problem: Problem) -> str:
     )
     advice = f"To have the hub create the table, add create_table = {{ {columns} }} to the flow. {TYPE_NAMES}"
     return advice if holds_rows(config, flow) else ""
+
+
+def _rename_advice(config: HubConfig, problem: Problem) -> str:
+    """Only the hub's state has the renames, and a table that is created under the old name would continue the flow."""
+    flow = problem.flow
+    if flow is None or not (flow.inbound or flow.follow_renames) or not is_database(config, flow.system):
+        return ""
+    if problem.warning or not re.search(r"has no (table|column)", problem.message):
+        return ""
+    return "If a migration has renamed it since the hub's first start, change nothing: `crdtsync hub plan` knows that."
 
 
 def finding(level: str, where: str, system: str, message: str) -> Row:

@@ -89,6 +89,11 @@ def missing_columns(flow: Flow, columns: Collection[str]) -> Iterator[tuple[str,
     return ((key, name) for key, names in used.items() for name in names if name not in columns)
 
 
+def later_names(flow: Flow, columns: Collection[str]) -> dict[str, str]:
+    """The present names of those columns of a saved row that have been renamed since."""
+    return {first: name for first, name in flow.renamed.items() if first in columns and name not in columns}
+
+
 def transforms_out(flow: Flow) -> bool:
     return bool(flow.transform_out if flow.inbound else flow.transform)
 

@@ -70,7 +70,7 @@ class SqlConnector(Connector, CanLookUp):
                     yield CascadedRows(key, page.table.label, len(page.rows), content, page.records, page.resource)
 
     def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
-        return PutBack(self.whole_rows(), flow, contents).results()
+        return PutBack(self.whole_rows(), flow, contents, self.flows).results()
 
     def part_of(self, content: Any, names: Sequence[str], *, if_blank: bool) -> Any:
         return list(Content(*content)._replace(mode="fill" if if_blank else "update", names=list(names)))

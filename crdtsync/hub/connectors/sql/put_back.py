@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing, suppress
+from functools import cached_property
 from itertools import groupby
 from typing import Any, Literal, NamedTuple
 
 from crdtsync.hub.connector import Result
+from crdtsync.hub.connectors.sql import later_names
 from crdtsync.hub.connectors.sql.cascade import Cascade
 from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Row, SqlRows, Unreadable
 from crdtsync.hub.connectors.sql.refusals import Refused, Results, narrow_down
@@ -52,8 +54,11 @@ class _Present(NamedTuple):
 
 
 class PutBack:
-    def __init__(self, db: SqlRows[Any], flow: Flow, contents: Sequence[Any]) -> None:
+    """`flows` are all of the system, whose tables and columns may have been renamed since the rows were saved."""
+
+    def __init__(self, db: SqlRows[Any], flow: Flow, contents: Sequence[Any], flows: Sequence[Flow]) -> None:
         self._db, self._flow, self._contents = db, flow, [Content(*content) for content in contents]
+        self._flows = flows
         self._postponed: Mapping[Address, Collection[str]] = {}  # the columns that are inserted as NULL at first
         self._last: list[str] = []  # the statements that set them
 
@@ -80,8 +85,29 @@ class PutBack:
 
     def _table(self, content: Content) -> Table:
         schema, name = content.address
-        table: Table = self._db.table((schema, name))
+        try:
+            table: Table = self._db.table((schema, name))
+        except Unreadable:
+            spellings = name.casefold(), f"{schema}.{name}".casefold()
+            found = [at for at, flow in self._renamed.items() if flow.first_resource.casefold() in spellings]
+            if not found:
+                raise
+            table = self._db.table(found[0])
         return table
+
+    @cached_property
+    def _renamed(self) -> dict[Address, Flow]:
+        """By their present addresses, the flows whose tables have had other names."""
+        flows = {each.resource: each for each in self._flows if each.renamed or each.resource != each.first_resource}
+        return {at: flows[name] for at, name in self._db.resources().items() if name in flows} if flows else {}
+
+    def _with_present_names(self, content: Content, table: Table) -> Content:
+        flow = self._renamed.get(table.address)
+        later = later_names(flow, content.columns) if flow else {}
+        columns, key, names = (
+            [later.get(name, name) for name in some] for some in (content.columns, content.key, content.names)
+        )
+        return content._replace(columns=columns, key=key, names=names)
 
     def _apply(self, batch: list[int], *, as_cycle: bool = False) -> Results:
         """Raises Refused."""
@@ -99,8 +125,8 @@ class PutBack:
 
     def _put(self, batch: list[int]) -> Results:
         """Contents that differ only in their rows."""
-        shape = self._contents[batch[0]]
-        table = self._table(shape)
+        table = self._table(self._contents[batch[0]])
+        shape = self._with_present_names(self._contents[batch[0]], table)
         if missing := set(shape.key) - set(table.columns):
             raise Refused(Result("rejected", f"The table {table.label} no longer has the column {min(missing)!r}."))
         columns = [name for name in shape.columns if name in table.columns]

@@ -20,9 +20,11 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
 
+from msgspec.structs import replace
+
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Result, Write
-from crdtsync.hub.connectors.sql import columns_in
+from crdtsync.hub.connectors.sql import columns_in, later_names
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.safety.gate.claims import Claims
 from crdtsync.hub.safety.kept import pages
@@ -55,6 +57,15 @@ class _Step:
     key: str = ""  # of the row, for that flow
     spared_as_own: bool | None = None  # None: it is not spared
     is_written_again: bool = False
+
+
+def _with_present_names(flow: Flow, row: Row) -> Row:
+    """The connector sees to its content."""
+    later = later_names(flow, row.data)
+    key_data, data, written = (
+        {later.get(name, name): value for name, value in each.items()} for each in (row.key_data, row.data, row.written)
+    )
+    return replace(row, key_data=key_data, data=data, written=written)
 
 
 class Attempt:
@@ -102,6 +113,7 @@ class Attempt:
         return reason and f"it is withheld from {self._page.system}. {reason.rstrip('.')}"
 
     def _with_present(self, flow: Flow, rows: Sequence[Row]) -> Iterable[tuple[Row, Published, WholeRow | None]]:
+        rows = [_with_present_names(flow, row) for row in rows] if flow.renamed else rows
         records = load_published(self._store, flow.entity, [row.key for row in rows])
         found = self._connector.look_up(flow, [Write(row.key, row.key_data, {}, {}) for row in rows]) if rows else []
         return zip(rows, records, found, strict=True)

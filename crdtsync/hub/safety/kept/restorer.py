@@ -87,8 +87,8 @@ class Restorer:
             self._waiting_since.pop(job, None)
             return False
         connector = self.worker.connector
-        if connector.can("catalogue") and connector.catalogue().table(page.resource) is None:
-            return self._give_up(job, page.entity, keys, f"{self._system} has no table {page.resource} any more")
+        if connector.can("catalogue") and connector.catalogue().table(flow.resource) is None:
+            return self._give_up(job, page.entity, keys, f"{self._system} has no table {flow.resource} any more")
         now = self._pipeline.clock.monotonic()
         is_patient = now < self._waiting_since.setdefault(job, now) + PATIENCE_SECONDS
         attempt = Attempt(self._pipeline, connector, flow, job, page, is_patient=is_patient)
@@ -113,6 +113,7 @@ class Restorer:
             return None
         flows = self._pipeline.config.flows_of(self._system)
         like = max(flows, key=lambda flow: (flow.entity == page.entity, flow.outbound))
+        like = replace(like, first_names={}, renamed={})
         return replace(like, entity=page.entity, resource=page.resource, key=page.key_paths, map={}, movements=None)
 
     def _give_up(self, job: Job, entity: str, keys: set[str], reason: str) -> bool:

@@ -1,4 +1,4 @@
-"""What the changes of a table mean for a flow that reads it.  Nothing here calls a system or the store."""
+"""What the changes of a table mean for one of its flows.  Nothing here calls a system or the store."""
 
 from __future__ import annotations
 
@@ -39,12 +39,56 @@ def naming_after(naming: Naming, changes: Sequence[Change], flow: Flow, vetted: 
     )
 
 
+def with_replacements(naming: Naming, now: TableModel, flow: Flow, others: Sequence[Naming]) -> Naming:
+    """A column that was renamed aside and then dropped has been replaced by the one that has its first name now.
+
+    `others` are the namings of the entity's other tables.  If one of them has followed the rename, it has the new
+    column under a field of its own, and that stays so.
+    """
+    columns, takes_all = dict(naming.columns), not flow.map and (flow.all_columns or not flow.fields)
+    for first, name in naming.columns.items():
+        if name in now.columns or first not in now.columns:
+            continue
+        field = naming.first_name(first)
+        is_personal = field in flow.fields and flow.fields[field].pii
+        has_other_parent = flow.foreign_keys.get(field) not in (None, flow.foreign_keys.get(first))
+        if not (is_personal or has_other_parent or (takes_all and any(first in each.columns for each in others))):
+            columns = {key: column for key, column in columns.items() if key not in (first, field)}
+    return replace(naming, columns=columns)
+
+
+def repeated_renames(flow: Flow, readers: Sequence[Flow], columns: Collection[str]) -> dict[str, str]:
+    """By first name, the new names of the `readers` that a table which is only written has got too.
+
+    `columns` are those of that table.
+    """
+    wanted = {first: first for first in flow.renamed}
+    wanted |= {first: name for each in readers if not each.map for first, name in each.renamed.items()}
+    possible = {first: name for first, name in wanted.items() if name in columns and name != flow.column_for(first)}
+    users = {flow.column_for(first): first for first in wanted}
+    found: dict[str, str] = {}
+    for first in (each for each in possible if flow.column_for(each) not in columns):
+        chain = [first]  # a name is free only if the field that has had it gets a new one too
+        while (user := users.get(possible[chain[-1]])) in possible and user not in chain:
+            chain.append(user)
+        if user is None:
+            found |= {each: possible[each] for each in chain}
+    return found
+
+
 def hold_after(hold: Hold | None, before: TableModel, now: TableModel, flow: Flow, naming: Naming) -> Hold | None:
     """The hold of a table about which no question is open.  `naming` is that after the changes."""
     key = {naming.columns.get(first, first) for first in sql.key_columns(flow.as_first_named())}
     was_unique = any(set(each) <= set(sql.key_columns(flow)) for each in before.table.keys)
     was_held = hold is not None and hold.condition == conditions.KEY.name
-    if flow.movements or not (was_unique or was_held) or any(set(each) <= key for each in now.table.keys):
+    if flow.movements or flow.is_keyless or not (was_unique or was_held):
         return None
-    advice = f"Make {', '.join(sorted(key))} unique again, or give [entities.{flow.entity}] the table's new `key`."
+    # A `where` chooses among the rows that share a key, such as deleted ones, if another key tells those apart.
+    is_chosen = flow.where and now.table.primary_key and not key <= set(now.table.primary_key)
+    if is_chosen or any(set(each) <= key for each in now.table.keys):
+        return None
+    advice = (  # the records cannot move to other keys, so it takes a new entity
+        f"Make {', '.join(sorted(key))} unique again. Or migrate the copies, give [entities.{flow.entity}] another "
+        "name and the table's new `key`, and reload."
+    )
     return Hold(conditions.KEY.name, now.name, advice)

@@ -6,6 +6,7 @@ import logging
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.flow_groups import DATABASES
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
 from crdtsync.hub.kit.migrations import Migrating
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Reason
@@ -31,6 +32,7 @@ from crdtsync.hub.schema.migrations.models import (
 )
 from crdtsync.hub.schema.migrations.reading import Reading
 from crdtsync.hub.spec import Flow, HubConfig, Naming
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
@@ -51,6 +53,7 @@ class _Look:
     doubts: dict[Doubt, Flow] = field(default_factory=dict)
     held: dict[str, Hold] = field(default_factory=dict)  # by entity
     revised: set[str] = field(default_factory=set)  # entities
+    replaced: list[Flow] = field(default_factory=list)  # that read a field from another column than before
     changes: dict[str, list[Change]] = field(default_factory=dict)  # of the tables with flows, by their earlier names
 
 
@@ -149,6 +152,28 @@ class Tracker:
             self.is_outdated, self._changing = True, self._changing | {flow.entity}
         self._store.node.sync()
 
+    def note_repeated_renames(self, flow: Flow, table: TableDefinition) -> bool:
+        """Follow a table that is only written, if a migration there has given it the new names of its source.
+
+        Returns whether it has.  The flow is outdated then.
+        """
+        if not self.is_used or flow.map or any(each.inbound for each in self._config.flows_on(flow.link)):
+            return False
+        readers = [each for each in self._config.flows_about(flow.entity) if each.inbound]
+        found = outcomes.repeated_renames(flow, readers, [column.name for column in table.columns])
+        for first, name in found.items():
+            self.note_names(flow, partial(Naming.with_column, first=first, name=name))
+        return bool(found)
+
+    def release_if_unread(self) -> None:
+        """End the holds and the questions of a system that is no longer read, since no look would."""
+        if self.is_used and not self._flows:
+            with self._lock:
+                holds = load_holds(self._store, self._system)
+                if holds.held or holds.questions:
+                    questions.ask(self._store, holds.questions, {})
+                    store_holds(self._store, self._system, replace(holds, held={}, questions=[]))
+
     def note_reviewed(self, tables: Collection[str]) -> None:
         """`schema/new_tables/` has looked at the new columns of these tables."""
         with self._lock:
@@ -157,7 +182,7 @@ class Tracker:
 
     # -- looking
 
-    def look(self, catalogue: Catalogue) -> Any:
+    def look(self, catalogue: Catalogue, *, waits_for_swap: bool = True) -> Any:
         """Compare the tables with their models, and store what follows.  Returns the mark.  Raises Unavailable."""
         with self._lock:
             holds, namings = load_holds(self._store, self._system), renames.stored_namings(self._store, self._system)
@@ -169,7 +194,7 @@ class Tracker:
             look = _Look(before, now, flows, holds, list(namings))
             self._compare(look)
             self._changing = frozenset(each.entity for each in look.namings if each not in namings)
-            if self._is_settled(look):
+            if not waits_for_swap or self._is_settled(look):
                 self._store_result(look, mark, has_new_names=look.namings != namings)
                 return mark
             return holds.mark
@@ -228,6 +253,10 @@ class Tracker:
             look.changes[old.name] = changes
             vetted = self._fields_of_model(flow) if changes else ()
             naming = outcomes.naming_after(_naming(flow, look.namings), changes, flow, vetted)
+            others = [e for e in self._config.namings if e.entity == flow.entity and e.system != flow.system]
+            if changes and (continued := outcomes.with_replacements(naming, new, flow, others)) != naming:
+                naming = continued
+                look.replaced.append(flow)
             _replace_naming(look.namings, flow, naming)
             if hold := outcomes.hold_after(look.holds.held.get(flow.entity), old, new, flow, naming):
                 look.held[flow.entity] = hold
@@ -264,6 +293,8 @@ class Tracker:
                 store_holds(store, self._system, now)
                 if has_new_names:
                     renames.store_namings(store, self._system, look.namings)
+                for flow in (each for each in look.replaced if each.verify):
+                    verifications.note_gap(store, flow.name, "lost", f"A column of {flow.resource} was replaced.")
         self.is_outdated = has_new_names
         self._questions = [each for each in asked if questions.is_open(store, each)]
         self._remember(look)

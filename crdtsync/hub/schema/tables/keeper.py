@@ -35,7 +35,7 @@ from crdtsync.hub.schema.tables.choice import Scope
 from crdtsync.hub.schema.tables.closest import Rules, detailed, without_triggers
 from crdtsync.hub.schema.tables.copier import Copier
 from crdtsync.hub.schema.tables.differences import Differences
-from crdtsync.hub.schema.tables.keys import Keys, with_keys_of_model
+from crdtsync.hub.schema.tables.keys import Keys, note_keys_at_risk, with_keys_of_model
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
 from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted
@@ -190,6 +190,7 @@ class TableKeeper:
 
     def _look(self, catalogue: Catalogue) -> None:
         if not self.has_begun:
+            self._tracker.release_if_unread()
             declared.create_tables(self._pipeline.config, self._store, self._system, catalogue)
         tables = self._take_all(self._flows, self._definitions(catalogue))
         # The tables that exist need no model, so they do not wait for one that is down.
@@ -302,12 +303,18 @@ class TableKeeper:
         for column, model in list(differences.too_narrow()):
             try:
                 if holds_all_of(model, column):
+                    self._note_keys_at_risk(column)
                     alterations_of(catalogue).widen_column(flow.resource, model)
                     differences.note_widened(model)
                     log.info("%s: widened the column %s of %s", self._system, column.name, flow.resource)
                     self._retry_refused([flow])
             except SchemaRefused as error:
                 self._is_blocked |= error.is_passing
+
+    def _note_keys_at_risk(self, column: Column) -> None:
+        if column.dialect == "mysql":
+            tables = {name: table for name, table in self._last_read[1].items() if table is not None}
+            note_keys_at_risk(self._store, self._system, self._flows, tables)
 
     # -- what is stored
 
@@ -330,6 +337,8 @@ class TableKeeper:
                 self._note_vanished(flow)
             return
         self._missing_since.pop(flow.name, None)
+        if self._tracker.note_repeated_renames(flow, table):
+            return
         mapper, names = self._pipeline.routes[flow.name].mapper, [column.name for column in table.columns]
         columns = list(map(flow.first_name, names))
         if is_in_doubt := self._is_unnoted(flow, table) or self._is_renaming(flow, known, columns):

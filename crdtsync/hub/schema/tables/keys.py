@@ -18,11 +18,13 @@ from crdtsync.hub.kit.catalogue import Catalogue, SchemaRefused, TableDefinition
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, foreign_keys_for
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
 DROPPED = ""  # in `Known.foreign_keys`, in place of what it does
+AT_RISK = state.ROOT + "foreign-keys-at-risk/"  # + system: by flow, those that its table had before a type was changed
 
 
 def with_keys_of_model(known: Known, config: HubConfig, likeness: Likeness) -> Known:
@@ -43,6 +45,14 @@ def _id(flow: Flow, columns: Sequence[str]) -> str:
     return json.dumps(sorted(map(flow.first_name, columns)))
 
 
+def note_keys_at_risk(store: State, system: str, flows: Sequence[Flow], tables: Mapping[str, TableDefinition]) -> None:
+    """MySQL widens a key only without its foreign keys.  If the hub ends before they are back, `Keys` adds them."""
+    present = (flow for flow in flows if flow.resource in tables and tables[flow.resource].foreign_keys)
+    if row := {flow.name: [_id(flow, key.columns) for key in tables[flow.resource].foreign_keys] for flow in present}:
+        store.rows.put(AT_RISK + system, store.rows.get(AT_RISK + system, {}) | row)
+        store.node.sync()
+
+
 class Keys:
     """For one look at the tables of a system."""
 
@@ -54,6 +64,7 @@ class Keys:
 
     def loosen(self, likenesses: Sequence[Likeness], tables: Mapping[str, TableDefinition]) -> None:
         """The foreign keys go first, since they need the unique keys of their parents."""
+        self._note_lost([each.flow for each in likenesses], tables)
         known = {each.flow.name: Known.load(self._store, each.flow) for each in likenesses}
         ours = [each for each in likenesses if known[each.flow.name].is_ours]
         wanted = {each.flow.name: with_keys_of_model(known[each.flow.name], self._config, each) for each in ours}
@@ -63,6 +74,20 @@ class Keys:
         for flow in (each.flow for each in ours):
             with self._refusals(flow):
                 self._drop_unique_keys(flow, tables[flow.resource], wanted[flow.name])
+
+    def _note_lost(self, flows: Sequence[Flow], tables: Mapping[str, TableDefinition]) -> None:
+        """A foreign key that was at risk and is gone counts as one that the hub has dropped."""
+        if not (flows and (row := self._store.rows.get(AT_RISK + flows[0].system))):
+            return
+        for flow in (each for each in flows if each.name in row):
+            lost = set(row.pop(flow.name)) - {_id(flow, key.columns) for key in tables[flow.resource].foreign_keys}
+            known = Known.load(self._store, flow)
+            keys = {id: DROPPED if id in lost else effect for id, effect in known.foreign_keys.items()}
+            replace(known, foreign_keys=keys).save(self._store, flow)
+        if row:
+            self._store.rows.put(AT_RISK + flows[0].system, row)
+        else:
+            self._store.rows.delete(AT_RISK + flows[0].system)
 
     def _drop_foreign_keys(self, flow: Flow, table: TableDefinition, known: Known, wanted: Known) -> None:
         dropped = {id for id, effect in known.foreign_keys.items() if effect != wanted.foreign_keys.get(id)}

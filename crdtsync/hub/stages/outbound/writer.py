@@ -116,7 +116,8 @@ class Writer:
         if not refused or (table := connector.catalogue().table(flow.resource)) is None:
             return results
         gone = {name for place in refused for name in writes[place].data if not table.column(name)} - {COPIES}
-        if any(self._tracker.has_column(flow, name) or name in (columns or ()) for name in gone):
+        is_renamed = bool(gone) and self._tracker.note_repeated_renames(flow, table)
+        if is_renamed or any(self._tracker.has_column(flow, name) or name in (columns or ()) for name in gone):
             raise MustWait(conditions.MIGRATION.about(flow.system))
         if gone and columns is not None:
             places = [place for place in refused if not gone.isdisjoint(writes[place].data)]
