@@ -23,6 +23,7 @@ from crdtsync.hub.schema.migrations.models import load_models
 from crdtsync.hub.schema.new_tables.placing import IsQuiet
 from crdtsync.hub.schema.new_tables.proposal import LaterTables, Tables
 from crdtsync.hub.spec import Addition, HubConfig
+from crdtsync.hub.store.inventory.leftovers import note_dropped
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 
@@ -109,6 +110,9 @@ class Review:
         # After a gap of this kind, only a person can have the missing rows deleted elsewhere.
         with self._store.bucket.batch():
             added.store_additions(self._store, self._system, additions)
+            for each in additions:
+                if each.is_entity != before.get(each.entity, each).is_entity:
+                    note_dropped(self._store, each.entity, is_dropped=not each.is_entity)
             for flow in flows:
                 if flow.entity in returning and flow.inbound and flow.verify:
                     reason = f"The table {flow.resource} was dropped from {self._system}, and has been created again."

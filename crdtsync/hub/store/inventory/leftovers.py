@@ -17,6 +17,7 @@ from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.inventory.usage import Usage
 from crdtsync.hub.store.state import State
 
+DROPPED = state.ROOT + "inventory/dropped/"  # + entity: the hub had added it, and its source has dropped its table
 SERVERS = ("postgres", "mysql", "mariadb", "")  # the types of system that may need a URL once they have left the file
 
 
@@ -94,6 +95,14 @@ class Leftover:
         yield f"{'Undo that edit, or run' if self.needs_removal else 'To confirm that, run'}{url}: {command}"
 
 
+def note_dropped(store: State, entity: str, *, is_dropped: bool) -> None:
+    """An entity that ends with its table has not left the file, and needs no removal, since the table may return."""
+    if is_dropped:
+        store.rows.put(DROPPED + entity, True)
+    else:
+        store.rows.delete(DROPPED + entity)
+
+
 def leftovers(store: State, flows: Sequence[Flow]) -> list[Leftover]:
     """`flows` are those of the whole file."""
     by_system = grouped(flows, lambda flow: flow.system)
@@ -116,8 +125,11 @@ def leftover(store: State, system: str, usage: Usage, flows: Sequence[Flow]) -> 
         address = store.rows.get(state.IDENTITIES + system, {"address": ""})["address"]
         database = address.partition(", forwarded")[0].rpartition("/")[2]
         return Leftover(system, usage.type, True, objects=objects, is_known=is_known, database=database)
+    gone = [each for each in usage.tables if each.name and each.name not in needs.tables]
+    dropped = {each.name for each in gone if store.rows.get(DROPPED + each.entity)}
+    gone = [each for each in gone if each.name not in dropped]
+    objects = [each for each in objects if each.table not in dropped]
     entities, used = {flow.entity for flow in flows}, {each.table for each in objects}
-    gone = (each for each in usage.tables if each.name and each.name not in needs.tables)
     tables = [each.name for each in gone if each.entity not in entities or each.name in used]
     tables += sorted(used - {"", *tables, *needs.tables})
     return Leftover(system, usage.type, False, tables, objects) if tables or objects else None
