@@ -272,6 +272,7 @@ class Flow(Table):
     renamed: dict[str, str] = {}  # the present names of columns, by their first names
     withheld: list[str] = []  # the fields of new columns, which it does not write until the file says what they are
     cleared: list[str] = []  # those about which the file has said that
+    is_model: bool = False  # a flow with schema = "whole" names its system in `table_like`
 
     @property
     def timetable(self) -> tuple[str, ...]:
@@ -298,7 +299,7 @@ class Flow(Table):
     @property
     def copies_table(self) -> bool:
         """Whether it is about a database's table as it is, so that whatever the table can hold is a valid value."""
-        return self.all_columns or bool(self.table_like) or self.is_keyless
+        return self.all_columns or bool(self.table_like) or self.is_model or self.is_keyless
 
     @property
     def is_keyless(self) -> bool:

@@ -55,6 +55,7 @@ FILLED_IN = (
     "fields",
     "foreign_keys",
     "keeps_json_text",
+    "is_model",
     "has_local_ids",
     "match_fields",
     "own_keys",
@@ -183,8 +184,9 @@ class _Reader:
         config.flows = [self.flow(index, table) for index, table in enumerate(expand_flows(config, flows, groups))]
         _name_flows(config.flows)
         copied_whole = {flow.entity for flow in config.flows if flow.schema == "whole"}
+        models = {(flow.table_like, flow.entity) for flow in config.flows if flow.schema == "whole"}
         for flow in config.flows:
-            flow.keeps_json_text = flow.entity in copied_whole
+            flow.keeps_json_text, flow.is_model = flow.entity in copied_whole, (flow.system, flow.entity) in models
         file_extension_of(config).complete(config)
 
     def spell_out(self, document: dict[str, Any]) -> None:

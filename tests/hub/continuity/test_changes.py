@@ -5,6 +5,7 @@ import re
 import pytest
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.config.editor import FileEditor
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from tests.hub.clock import clock
@@ -214,6 +215,31 @@ def test_a_column_that_is_left_out_on_purpose_is_no_warning(sites):
     assert wait_for(lambda: "Di" in ids(branch))
     clock.sleep(5)
     assert not status_of(both.running)["warnings"]
+
+
+@pytest.mark.long
+def test_an_empty_key_stays_valid_when_the_source_leaves_a_column_out(sites):
+    both, office, _ = copied(sites, tables=["colour"])
+    both.run((both.folder / "hub.toml").read_text().replace("all_columns = true", 'map = { shade = "shade" }'))
+    office.run("INSERT INTO colour VALUES ('', 2)")
+    both.have(both.all, colour=[("", 2), ("blue", 1), ("red", 1)])
+
+
+@pytest.mark.long
+def test_a_trigger_raises_no_question_when_the_only_other_writer_has_left(sites):
+    three = sites("sqlite", "sqlite", "sqlite")
+    office, branch, till = three
+    office.run("CREATE TRIGGER stamp AFTER INSERT ON colour BEGIN UPDATE colour SET shade = shade + 1; END")
+    three.start(branch, till, tables=["colour"])
+    three.settle(branch, till, tables=["colour"])
+    branch.run("INSERT INTO colour VALUES ('green', 1)")
+    three.have(three.all, colour=[("red", 2), ("blue", 2), ("green", 2)])
+    editor = FileEditor(three.folder / "hub.toml")
+    editor.remove_system("branch")
+    editor.toml.set(("flows", 1, "direction"), "out")
+    three.run(str(editor.toml))
+    clock.sleep(10)
+    assert not [each for each in status_of(three.running)["warnings"] if "dropped or disabled" in each]
 
 
 @pytest.mark.long

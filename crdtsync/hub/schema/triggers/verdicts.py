@@ -139,7 +139,7 @@ class Judge:
             is_copy = effects != stamps or trigger.kind == "column" or self._has_database_origin(causes)
             return Verdict(trigger, is_copy, f"{what} in a copy, which has to equal its source" if is_copy else alone)
         if self._has_lost_twin(trigger):
-            return _without_twin(trigger)
+            return self._without_twin(trigger, causes)
         if any(self._is_copying(cause.flow) for cause in causes if cause.event == "INSERT"):
             return Verdict(trigger, True, f"{what}, and the first copy must not; afterwards it runs")
         if rivals := self._stamping_rivals(causes, stamps):
@@ -151,6 +151,15 @@ class Judge:
 
     def _has_lost_twin(self, trigger: Trigger) -> bool:
         return trigger.is_guarded and trigger.label in self._had_twins
+
+    def _without_twin(self, trigger: Trigger, causes: list[Cause]) -> Verdict:
+        """A migration often moves a trigger's work into the application, so its effect still arrives.
+
+        There is nothing to decide if the file no longer reads any other system.
+        """
+        has_origin = any(self._origins(cause.flow.entity) for cause in causes)
+        doubt = "Another system's trigger that did the same has been dropped or disabled." if has_origin else ""
+        return Verdict(trigger, True, "another system has had such a trigger too", doubt, has_twin=True)
 
     def _running(self, trigger: Trigger, reason: str, causes: list[Cause], stamps: set[Effect]) -> Verdict:
         """A system that is no database may stamp records too, and would answer a stamp with another."""
@@ -189,7 +198,7 @@ class Judge:
         matches = [_has_unreadable_twin(origin, cause, trigger) for origin, cause in pairs]
         doubt = f"The hub cannot tell what it changes, since {trigger.unreadable}."
         if not any(matches) and self._has_lost_twin(trigger):
-            return _without_twin(trigger)
+            return self._without_twin(trigger, causes)
         if not any(matches):
             return Verdict(trigger, False, "no other system seems to have it", doubt)
         is_certain = all(matches) and not self._has_own_tables()
@@ -206,12 +215,6 @@ class Judge:
         for change in trigger.changes:
             if change.table != trigger.table and change.table in self._side.writers:
                 yield from self._side.fired_by(change.table, change.event, through=lambda _: False)
-
-
-def _without_twin(trigger: Trigger) -> Verdict:
-    """A migration often moves a trigger's work into the application, so its effect still arrives."""
-    doubt = "Another system's trigger that did the same has been dropped or disabled."
-    return Verdict(trigger, True, "another system has had such a trigger too", doubt, has_twin=True)
 
 
 def _sent_after(origin: Side, entity: str, event: str) -> Iterator[Effect]:
