@@ -114,7 +114,8 @@ class Listing:
             known, asked = ranges[index], self._store.clock.time()
             may_skip = known.agreed and (self.is_store_unchanged or self._rows_digest(known.keys) == known.rows_digest)
             checksum = known.checksum if may_skip else ""
-            if checksum and version and version == known.data_version:
+            # A record that is new to the hub is never taken for missing without a read.
+            if checksum and self.is_store_unchanged and version and version == known.data_version:
                 found, asked = Range(known.end, checksum, None), began
             else:
                 found = self._connector.read_range(self._side.flow, after, known.end, checksum)

@@ -47,6 +47,13 @@ class Session(database.Database):
             with server.engine.reading(server.page_rows) as db:
                 yield db
 
+    def reading_header(self) -> AbstractContextManager[Transaction]:  # type: ignore[override]
+        return self.reading()
+
+    def data_version(self) -> str:
+        """The server has no file whose state would show a commit."""
+        return ""
+
     @contextmanager
     def writing(self, *, wait: bool = True) -> Iterator[Transaction]:
         with self._connector.call("query", commits=self.joined is None), self._unavailable_on_error():

@@ -18,7 +18,6 @@ from crdtsync.hub.connectors.sqlite.alterations import SQLiteAlterations
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.definitions import drop_not_null, edit_definition
-from crdtsync.hub.connectors.sqlite.file_watch import settled_state
 from crdtsync.hub.connectors.sqlite.layout import ROW_ID, Layout, address_of, foreign_keys_of, layout_of
 from crdtsync.hub.kit.catalogue import (
     OWN_PREFIXES,
@@ -186,7 +185,7 @@ class SQLiteCatalogue(Catalogue):
             return objects.version(db)
 
     def data_version(self) -> str:
-        return settled_state(self._database.path)
+        return self._database.data_version()
 
     def schema_objects(self) -> list[SchemaObject]:
         if not self._database.path.exists():

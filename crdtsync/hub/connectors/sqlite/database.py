@@ -17,6 +17,7 @@ from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.fence import enter
+from crdtsync.hub.connectors.sqlite.file_watch import settled_state
 
 PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
@@ -112,6 +113,10 @@ class Database:
         with self._connection("ro", self._timeout) as connection:
             connection.execute("BEGIN")
             yield self._admitted(Transaction(connection, self.file_name))
+
+    def data_version(self) -> str:
+        """See `Catalogue.data_version`."""
+        return settled_state(self.path)
 
     @contextmanager
     def reading_header(self) -> Iterator[Transaction]:
