@@ -62,7 +62,7 @@ class Reading:
                 self._names[resource], failure = self._spelled_before(resource), error
                 self._unreadable.add(self._names[resource])
         if not self._is_followed:
-            tables |= self._possible_successors(tables)
+            tables |= self._left_by_flows() | self._possible_successors(tables)
         if failure is not None and not tables:
             raise failure
         if self._unreadable and tables:
@@ -75,6 +75,11 @@ class Reading:
         except Unavailable:
             self._unreadable.update(self._before if self._is_followed else ())
             return {}
+
+    def _left_by_flows(self) -> dict[str, TableDefinition]:
+        """The tables that the file no longer reads.  One that seemed to be gone could pass for renamed."""
+        found = (self._catalogue.table(name) for name in self._before.keys() - self._names.values())
+        return {table.name: table for table in found if table}
 
     def _possible_successors(self, tables: Mapping[str, TableDefinition]) -> dict[str, TableDefinition]:
         earlier = [self._before[name] for name in set(self._names.values()) - self._unreadable if name in self._before]
