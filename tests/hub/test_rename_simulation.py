@@ -13,6 +13,7 @@ import pytest
 
 import crdtsync
 from crdtsync.hub import Connector, Event, Page, Result, Unavailable, parse
+from crdtsync.hub.schema.migrations.tracker import Tracker
 from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -145,6 +146,7 @@ class World:
 
     def loop_of(self, route):
         pipeline, table = self.pipeline, self.tables[route.flow.system]
+        table.tracker = Tracker(self.config, pipeline.state, route.flow.system)  # as the hub's source of the system
         worker = worker_for(pipeline, route.flow.name, route.flow)
         planner, dues = (
             (TwoWay if route.two_way else OneWay)(pipeline, route),
