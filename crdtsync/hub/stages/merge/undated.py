@@ -13,7 +13,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
-from crdtsync.hub.store.links.edit import COPIED
+from crdtsync.hub.store.links.edit import COPIED, NEVER
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.records.record import Record
 
@@ -38,12 +38,20 @@ class UndatedEdits:
         earlier, later = candidates[-2:]
         if not (state_time := self._state_time()):
             return self._may_be_older(record, name, later, earlier)
-        # What the hub finds only in a row has the time of its state, and rightly loses to a later edit from a log.
-        if later.time > state_time:
-            return bool(earlier.time > state_time)
-        if earlier.time == later.time == state_time:
+        if earlier.time > state_time or earlier.time == later.time == state_time:
             return True
-        return later.link in self._databases and self._was_read_since(record, name, earlier, state_time)
+        if later.link not in self._databases or self._was_found_in_row(record, earlier, state_time):
+            return False
+        return self._was_read_since(record, name, earlier, state_time)
+
+    def _was_found_in_row(self, record: Record, edit: Candidate, state_time: float) -> bool:
+        """Whether only a verification or a backfill has shown an edit, which then loses to a later one from a log.
+
+        It has the time of the hub's state.  But so has an edit from a log that has replaced a forgotten write.
+        """
+        if (route := self._databases.get(edit.link)) is None or edit.time != state_time:
+            return False
+        return edit.after == NEVER or record.links[route.link_prefix].correlation == verifications.CORRELATION
 
     def _was_read_since(self, record: Record, name: str, edit: Candidate, state_time: float) -> bool:
         """Whether a log may have brought an edit only after the restore.  The hub's last heartbeat is no bound for it.
