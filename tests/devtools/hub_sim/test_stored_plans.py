@@ -58,3 +58,9 @@ def test_a_node_that_froze_while_it_sent_a_note_leaves_no_second_one():
 @pytest.mark.parametrize("order", range(3))
 def test_deletions_from_before_a_reload_still_count_for_the_brake(order):
     assert_passes(replace(load("reload-between-deletions"), order=order))
+
+
+@pytest.mark.long
+def test_a_deletion_that_is_read_again_spares_the_row_that_the_hub_has_moved_to_its_key():
+    """The page has the echoes of the deletion and of the move, and the disk is full at its end."""
+    assert_passes(load("page-fails-after-the-echo-of-a-move"))

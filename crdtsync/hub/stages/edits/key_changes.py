@@ -88,6 +88,22 @@ class KeyChanges:
         self._return_parked(work, location, arrival)
         return Located([record_key])
 
+    def finish_own_move(self, work: Work, arrival: Arrival, origin: str, key: str) -> None:
+        """The event shows that the hub has moved a row from `origin` to `key`.  It commits the unit of work.
+
+        The row's link gets the event's version in the same commit.  If the rest of the page fails and is read again,
+        the events of the row that had the key before would otherwise be news to that link, and edit or delete it.
+        """
+        work.flush()
+        places = Places(work, self._route)
+        moved = places.records_at(origin)
+        places.finish_move(origin, key)
+        if not arrival.event.deleted:  # with its version in the link, the deletion would pass for a repeat
+            for record_key in moved:
+                self._advance(work, record_key, arrival)
+        self.note_departure(work, origin, arrival)
+        work.flush(atomic=True)
+
     def _note_new_location(self, work: Work, arrival: Arrival, record_key: str, key: str) -> str:
         """Returns the key that the row has left."""
         places = Places(work, self._route)

@@ -204,10 +204,7 @@ class KeyReader:
             return
         is_later = move.version is not None and arrival.version >= move.version
         if old_key == origin or is_later or self._has_moved_within_a_gap(work, reading, origin):
-            work.flush()
-            places.finish_move(origin, key)
-            self._changes.note_departure(work, origin, arrival)
-            work.flush(atomic=True)
+            self._changes.finish_own_move(work, arrival, origin, key)
 
     def _has_moved_within_a_gap(self, work: Work, reading: Reading, origin: str) -> bool:
         """If both the answer and the echo of a move are lost, the next update has to be recognised by its values."""
