@@ -117,6 +117,20 @@ def test_a_system_that_is_only_read_goes_on_under_the_old_key(hub, systems):
     assert rows(running, state.PLACES) == []
 
 
+@pytest.mark.parametrize("age, key", [(60, "B"), (-60, "D")], ids=["earlier", "later"])
+def test_the_later_of_two_renames_wins_whichever_is_read_first(hub, systems, age, key):
+    erp, pim = systems["erp"], systems["pim"]
+    erp.put("A", name="Lamp")
+    pim.put("A", colour="red")
+    running = ready(hub("[entities.item]" + ERP + system("pim") + flow("pim", "in")))
+    rename(erp, ("A", "B"))
+    until(lambda: value(running, "B", "name") == "Lamp")
+    for old, new, colour in ("A", "C", "blue"), ("C", "D", "green"):
+        pim.emit(Event("", {"id": new, "colour": colour}, previous={"id": old}, time=clock.time() - age))
+    until(lambda: value(running, key, "colour") == "green")
+    assert [each for each in "ABCD" if value(running, each, "name")] == [key]
+
+
 def test_a_system_that_follows_by_creation_and_deletion_deletes_no_record(hub, systems):
     erp, pim = systems["erp"], systems["pim"]
     erp.put("A", name="Lamp")

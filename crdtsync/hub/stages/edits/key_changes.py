@@ -6,6 +6,7 @@ goes on afterwards.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 
 from msgspec import Struct
@@ -20,6 +21,10 @@ from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.records.merged import is_parking_key, parking_key
 from crdtsync.hub.store.records.places import Places
 from crdtsync.hub.store.records.work import Work
+
+log = logging.getLogger("crdtsync.hub")
+
+SHOP_SECOND = 1.0  # a shop dates a change at the start of its second
 
 
 class Located(Struct, gc=False):
@@ -79,6 +84,26 @@ class KeyChanges:
             f"{system} has changed the key {record_key!r} to {key!r}, which belongs to a record of another system. "
             f"{advice}. Delete or rename the other record, and then {then}."
         )
+
+    def is_outdated(self, work: Work, arrival: Arrival, record_key: str, key: str) -> bool:
+        """Whether another system has renamed the record later, and this row has not followed that yet.
+
+        A change to a key that is in use is part of a shift or a collision, and is carried out as it comes.
+        """
+        places = Places(work, self._route)
+        latest = arrival.time + (SHOP_SECOND if self._route.rules.history else 0)
+        if latest >= places.get(record_key).renamed_at or is_parking_key(record_key):
+            return False
+        holder = work.record(self._entity, key)
+        is_in_use = holder.merged.exists or self._link(work, key).may_exist or places.is_moving(key)
+        return work.record(self._entity, record_key).merged.exists and not is_in_use
+
+    def overrule(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located:
+        """The record keeps the key of the later rename, and its row gets that like any row that is behind."""
+        located = self.relocate(work, arrival, record_key, key)
+        message = "%s: the change of a key to %r has lost to another system's later change to %r"
+        log.warning(message, self._route.flow.name, key, record_key)
+        return located
 
     def relocate(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located:
         """The row has a new key, and the record keeps the one that it has."""

@@ -247,6 +247,8 @@ class KeyReader:
             return self._replace(work, reading, record_key, key)
         if arrival.event.own and route.moves_rows:  # the hub's move has met another row than it was meant for
             return self._changes.relocate(work, arrival, record_key, key)
+        if rest is None and self._changes.is_outdated(work, arrival, record_key, key):
+            return self._changes.overrule(work, arrival, record_key, key)
         if rest is not None:
             self._overlaps.take_back(work, work.record(self._entity, record_key), rest.earlier)
             self._overlaps.keep_newcomer(work.record(self._entity, record_key), old_key, rest.snapshot, arrival)

@@ -50,7 +50,7 @@ class Renamer:
         target = work.record(self._entity, key)
         for route in self._one_way:
             self._make_room(work, route, target, may_have_row(work, route, target))
-            Places(work, route).follow(record.key, key)
+            Places(work, route).follow(record.key, key, arrival.time)
         for prefix in work.entity(self._entity).layout.links:
             self._move_link(work, prefix, record, target, arrival)
         record.inherited, target.inherited = {}, {}
@@ -102,7 +102,7 @@ class Renamer:
             work.moved_links.append((prefix, record.key, target.key))
             if route is not None:
                 extension_of(route).follow_rename(work, route, record, target)
-                Places(work, route).follow(record.key, target.key)
+                Places(work, route).follow(record.key, target.key, arrival.time)
         else:  # the rows stay under their keys and get their new records' values, so only the edits move
             moved = _with_edits(other if other.may_exist else Link(other.version), link.edits)
             left = _with_edits(record.links[prefix], {})

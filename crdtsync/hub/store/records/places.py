@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.store import codec, state
-from crdtsync.hub.store.links.edit import Version
+from crdtsync.hub.store.links.edit import Time, Version
 from crdtsync.hub.store.logs import cursors, dead_letters
 from crdtsync.hub.store.records.merged import is_parking_key
 from crdtsync.hub.store.records.record import Record
@@ -52,6 +52,8 @@ class Place(Struct, array_like=True, frozen=True):
     change: str = ""  # identifies the last change.  The key is delivered after that, and then the place is removed
     # About the system's row again.
     carried: bool = False  # a change of its parent's key brings it here; see `stages/outbound/carried_rows.py`
+    # About the record again.
+    renamed_at: Time = 0  # while it has a `location`: when another system gave it this key
 
     @property
     def is_taken(self) -> bool:
@@ -155,22 +157,23 @@ class Places:
         self._work.late[self._prefix + key] = None if place == ORDINARY else place
         self._work.late[self._count] = count or None
 
-    def follow(self, key: str, new_key: str) -> None:
-        """A record has a new key in the hub.  Its row stays where it is."""
+    def follow(self, key: str, new_key: str, time: Time) -> None:
+        """A record has a new key in the hub.  Its row stays where it is.  `time` is that of the rename."""
         location = self.system_key(key)
         if location is None:
             return
         records = tuple(new_key if each == key else each for each in self.records_at(location))
         self._set_location(key, "")
         self.put(location, replace(self.without_refusal(location), records=records))
-        self._set_location(new_key, location)
+        self._set_location(new_key, location, time)
 
     def relocate(self, key: str, location: str) -> None:
         """The system has a record under another key now."""
+        renamed_at = self.get(key).renamed_at
         self.release(key)
         place = self.get(location)
         self.put(location, replace(place, records=(*place.records, key)))
-        self._set_location(key, location)
+        self._set_location(key, location, renamed_at)
 
     def release(self, key: str) -> None:
         """The system no longer has a row for a record."""
@@ -222,8 +225,10 @@ class Places:
             self._work.late[state.DEAD_LETTERS + place.refusal.letter] = None
         return replace(place, refusal=None)
 
-    def _set_location(self, key: str, location: str) -> None:
-        self.put(key, replace(self.get(key), location="" if location == key else location))
+    def _set_location(self, key: str, location: str, renamed_at: Time = 0) -> None:
+        if location == key:
+            location, renamed_at = "", 0
+        self.put(key, replace(self.get(key), location=location, renamed_at=renamed_at))
 
 
 def may_have_row(work: Work, route: Route, record: Record) -> bool:
