@@ -76,6 +76,11 @@ def translate(resource: str, item: Item, parent: Item | None = None) -> Event:
     return event
 
 
+def last_state(product: Item) -> Event:
+    """The event of a product in the trash, with its data.  The API does not show the status that it had before."""
+    return translate("products", product | {"status": ""})
+
+
 def malformed(resource: str, item: Item, error: Exception) -> Event:
     return Event(resource, item, error=f"This is not one of WooCommerce's {resource}: {error!r}.")
 

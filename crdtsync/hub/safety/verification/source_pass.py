@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 from collections import Counter, deque
+from itertools import chain
 from typing import NamedTuple
 
-from crdtsync.hub.connector import Write
+from crdtsync.hub.connector import Event, Write
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.safety.verification.forgotten_rows import deleted_since_backup
 from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass, may_be_under_way
 from crdtsync.hub.safety.verification.questions import Questions
 from crdtsync.hub.safety.verification.rollbacks import LoadedTable
@@ -54,6 +56,7 @@ class SourcePass(Pass):
         self._has_met_rename = False  # of a record whose row differs
         self._is_load_unjudged = job.gap is not None and job.gap.loaded_at > 0
         self._newcomers: set[str] = set()  # see `rollbacks.Finding`
+        self._forgotten: dict[str, Event] = {}  # by key, the deletions of rows that a restored hub has never seen
 
     def run(self) -> Steps[Question | None]:
         if self._job.gap is not None:
@@ -247,6 +250,11 @@ class SourcePass(Pass):
                     may_be_lost = self._questions.is_failover or not each.link.synced
                     kind = doubtful if may_be_lost and each.link.pending.get(EXISTS) else vanished
                     kind[each.key] = Vanished(each.link.version, each.link.ref)
+        for deletions in deleted_since_backup(self._job):
+            refused = self.repairs.keys_with_refused_events  # a present row may have such a key, and no link
+            self._forgotten |= {key: event for key, event in deletions.items() if key not in refused}
+            yield from self._rest(asked_system=True)
+        vanished |= {key: Vanished(each.version, each.ref) for key, each in self._forgotten.items()}
         if self._questions.is_restore or self._questions.answer:  # one question has covered both kinds
             vanished, doubtful = vanished | doubtful, {}
         if vanished or self._left_filter:
@@ -283,7 +291,9 @@ class SourcePass(Pass):
         if vanished and not (flow.repair or self._questions.answer):
             tally.add_drift(len(vanished), f"{flow.entity}:{next(iter(vanished))} is missing.")
             return
-        for events in comparison.deletions(vanished):
+        forgotten = [self._forgotten[key] for key in vanished if key in self._forgotten]
+        linked = {key: each for key, each in vanished.items() if key not in self._forgotten}
+        for events in chain([forgotten] if forgotten else [], comparison.deletions(linked)):
             if events:
                 yield from self._timing.catch_up(self._clock.time())  # a gap that this shows ends the pass
                 self.repairs.take(events)

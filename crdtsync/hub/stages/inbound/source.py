@@ -207,7 +207,9 @@ class Source:
                 event.transaction = gap.transaction or f"load-{gap.id}"
             if state_time and not event.deleted:
                 event.time = state_time
-        self._intake.apply(events, Origin("scan", self._clock.time(), flow.name, baseline=not state_time))
+        # A restored hub may never have seen a deleted row.  As a baseline, the deletion would lose to the row's copies.
+        is_dated = state_time or (gap and gap.state_time and all(event.deleted for event in events))
+        self._intake.apply(events, Origin("scan", self._clock.time(), flow.name, baseline=not is_dated))
 
     # -- the jobs
 
