@@ -64,3 +64,13 @@ def test_deletions_from_before_a_reload_still_count_for_the_brake(order):
 def test_a_deletion_that_is_read_again_spares_the_row_that_the_hub_has_moved_to_its_key():
     """The page has the echoes of the deletion and of the move, and the disk is full at its end."""
     assert_passes(load("page-fails-after-the-echo-of-a-move"))
+
+
+@pytest.mark.long
+def test_a_rename_that_is_read_late_loses_to_a_later_one():
+    assert_passes(replace(load("two-renames-are-read-out-of-order"), order=2))
+
+
+@pytest.mark.long
+def test_a_restored_hub_leaves_a_product_that_it_has_forgotten_in_the_trash():
+    assert_passes(load("restored-hub-meets-a-trashed-product"))
