@@ -13,12 +13,9 @@ def quick_seconds(area):
 
 
 def part_of_the_commit():
-    """Return a part by the hash of the commit that is checked out.
-
-    All parts with stored durations are equally likely.  Any other could exceed the time that CI has.
-    """
+    """Return a part by the hash of the commit that is checked out.  All are equally likely."""
     commit = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True)
-    names = [name for name, part in all_parts().items() if part.seconds()]
+    names = list(all_parts())
     return names[int(commit, 16) % len(names)]
 
 
@@ -45,8 +42,7 @@ def main():
         print(area.servers if area else "")
     else:
         for part in parts.values():
-            length = f"{part.seconds() / 60:.1f} min" if part.seconds() else "not measured, so CI does not run it"
-            print(f"{part.name:16} {length}")
+            print(f"{part.name:16} {part.seconds() / 60:.1f} min")
 
 
 main()
