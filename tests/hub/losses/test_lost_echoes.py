@@ -4,6 +4,7 @@ import pytest
 
 from crdtsync.hub import Unavailable
 from crdtsync.hub.stages.inbound.streams import PageReader
+from crdtsync.hub.store.logs import verifications
 from tests.hub.losses.site import execute, flow, rows
 
 LAMP = ("1", "Lamp", 10)
@@ -49,6 +50,30 @@ def test_such_an_edit_does_not_bring_a_deleted_record_back(site, pair):
     execute(branch, "UPDATE items SET price = 80 WHERE id = '2'")
     site.wait(10)
     assert rows(erp) == rows(branch) == [LAMP]
+
+
+@pytest.mark.parametrize("is_behind", [False, True])
+def test_a_value_that_changes_back_within_a_page_is_no_lost_echo(site, pair, is_behind):
+    """The record still has the value to which the row returns, since it is merged only at the end of the page."""
+    erp, branch = pair
+    for statement in ("DELETE FROM items", f"INSERT INTO items VALUES {LAMP}"):  # so that it is not settled
+        execute(erp, statement)
+        site.wait(2)
+    if is_behind:
+        site.network.before_call = lambda call: refuse_writes(call, branch)
+        execute(erp, "UPDATE items SET price = 20")
+    else:
+        execute(branch, "UPDATE items SET price = 20")
+    site.wait(2)
+    site.time.may_step = lambda task: not task.name.startswith("verify/")
+    verifications.note_gap(site.store, "branch.items.items", "cascaded", "A foreign key has changed rows.")
+    with branch.transaction() as transaction:
+        for price in (21, 20):
+            transaction.execute(f"UPDATE items SET price = {price}")
+    site.wait(2)
+    site.time.may_step, site.network.before_call = lambda task: True, lambda call: None
+    site.wait(10)
+    assert rows(erp) == rows(branch) == [("1", "Lamp", 20)]
 
 
 def test_an_edit_of_a_row_that_the_hub_has_just_moved_is_no_dead_letter(site, pair):

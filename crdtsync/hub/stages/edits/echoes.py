@@ -33,6 +33,7 @@ from crdtsync.hub.store.links.edit import (
     EchoedEdit,
     Edit,
     Snapshot,
+    time_of,
 )
 from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.logs import verifications
@@ -166,6 +167,18 @@ def _is_edited_since_restore(link: Link, name: str, gap: OpenGap) -> bool:
     return edit.time > max(gap.state_time, edit.after + TICK)  # one that was found in a row has no later time
 
 
+def _is_ahead_of_record(route: Route, record: Record, link: Link, name: str) -> bool:
+    """Return whether the system has a later edit of the field than the record, which is yet to be merged.
+
+    The merge comes at the end of the page, or on another node.  Until then the record has the value from before that
+    edit, and a return to it is the system's next edit.
+    """
+    if time_of(link.edits.get(name)) <= record.merged.time_of(name):
+        return False
+    awaits_other_node = link.unmerged not in ("", record.merged.inputs.get(route.flow.link))
+    return awaits_other_node or record.edited is None or name in record.edited
+
+
 def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapshot, gap: OpenGap, type: str) -> bool:
     """Note the values of a snapshot that the hub has probably written.  Returns whether there are any."""
     link, merged = work.link(record, route.link_prefix), record.merged.values
@@ -179,6 +192,7 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
         if name in written and link.known.get(name, UNKNOWN) not in (value, merged.get(name))
         if not link.is_forgotten_write(name)  # the log has shown that, and so all that follows it
         if name in link.pending or not _is_edited_since_restore(link, name, gap)
+        if name in link.pending or not _is_ahead_of_record(route, record, link, name)
     }
     ours = {name for name in unsure if unsure[name] == link.pending.get(name, UNKNOWN)}
     ours |= {name for name in unsure if unsure[name] in _unechoed_values([merged], link, name)}
