@@ -115,7 +115,7 @@ HUB_LAYERS = [
     "store.logs",
     "config safety.privacy.lineage safety.privacy.rules",
     "store.records",
-    "schema.ids.pairs schema.ids.blocks schema.ids.keys extension",
+    "schema.ids.pairs schema.ids.blocks schema.ids.keys schema.migrations.models extension",
     "safety.privacy.screen",
     "safety.identity.known safety.identity.judgement safety.identity.checks stages.merge.flow_conflicts",
     "schema.ids",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, Protocol, TypeVar
 
 from crdtsync.hub.kit.migrations import Identities, TableIdentity
@@ -50,6 +50,7 @@ class Column:
     ignores_case: bool = False  # when it is compared.  Likewise
     longest: int = 0  # characters in any row, of a text in a key that has no `size`.  See `Catalogue.fitted`
     is_pointer: bool = False  # its numbers stand for what only this database has, such as PostgreSQL's large objects
+    has_default: bool = field(default=False, compare=False)  # other than NULL, even one that `default` cannot express
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from tests.hub.clock import clock
 from tests.hub.continuity.sites import TABLES, customer, delete, ids, invoice, update, visit, wait_for
 from tests.hub.helpers import rows
 from tests.hub.whole_databases.databases import status_of
-from tests.lengths import first_few
+from tests.lengths import first_few, first_rows
 
 ADA, BO, CY = ("Ada", "Oslo"), ("Bo", "Oslo"), ("Cy", "Oslo")
 ONLY_CUSTOMERS = ["customer"]
@@ -205,6 +205,59 @@ def test_a_column_returns_after_writes_on_both_sides(sites):
     assert wait_for(lambda: len(ids(office)) == len(ids(branch)) == 5)
     both.run(text)
     both.have(both.all, customer=[("Ada", "Rome"), ("Bo", "Bern"), CY, ("Di", "Riga"), ("Ed", "Graz")])
+
+
+def leave_out_of_customers(both, *, in_source):
+    """Run the hub with only the customers' names.  Returns the former file."""
+    text = (both.folder / "hub.toml").read_text()
+    head, source, copy = text.split("all_columns = true")
+    names = 'map = { name = "name" }'
+    both.run(head + (names if in_source else "all_columns = true") + source + names + copy)
+    both.rest()
+    return text
+
+
+@pytest.mark.parametrize(
+    ("kinds", "in_source"),
+    first_rows(
+        [("sqlite sqlite", True), ("sqlite sqlite", False), ("postgres mariadb", True), ("mariadb postgres", False)], 2
+    ),
+)
+def test_the_default_that_the_hubs_insert_has_caused_loses_when_its_column_returns(sites, kinds, in_source):
+    both = sites(*kinds.split())
+    office, branch = both
+    two = "0x2" if kinds.startswith("sqlite") else "(1 + 1)"  # which the hub cannot evaluate
+    columns = ("tier varchar(9) DEFAULT 'plain'", "points integer NOT NULL DEFAULT 5", f"score integer DEFAULT {two}")
+    office.run(*(f"ALTER TABLE customer ADD {column}" for column in columns))
+    both.start(branch, tables=ONLY_CUSTOMERS)
+    both.settle(branch, tables=ONLY_CUSTOMERS)
+    text = leave_out_of_customers(both, in_source=in_source)
+    insert = "INSERT INTO customer (name, tier, points, score) VALUES "
+    branch.run(insert + "('Di', 'gold', 7, 8), ('Ed', NULL, 5, NULL), ('Flo', 'plain', 5, 2)")
+    office.run(insert + "('Gus', 'gold', 7, 8), ('Hal', NULL, 5, NULL)")
+    assert wait_for(lambda: len(ids(office)) == len(ids(branch)) == 8)
+    office.run(update("customer", "Flo", tier="tin"))
+    both.rest()
+
+    both.run(text)
+    expected = [("Di", "gold", 7, 8), ("Ed", None, 5, None), ("Flo", "tin", 5, 2)]
+    expected += [("Gus", "gold", 7, 8), ("Hal", None, 5, None)]
+    query = "SELECT name, tier, points, score FROM customer WHERE city IS NULL ORDER BY name"
+    wait_for(lambda: office.run(query) == branch.run(query) == expected)
+    assert (office.run(query), branch.run(query)) == (expected, expected)
+    both.rest()
+
+
+@pytest.mark.long
+def test_the_default_of_a_new_column_still_fills_a_row_that_the_copy_has_inserted(sites):
+    both, office, branch = copied(sites, two_way=True, tables=ONLY_CUSTOMERS)
+    text = leave_out_of_customers(both, in_source=True)
+    branch.run(customer("Di"))
+    assert wait_for(lambda: "Di" in ids(office))
+    office.run("ALTER TABLE customer ADD tier varchar(9) DEFAULT 'plain'")
+    branch.run("ALTER TABLE customer ADD tier varchar(9)")
+    both.run(text)
+    assert wait_for(lambda: all(each.run("SELECT DISTINCT tier FROM customer") == [("plain",)] for each in both))
 
 
 @pytest.mark.long

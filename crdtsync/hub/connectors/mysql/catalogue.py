@@ -420,4 +420,5 @@ class MySQLCatalogue(Catalogue):
             computed=column.generated,
             default=ddl.portable_default(kind, default),
             dialect=MySQLDialect.name,
+            has_default=ddl.is_default(default),
         )

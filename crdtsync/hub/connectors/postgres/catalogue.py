@@ -391,6 +391,7 @@ def _column(found: dict[str, Any]) -> Column:
         default="" if found["computed"] else _default(kind, default, is_array=found["array"]),
         dialect=PostgresDialect.name if found["built_in"] else "",
         is_pointer=type_name in POINTERS,
+        has_default=found["identity"] or ddl.is_default(found["default"]),
     )
     modifiers = [int(number) for number in re.findall(r"(?<=[(,])-?\d+", found["declared"])]
     if found["enum"]:

@@ -71,10 +71,14 @@ def _is_json(text: str) -> bool:
     return True
 
 
+def is_default(expression: str | None) -> bool:
+    """Return whether a column with this default gets anything but NULL."""
+    return expression is not None and expression.upper().partition("::")[0] != "NULL"
+
+
 def lost_default(column: Column, expression: str | None) -> list[Rule]:
     """The rule that tells of a default which is not portable, if `expression` is one."""
-    is_null = expression is None or expression.upper().partition("::")[0] == "NULL"
-    if is_null or column.default or column.generated or column.computed:
+    if not is_default(expression) or column.default or column.generated or column.computed:
         return []
     obstacle = f"{expression} means nothing there, or something else"
     return [Rule("default", column.name, (Formula.column(column.name),), obstacle=obstacle)]

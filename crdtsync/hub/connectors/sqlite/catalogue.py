@@ -265,4 +265,5 @@ def _column(layout: Layout, name: str) -> Column:
         computed=column.generated,
         default=ddl.portable_default(kind, column.default),
         dialect=SQLiteDialect.name if re.fullmatch(r"[\w ]*(\([\d, ]+\))?", declared) else "",
+        has_default=ddl.is_default(column.default),
     )

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from typing import Any
 
 import msgspec
 from msgspec import Struct
 
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.migrations import TableIdentity
-from crdtsync.hub.store import state
+from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import State
 
 MODELS = state.ROOT + "table-models/"  # + system/digest of the name: a `TableModel`
@@ -28,6 +29,7 @@ class TableModel(Struct):
     dropped_columns: list[str] = []
     new_columns: list[str] = []  # that `schema/new_tables/` has yet to look at
     is_missing: bool = False  # it has a flow, so its model outlasts it
+    added_at: dict[str, float] = {}  # by column, when the hub noticed it, unless it was there at the first look
 
     @property
     def name(self) -> str:
@@ -52,6 +54,19 @@ def former_names_of_release(store: State, system: str) -> dict[str, str]:
 def load_model(store: State, system: str, name: str) -> TableModel | None:
     row = store.rows.get(_row_key(system, name))
     return None if row is None else msgspec.convert(row, TableModel)
+
+
+def model_in(read: Callable[[str, Callable[[bytes], Any]], Any], system: str, resource: str) -> TableModel | None:
+    """Return the model of a flow's table, which the file may name with its schema or in capitals.
+
+    `read` takes a row's key and its decoder.
+    """
+    names = (resource, resource.partition(".")[2], resource.lower(), resource.partition(".")[2].lower())
+    return next(filter(None, (read(_row_key(system, name), _decode) for name in names)), None)
+
+
+def _decode(row: bytes) -> TableModel:
+    return msgspec.convert(codec.unpack(row), TableModel)
 
 
 def store_models(store: State, system: str, before: Mapping[str, TableModel], now: Mapping[str, TableModel]) -> None:

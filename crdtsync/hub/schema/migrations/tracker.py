@@ -342,6 +342,9 @@ def _continued(
     """The new model with the history of the old."""
     dropped = [*old.dropped_columns, *(each.name for each in changes if each.kind is Kind.COLUMN_DROPPED)]
     added = [*old.new_columns, *(each.name for each in changes if each.kind is Kind.COLUMN_ADDED)]
+    renamed = {each.former: each.name for each in changes if each.kind is Kind.COLUMN_RENAMED}
+    added_at = {renamed.get(name, name): at for name, at in old.added_at.items()}
+    added_at |= {each.name: time for each in changes if each.kind is Kind.COLUMN_ADDED}
     former, renamed_at = (old.former_name, old.renamed_at) if new.name == old.name else (old.name, time)
     former = former if has_flows else old.former_name or former
     return replace(
@@ -350,4 +353,5 @@ def _continued(
         renamed_at=renamed_at,
         dropped_columns=[name for name in dropped if name not in new.columns][-DROPPED_MAX:],
         new_columns=[name for name in added if name in new.columns],
+        added_at={name: at for name, at in added_at.items() if name in new.columns},
     )

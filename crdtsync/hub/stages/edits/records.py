@@ -10,6 +10,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.safety.privacy.screen import Screen
 from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Outcome, Reading
 from crdtsync.hub.stages.edits import echoes, missed_edits, slow_reads
+from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.filters import Filter
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.keys import KeyReader
@@ -51,6 +52,7 @@ class RecordReader:
         self._has_coarse_rival = any(each.flow.inbound and each.rules.history for each in routes)  # such as a shop
         self._other_links = sorted({each.link_prefix for each in routes if each.flow.inbound} - {route.link_prefix})
         self._writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
+        self._defaults = Defaults(route, routes, self._writer)
         self._merges_each_event = any(each.flow.deliver == "changes" for each in routes)
 
     def take(self, work: Work, reading: Reading) -> Finding:
@@ -238,6 +240,8 @@ class RecordReader:
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
         if edited and before is not None:
             echoes.note_echoed_edits(record, route.link_prefix, before)
+        if edited and (baseline or event.own):
+            self._defaults.backdate(work, record, link, arrival, edited)
         if edited and has_returned:
             self._date_after_deletion(record, link, edited)
         if remembered:

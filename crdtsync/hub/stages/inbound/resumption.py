@@ -177,7 +177,7 @@ class _CopiedRows:
                 self._assume_written(record, link, name, ours, found)
             elif has_edits and not any(name in each and _is_form(found, each[name]) for each in states):
                 self._assume_written(record, link, name, ours, ours)
-            elif ours is not None or merged.time_of(name) != BLANK:  # a value that replaces none counts
+            elif ours is not None or merged.time_of(name) > BLANK:  # a value that replaces none counts
                 link.assume(name, found)
         record.dirty[self._route.link_prefix] = self._route.rules
 

@@ -31,7 +31,8 @@ def candidates_of(merged: Merged, editors: list[Editor], name: str) -> list[Cand
     if merged.deleted_at > NEVER and name != EXISTS:
         found = [one for one in found if one.time > merged.deleted_at]
     if len(found) > 1:
-        found = sorted([one for one in found if one.time != BLANK] or found[-1:], key=lambda one: one.time)
+        found.sort(key=lambda one: one.time)
+        found = [one for one in found if one.time > BLANK] or found[-1:]
     if len(found) > 1 and name != EXISTS and _has_replaced(found[-2], found[-1]):
         found[-2:] = found[-1], found[-2]
     return found

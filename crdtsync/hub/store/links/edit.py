@@ -27,11 +27,12 @@ class Undated(float, Enum):
     """What stands in for the time of something that has none.  Each is earlier than every real time."""
 
     NEVER = -2.0  # it has not happened
+    DEFAULTED = -1.5  # the default in a column that the hub's insert has left out: it loses even to a null
     BLANK = -1.0  # a null that was there from the start: it counts only if no system has a value
     INITIAL = 0.0  # a value that a backfill found
 
 
-NEVER, BLANK, INITIAL = Undated.NEVER, Undated.BLANK, Undated.INITIAL
+NEVER, DEFAULTED, BLANK, INITIAL = Undated.NEVER, Undated.DEFAULTED, Undated.BLANK, Undated.INITIAL
 COPIED: Final = INITIAL + TICK  # the time of an edit that is known only from the echo of a write that the hub forgot
 REMOVED: Final = BLANK  # the time of the hub's deletion of a row whose record is only withheld from the system
 
