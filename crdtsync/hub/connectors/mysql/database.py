@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import sqlite3
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
@@ -39,6 +40,8 @@ SESSION = f"""
 """
 STARTED = "SELECT UUID_SHORT() >> 24"  # these bits hold the server's id and the second in which it started
 DENIED = (1044, 1142, 1143, 1227)  # error numbers: a privilege is missing
+LOCK_TIMEOUT = 1205  # an error number
+LOCK_PAUSE = 0.1  # s between two attempts to read the definition of a locked table
 
 
 @dataclass(frozen=True)
@@ -202,6 +205,22 @@ class Database(FencedConnection):
         """The same, with text in place of the bytes that the server sends for some names and binary strings."""
         rows = self.query(statement)
         return [tuple(v.decode(errors="replace") if isinstance(v, bytes) else v for v in row) for row in rows]
+
+    def show_create(self, kind: str, name: str) -> list[str]:
+        """Return the row of SHOW CREATE for an object, whose `name` is quoted.
+
+        While a dump loads a table, MariaDB makes this statement wait with a lock that the dump's ENABLE KEYS needs.
+        If several sessions wait so, the server may end the deadlock by failing the load.  So the hub waits on its own
+        side, except in a transaction, whose deadlocks the server has to see.
+        """
+        statement = f"SHOW CREATE {kind} {name}"
+        if self.server.is_mariadb and not self.in_transaction:
+            statement = f"SET STATEMENT lock_wait_timeout = 0 FOR {statement}"
+            for _ in range(math.ceil(self.settings.timeout / LOCK_PAUSE)):
+                with Ignoring(LOCK_TIMEOUT):
+                    return list(self.texts(statement)[0])
+                time.sleep(LOCK_PAUSE)
+        return list(self.texts(statement)[0])
 
     def one(self, statement: str) -> Any:
         rows = self.query(statement)

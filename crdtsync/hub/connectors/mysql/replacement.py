@@ -18,6 +18,7 @@ from xxhash import xxh3_64_hexdigest
 from crdtsync.hub.connectors.mysql import guards, services
 from crdtsync.hub.connectors.mysql.database import (
     DENIED,
+    LOCK_TIMEOUT,
     Database,
     Ignoring,
     error_number,
@@ -30,7 +31,7 @@ from crdtsync.hub.connectors.sql.tokens import tokens
 from crdtsync.hub.kit.triggers import GuardRefused
 
 LOCK_SECONDS = 2  # the application's statements queue behind the hub while it waits for a table
-LOCK_TIMEOUT, NO_DEFINER_PRIVILEGE, NO_SUCH_TRIGGER, UNTRUSTED_CREATOR = 1205, 1227, 1360, 1419  # error numbers
+NO_DEFINER_PRIVILEGE, NO_SUCH_TRIGGER, UNTRUSTED_CREATOR = 1227, 1360, 1419  # error numbers
 CLIENT_ERRORS = range(2000, 3000)
 TRIGGERS = """
     SELECT trigger_name, event_object_table, action_timing, event_manipulation, definer
@@ -125,7 +126,7 @@ class Replacer:
         for row in self._db.texts(TRIGGERS.format(database=text_literal(self._database), only=only)):
             name, table, timing, event, definer = row
             with Ignoring(NO_SUCH_TRIGGER, *DENIED):
-                shown = self._db.texts(f"SHOW CREATE TRIGGER {qualified((self._database, name))}")[0]
+                shown = self._db.show_create("TRIGGER", qualified((self._database, name)))
                 sql_mode, text, charset, collation = shown[1:5]
                 found.append(Definition(name, table, timing, event, definer, sql_mode, text, collation, charset))
         return found

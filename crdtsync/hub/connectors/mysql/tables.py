@@ -171,7 +171,7 @@ class Tables:
 
     def _definition(self, name: Name) -> str | None:
         try:
-            return NEXT_ID.sub(r"\1", self._db.texts(f"SHOW CREATE TABLE {qualified(name)}")[0][1])
+            return NEXT_ID.sub(r"\1", self._db.show_create("TABLE", qualified(name))[1])
         except pymysql.MySQLError as error:
             if error_number(error) in NO_SUCH_TABLE:
                 return None

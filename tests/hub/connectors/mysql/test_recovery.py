@@ -1,11 +1,15 @@
 """The stream tells a restart from a purged log, a failover and a restore, and its versions keep rising."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
 
 from crdtsync.hub import Unavailable
 from crdtsync.hub.connectors.mysql import gtids, lineage
+from crdtsync.hub.connectors.mysql.database import Database
+from crdtsync.hub.connectors.mysql.settings import Settings
+from crdtsync.hub.connectors.mysql.tables import Tables
 from tests.hub.connectors.mysql.support import ITEMS, flow, put, scan
 from tests.hub.contract import SECONDS
 from tests.hub.servers.mysql import MariaDBServer, MySQLServer, execute, purge_log
@@ -130,3 +134,17 @@ def test_sets_of_gtids_take_numbers_in_any_order():
         done.add((server, number))
     assert (str(done), done.count) == (f"{server}:1-7:9-9,{server}:batch:1-1", 9)
     assert done.includes(gtids.Intervals(f"{server}:2-6")) and not done.includes(gtids.Intervals(f"{server}:7-9"))
+
+
+def test_the_hub_holds_no_lock_while_it_waits_for_a_table_that_a_dump_loads(mariadb_url, tmp_path):
+    """With a few sessions that wait for the table's flush, the server fails the dump's ENABLE KEYS as a deadlock."""
+    loader = Database(Settings(url=mariadb_url), tmp_path)
+    with ThreadPoolExecutor(1) as pool, closing(loader), closing(loader.another()) as db:
+        loader.run([ITEMS, "LOCK TABLES items WRITE", "ALTER TABLE items DISABLE KEYS"])
+        shown = "SHOW GLOBAL STATUS LIKE 'Com_show_create_table'"
+        before = int(loader.texts(shown)[0][1])
+        table = pool.submit(Tables(db).require, "items")
+        until(lambda: int(loader.texts(shown)[0][1]) > before + 2, SECONDS)
+        assert not table.done()
+        loader.run(["ALTER TABLE items ENABLE KEYS", "UNLOCK TABLES"])
+        assert "id" in table.result(SECONDS).columns

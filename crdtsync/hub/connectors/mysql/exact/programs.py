@@ -76,7 +76,7 @@ class Programs:
 
     def _shown(self, id: ObjectId) -> list[str]:
         try:
-            (row,) = self._db.texts(f"SHOW CREATE {id.kind.upper()} {quote(id.name)}")
+            row = self._db.show_create(id.kind.upper(), quote(id.name))
         except pymysql.MySQLError as error:
             if error_number(error) not in (*DENIED, *GONE):
                 raise
