@@ -9,11 +9,13 @@ import pytest
 
 import crdtsync
 from crdtsync.hub.operations.check import check
+from crdtsync.hub.operations.status import status
 from crdtsync.hub.safety.identity import known
 from crdtsync.hub.safety.identity.restores import RESTORED
 from tests.hub.helpers import ready, until
 from tests.hub.identity.support import all_conflicts, confirm, conflicts, questions, until_healthy
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite, errors, hub_file, until_names
+from tests.hub.leaving.removing import remove
 from tests.hub.servers import mysql, postgres
 from tests.hub.servers.pgbouncer import PgBouncer
 
@@ -125,6 +127,12 @@ def test_a_move_by_dump_takes_one_answer_and_copies_nothing_twice(site, hub):
     until_names([office, moved], "Ada", "Ben", "Cleo")
     moved.add("Dev")
     until_names([office, moved], "Ada", "Ben", "Cleo", "Dev")
+    if site.kind == "postgres":  # the former database has another name, and so has its slot
+        slots = "SELECT slot_name FROM pg_replication_slots WHERE database = current_database()"
+        assert f"the replication slot {till(slots)[0][0]}." in str(status(running.pipeline.state)["warnings"])
+        running.config.path.write_text(hub_file(office, moved))
+        remove(running, unused=True)
+        assert (len(till(slots)), len(moved(slots))) == (0, 1)
     until_healthy(running)
     assert all_conflicts(running) == ["identity"]
     assert office("SELECT email FROM customers WHERE name = 'Ben'") == [("ben@example.org",)]

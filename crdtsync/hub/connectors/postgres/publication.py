@@ -16,6 +16,7 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres.database import Database, Relation, explain
+from crdtsync.hub.connectors.postgres.position import Server
 from crdtsync.hub.connectors.postgres.rows import Source
 from crdtsync.hub.kit.hub_objects import REPLICA_IDENTITY_OF, SLOT, HubObject, Inventory
 from crdtsync.hub.spec import Flow
@@ -289,6 +290,20 @@ class Publication:
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE (slot_name, datoid) = (%s, %s)"
         )
         self.with_slot(lambda: self.db.query(query, self.slot, database))
+
+    def note_slots_in(self, former: Server) -> None:
+        """Record the place of the slots that the hub has created in a database of this server, and has now left.
+
+        Their names alone would not do for a removal: on a later server, another hub's slot may have such a name.
+        """
+        names, place = self.slots_in(former.database), {"server": former.system, "database": former.database}
+        slots = (each for each in self.inventory().objects() if each.kind == SLOT and each.former)
+        self.inventory().note(*(replace(each, former=place) for each in slots if each.name in names))
+
+    def slots_in(self, database: int) -> set[str]:
+        """Return the names of the slots in a database, by its OID."""
+        query = "SELECT slot_name FROM pg_replication_slots WHERE datoid = %s"
+        return {name for (name,) in self.db.query(query, database)}
 
     def with_slot(self, action: Callable[[], T]) -> T:
         """Do something that needs the slot to itself."""

@@ -16,6 +16,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres import guards
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database, table_name, tree_sql
+from crdtsync.hub.connectors.postgres.lineage import Lineage
 from crdtsync.hub.connectors.postgres.publication import (
     ENTRY,
     IDENTITY,
@@ -65,7 +66,7 @@ class Finder:
     def objects(self) -> Iterator[HubObject]:
         """In the order of their removal: a published table needs its replica identity."""
         existing = {name for (name,) in self._db.query(SLOTS)}
-        slots = [each for each in self._slots() if each.name in existing]
+        slots = [each for each in self._slots() if each.name in existing or self._is_in_former_database(each)]
         publications = list(self._publications(existing - {each.name for each in slots if not each.is_shared}))
         entries = [found for each in publications for found in self._entries(each)]
         yield from (*slots, *(each for each in publications if each.former or not self._use.is_recorded), *entries)
@@ -95,6 +96,12 @@ class Finder:
         if self._use.read:
             names.setdefault(self._publication.slot, self._publication.slot_object(is_new=False))
         yield from (replace(each, is_shared=not each.former and self._has_namesake()) for each in names.values())
+
+    def _is_in_former_database(self, slot: HubObject) -> bool:
+        """See `Publication.note_slots_in`."""
+        if not isinstance(slot.former, dict) or slot.name not in self._publication.slots_in(slot.former["database"]):
+            return False
+        return bool(slot.former["server"] == Lineage(self._db, self._publication).server.system)
 
     def _publications(self, other_slots: set[str]) -> Iterator[HubObject]:
         """`former` is true for the hub's own."""

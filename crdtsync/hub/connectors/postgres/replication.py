@@ -81,6 +81,7 @@ class Replication:
         before, server, resources = position.server, lineage.server, set(position.tables)
         if before and before.system == server.system and before.database != server.database:
             self.publication.drop_slot_in(before.database)
+            self.publication.note_slots_in(before)
         self._look_at_the_log()
         gaps = self.watch.look()
         resumption = Resumption(0) if is_first else lineage.resume(position)
