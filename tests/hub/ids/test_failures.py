@@ -18,7 +18,7 @@ from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
 from tests.hub.identity.support import confirm, questions
-from tests.hub.ids.databases import Database, errors, hub_file, letters, until_all, until_names
+from tests.hub.ids.databases import ENTITIES, Database, errors, hub_file, letters, until_all, until_names
 from tests.hub.test_kills import HubProcess
 
 pytestmark = pytest.mark.long
@@ -149,7 +149,7 @@ def test_a_database_without_its_pairs_is_matched_again_under_another_name(hub, o
     until(lambda: "another name" in errors(running))
     running.stop()
     till.name = "shop"
-    running = hub(hub_file(*both, entity='ids = "local"\nmatch = "name"'))
+    running = hub(hub_file(*both, entity=ENTITIES["customers"] + '\nmatch = "name"'))
     confirm(running, *questions(running))
     till("UPDATE customers SET email = 'ben@example.com' WHERE name = 'Ben'")
     until_names(both, "Ada", "Ben", "Cleo")
