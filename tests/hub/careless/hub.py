@@ -1,6 +1,7 @@
 """The hub as an operator has it: a file, a process with a log, and commands."""
 
 import json
+import shlex
 import shutil
 import signal
 import subprocess
@@ -117,6 +118,13 @@ class Hub:
         done = self.command("status", "--strict")
         found = json.loads(done.out) if done.out else {}
         return done.code == 0, {"flows": [], "open_conflicts": 0, "problems": [done.err], "warnings": []} | found
+
+    def remove_leftovers(self, table):
+        """Follow the status's advice about a table that a wrong file has named.  Nothing else may be left over."""
+        for leftover in self.strict_status()[1]["leftovers"]:
+            assert leftover["tables"] == [table], leftover
+            done = call(*shlex.split(leftover["command"])[1:], "--yes", "--node", self.address)
+            assert done.code == 0, done
 
     def conflicts(self, status="open"):
         return json.loads(self.command("conflicts", "list", "--status", status).out)

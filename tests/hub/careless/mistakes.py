@@ -37,7 +37,7 @@ class Mistakes:
             assert not self._hub.strict_status()[0], "`status --strict` passes while the mistake lasts."
             time.sleep(LOOK_PAUSE)
 
-    def _run_with(self, kind, *, systems=None, flows=None):
+    def _run_with(self, kind, *, systems=None, flows=None, wrong_table=None):
         """A wrong hub file, until the hub has opened a conflict of that kind.  That has to lapse without an answer.
 
         The hub may then ask about the application's deletions in a table that it has not watched meanwhile.
@@ -48,6 +48,8 @@ class Mistakes:
             asked = self._questions(kind)
             self._hub.restart_with(right)
         until(lambda: not asked & self._questions(kind), PATIENCE)
+        if wrong_table:
+            self._hub.remove_leftovers(wrong_table)
         self._settle(decides=kind == "changed")
 
     # -- addresses
@@ -84,7 +86,8 @@ class Mistakes:
         with self._model.lock, database.transaction() as run:
             run(f"CREATE TABLE {archive} ({COLUMNS})")
             insert_rows(run, archive, rows)
-        self._run_with("changed" if step.table.is_read else "existing", flows={step.table: {"resource": archive}})
+        kind = "changed" if step.table.is_read else "existing"
+        self._run_with(kind, flows={step.table: {"resource": archive}}, wrong_table=archive)
         with self._model.lock:
             lost = rows.items() - database.rows(archive).items()
         assert not lost, f"The hub has changed or deleted rows of {archive}: {sorted(lost)}"

@@ -109,11 +109,11 @@ class Site:
         assert self.erp.run("SELECT count(*) FROM note") == [(self.notes,)]
         assert "Traceback" not in self.hub.log.read_text()
 
-    def await_questions(self, kind, number=1):
-        """Returns the open conflicts of a kind, once there are that many."""
+    def await_questions(self, *kinds, number=1):
+        """Returns the open conflicts of these kinds, once there are that many."""
         deadline = time.monotonic() + PATIENCE
-        while len(found := [each for each in self.hub.conflicts() if each["kind"] == kind]) < number:
-            assert time.monotonic() < deadline, f"The hub does not ask about {kind}: {self.hub.strict_status()[1]}"
+        while len(found := [each for each in self.hub.conflicts() if each["kind"] in kinds]) < number:
+            assert time.monotonic() < deadline, f"The hub does not ask about {kinds}: {self.hub.strict_status()[1]}"
             time.sleep(LOOK_PAUSE)
         return found
 

@@ -52,7 +52,7 @@ def test_the_addresses_are_swapped(site):
     text = site.hub.file.read_text().replace("[systems.erp]", "[systems.other]")
     text = text.replace("[systems.shop]", "[systems.erp]").replace("[systems.other]", "[systems.shop]")
     with site.wrong_file(text):
-        site.await_questions("identity", 2)
+        site.await_questions("identity", number=2)
         site.stays_unhealthy()
     site.settle()
 
@@ -90,13 +90,15 @@ def test_an_address_names_another_live_database(site):
 # -- flows
 
 
-def run_with_flow(site, system, entity, setting, *, asks):
+def run_with_flow(site, system, entity, setting, *, asks, wrong_table=None):
     """One entity gets a flow of its own, with a wrong setting."""
     flow = f'system = "{system}"\nentity = "{entity}"\ndirection = "both"\nall_columns = true\nlatency_max = 0'
     with site.wrong_file(f"{site.hub.file.read_text()}\n[[flows]]\n{flow}\n{setting}\n"):
         site.await_questions(asks)
         site.stays_unhealthy()
         site.has_first_rows(entity, "erp", "shop")
+    if wrong_table:
+        site.hub.remove_leftovers(wrong_table)
     site.settle()
 
 
@@ -121,7 +123,7 @@ def test_a_wrong_resource(site, system, entity):
     database.run(f"CREATE TABLE {archive} {like}", f"INSERT INTO {archive} SELECT * FROM {entity} LIMIT 40")
     database.run(f"UPDATE {archive} SET {column} = 'archived'")
     before = everything_in(database)[archive]
-    run_with_flow(site, system, entity, f'resource = "{archive}"', asks="changed")
+    run_with_flow(site, system, entity, f'resource = "{archive}"', asks="changed", wrong_table=archive)
     assert everything_in(database)[archive] == before
 
 
@@ -164,7 +166,10 @@ def test_a_truncated_table_is_loaded_slowly(site):
 
 
 def test_an_older_dump_lacks_the_newer_rows(site):
-    """It also sets the table's counter back, so new rows get the ids of lost ones."""
+    """It also sets the table's counter back, so new rows get the ids of lost ones.
+
+    If such a row counts as a lost record that differs, the question is of the kind `restore`.
+    """
     with site.application.only_adding():
         site.settle()
         dump = mariadb_client(site, "mariadb-dump", "--single-transaction", "shop", "invoice_line")
@@ -172,7 +177,7 @@ def test_an_older_dump_lacks_the_newer_rows(site):
         with site.application.paused():
             site.settle()
             mariadb_client(site, "mariadb", "shop", given=dump)
-        site.await_questions("deletions")
+        site.await_questions("deletions", "restore")
         site.stays_unhealthy()
         site.settle(keep_the_records)
 
@@ -242,7 +247,7 @@ def test_an_undo_would_cascade(site):
         history = json.loads(site.hub.command("history", f"customer:shop-{number}").out)
         (creation,) = [each["id"] for each in history if each["kind"] == "create"]
         undo(site, creation)
-    conflicts = site.await_questions("removals", 2)
+    conflicts = site.await_questions("removals", number=2)
     assert {each["table"] for conflict in conflicts for each in conflict["effects"]} >= {"invoice", "note"}
     site.stays_unhealthy()
     site.settle(lambda conflict: conflict["flow"].partition(".")[0])
