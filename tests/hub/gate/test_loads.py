@@ -9,6 +9,7 @@ from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.safety.gate import allowances
 from crdtsync.hub.safety.verification import loads, verifier
+from crdtsync.hub.safety.verification.source_pass import SourcePass
 from tests.hub.clock import clock
 from tests.hub.gate.loads import ITEMS, Shop, rows
 from tests.hub.gate.site import effects
@@ -275,3 +276,24 @@ def test_an_older_dump_is_found_if_the_hub_was_stopped_since_it_was_taken(shop):
     shop.start()
     assert shop.question()["kind"] == "restore"
     has(shop.branch, "SELECT price FROM item WHERE id = 1", [(99,)])
+
+
+@long
+def test_a_new_row_that_a_pass_reads_before_the_stream_is_not_taken_for_the_lost_record(shop, monkeypatch):
+    shop = shop().begin(20, two_way=True, serial=True)
+    load = shop.dump("table")
+    shop.night(lambda: shop.insert([(21, "Mat", 3)]))
+    run, newcomers = SourcePass.run, [(21, "Newcomer", 7)]
+
+    def run_after_an_insert(source_pass):
+        if newcomers and source_pass._job.gap:
+            shop.insert([newcomers.pop()])
+        return run(source_pass)
+
+    shop.await_equal()
+    load()
+    monkeypatch.setattr(SourcePass, "run", run_after_an_insert)
+    assert (effects(shop.question()), newcomers) == ([("item", "delete", 1)], [])
+    shop.answer("hub")
+    for each in (shop.office, shop.branch):
+        has(each, "SELECT name, price FROM item WHERE id > 20 ORDER BY name", [("Mat", 3), ("Newcomer", 7)])

@@ -7,6 +7,7 @@ from collections import Counter, deque
 from itertools import chain
 from typing import NamedTuple
 
+from crdtsync.hub.config.ids import holds_rows, is_local
 from crdtsync.hub.connector import Event, Write
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
@@ -77,11 +78,12 @@ class SourcePass(Pass):
             yield from self._timing.catch_up(now := self._clock.time())
             self.repairs.finish_moves(now, self._lacks_row)
 
-    def _lacks_row(self, key: str) -> bool:
-        """`key` is that of the row, and not of its record."""
+    def _lacks_row(self, *keys: str) -> bool:
+        """Whether any of them has none.  The `keys` are those of the rows, and not of their records."""
         connector, route = self._job.connector, self._side.route
-        key_data = route.mapper.key_data(Spellings(Work(self._job.pipeline.state), route).of(key))
-        return connector.can("look_up") and connector.look_up(self._flow, [Write(key, key_data, {}, {})]) == [None]
+        spellings = Spellings(Work(self._job.pipeline.state), route)
+        writes = [Write(key, route.mapper.key_data(spellings.of(key)), {}, {}) for key in keys]
+        return connector.can("look_up") and None in connector.look_up(self._flow, writes)
 
     def _may_repair(self, mismatch: Mismatch) -> bool:
         return (self._flow.repair or self._questions.answer != "") and not self._obstacle(mismatch)
@@ -109,8 +111,10 @@ class SourcePass(Pass):
     def _judge(self, suspects: _Suspects) -> Steps[None]:
         # A missed edit has no time, so a rival that came after it would lose without a question.
         yield from self._timing.catch_up(suspects.answered, with_rivals=self._side.route.exact)
-        undelivered = []
-        for each in self._compare_again(suspects.mismatches):
+        undelivered, mismatches = [], self._compare_again(suspects.mismatches)
+        if self._may_have_reused_ids(mismatches):
+            raise Abandoned  # the next pass lists such a row under its own key, and finds the lost record missing
+        for each in mismatches:
             assert each.event is not None
             if not (self._flow.backfill or self._job.gap or _has_link(each)):
                 self.tally.foreign += 1
@@ -129,6 +133,18 @@ class SourcePass(Pass):
         if len(self._missed) > DEFERRED_MAX and not self._is_load_unjudged:
             self._take(self._missed)
             self._missed = []
+
+    def _may_have_reused_ids(self, mismatches: list[Mismatch]) -> bool:
+        """Whether a row was listed under the key of a lost record, and the stream has since found it to be a new one.
+
+        A restore or a load sets a counter back, and only the log shows the insert.  See `schema/ids/restores.py`.
+        """
+        gap, config = self._job.gap, self._job.pipeline.config
+        if not (gap and gap.may_have_gone_back and is_local(config, self._flow.entity)):
+            return False
+        rows = (each.event for each in mismatches if each.link.exists and each.differences)
+        keys = [self._side.key(row) for row in rows if row is not None]
+        return bool(keys) and holds_rows(config, self._flow) and self._lacks_row(*keys)
 
     def _missing_keys(self) -> Steps[list[str]]:
         yield from self._timing.catch_up(self._clock.time())  # their deletions may be on the way
