@@ -1,11 +1,13 @@
 """One change of the file at a time, with the writes that make it hard."""
 
 import re
+from unittest import mock
 
 import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.editor import FileEditor
+from crdtsync.hub.stages.inbound.streams import PageReader
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from tests.hub.clock import clock
@@ -245,6 +247,30 @@ def test_the_default_that_the_hubs_insert_has_caused_loses_when_its_column_retur
     query = "SELECT name, tier, points, score FROM customer WHERE city IS NULL ORDER BY name"
     wait_for(lambda: office.run(query) == branch.run(query) == expected)
     assert (office.run(query), branch.run(query)) == (expected, expected)
+    both.rest()
+
+
+@pytest.mark.parametrize("in_source", first_few([True, False], 1))
+def test_a_write_whose_echo_was_read_without_its_column_is_no_edit_when_the_column_returns(sites, in_source):
+    both, office, branch = copied(sites, two_way=True, tables=ONLY_CUSTOMERS)
+    apply = PageReader._apply
+
+    def refuse_echoes(reader, method, page, position):
+        if any(event.own for event in page.events):
+            raise ConnectionError("The echo has to wait for the next file.")
+        return apply(reader, method, page, position)
+
+    with mock.patch.object(PageReader, "_apply", refuse_echoes):
+        office.run("UPDATE customer SET city = 'Rome'")
+        both.have([branch], customer=[("Ada", "Rome"), ("Bo", "Rome"), ("Cy", "Rome")])
+        both.stop()
+    text = leave_out_of_customers(both, in_source=in_source)
+    office.run(update("customer", "Ada", city="Riga"))
+    branch.run(update("customer", "Bo", city="Bern"))
+    clock.sleep(2)
+
+    both.run(text)
+    both.have(both.all, customer=[("Ada", "Riga"), ("Bo", "Bern"), ("Cy", "Rome")])
     both.rest()
 
 

@@ -190,7 +190,8 @@ class Link(Struct, array_like=True):
                 continue
             self.known[name] = value
             expected = self.pending.pop(name, UNKNOWN) == value
-            if own or (expected and baseline):  # a scan does not mark the hub's writes
+            # A scan does not mark the hub's writes.
+            if own or (baseline and (expected or (old is not UNKNOWN and self._is_unechoed_write(name, value)))):
                 self._note_echo(name, value)
             elif counts(policy := rules.policies.get(name), value):
                 is_first = old is UNKNOWN and not revived
@@ -202,6 +203,16 @@ class Link(Struct, array_like=True):
         if own:
             self.pending = {}
         return edited
+
+    def _is_unechoed_write(self, name: str, value: Any) -> bool:
+        """Return whether the hub has written this value after the system's last edit, and no echo has shown it.
+
+        That happens if the file leaves the column out by the time that the echo is read.
+        """
+        written = self.written.get(name)
+        if name == EXISTS or written is None or written.stored != value:
+            return False
+        return written.time > max(written.seen, time_of(self.edits.get(name)))
 
     def _after_return(self, time: Time) -> Time:
         """An event after the record's second creation is not dated before that, or the deletion would undo it."""
