@@ -359,3 +359,17 @@ def test_a_table_cannot_stay_without_the_one_whose_local_ids_it_holds(sites):
         with pytest.raises(ConfigError, match=message):
             attempt(text)
     both.run(text + "foreign_keys = { customer_id = false }\n")
+
+
+def test_a_replace_in_a_former_copy_counts_before_the_backfill_has_reached_its_row(sites):
+    both, office, branch = copied(sites, tables=["colour"])
+    clock.stall("scan/branch")
+    both.run(both.text(branch, tables=["colour"]))
+    clock.sleep(1)
+    branch.run("REPLACE INTO colour VALUES ('red', NULL)")
+    clock.sleep(1)
+    clock.stall()
+    clock.sleep(5)
+    for site in (office, branch):
+        assert site.run("SELECT shade FROM colour WHERE name = 'red'") == [(None,)]
+    assert not both.trouble()

@@ -144,7 +144,8 @@ class _CopiedRows:
             reading, link = firsts[record.key], work.link(record, self._route.link_prefix)
             if link.known or reading.values is None or reading.arrival.event.deleted or record.merged.erased:
                 continue
-            if reading.arrival.event.type == "insert" and not reading.arrival.origin.baseline:
+            is_insert = reading.arrival.event.type == "insert" and not reading.arrival.origin.baseline
+            if is_insert and not self._replaces_copied_row(record):
                 if not record.merged.exists and record.merged.deleted_at > NEVER:
                     link.assume(EXISTS, False)  # so that it is no old row whose deletion is still due
             elif record.merged.exists:
@@ -154,6 +155,13 @@ class _CopiedRows:
         histories = History.of(work.state, self._flow.entity, self._copy, differing)
         for record, reading, values in found:
             self._link(record, reading, values, histories.get(record.key) or History(self._copy))
+
+    def _replaces_copied_row(self, record: Record) -> bool:
+        """For an insert.  SQLite logs a REPLACE as one, with no deletion of the row that the hub had delivered."""
+        if self._config.systems[self._flow.system].type != "sqlite":
+            return False
+        is_filtered = any(each.where or each.restriction for each in self._config.flows_on(self._flow.link))
+        return record.merged.exists and record.merged.version < self._copy.delivered_until and not is_filtered
 
     def _is_in_doubt(self, record: Record, values: Snapshot) -> bool:
         """Whether the row may differ only because a change has not been delivered."""
