@@ -144,7 +144,7 @@ def test_a_backfill_on_another_node_is_merged_first(crdtsync_cluster, hub, erp, 
     until(lambda: [each.pipeline.merging for each in hubs] == [True, False])
     erp.may_scan.set()
     ready(hubs[1])
-    until(lambda: "the edits of stock to be merged" in said(hubs[0]) or "reorder:plenty" in first)
+    until(lambda: awaited(hubs[0]) == ("merging", "stock") or "reorder:plenty" in first)
     may_merge.set()
     until(lambda: "reorder:low" in first)
     assert derived_changes(hubs[0]) == [("create", "low")]
