@@ -9,7 +9,7 @@ from tests.parts.division import all_parts
 
 
 def quick_seconds(area):
-    return sum(each.elapsed for each in durations.load(f"quick-{area}"))
+    return sum(each.processor for each in durations.load(f"quick-{area}"))
 
 
 def part_of_the_commit():
