@@ -17,9 +17,10 @@ from crdtsync.hub.connectors.sql.tokens import DOUBLE_QUOTED, STRING
 from crdtsync.hub.connectors.sqlite.change_table import ROW_OPS, ChangeTable
 from crdtsync.hub.kit.migrations import TableIdentity
 
+COLUMN = rf"(?:t\.)?({DOUBLE_QUOTED}|[^\s,]+)"  # the triggers of release 0.2 name it with the table's alias
 # The last statement of the trigger for inserts: the description of the table, and then its columns.
-RECORDING = re.compile(rf"SELECT 'insert', .*?, 3\), ({STRING})((?:, (?:{DOUBLE_QUOTED}|[^\s,]+))+) FROM ", re.DOTALL)
-NAME = re.compile(rf"{DOUBLE_QUOTED}|[^\s,]+")
+RECORDING = re.compile(rf"SELECT 'insert', .*?, 3\), ({STRING})((?:, {COLUMN})+) FROM ", re.DOTALL)
+NAME = re.compile(COLUMN)
 
 
 class Recorded(NamedTuple):
