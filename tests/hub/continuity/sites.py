@@ -1,4 +1,4 @@
-"""A small application in several databases, and a hub whose file `hub init` writes anew for each change."""
+"""A small application in several databases, and a hub whose file `hub init` writes again for each change."""
 
 import time
 from collections import Counter

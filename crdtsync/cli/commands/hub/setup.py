@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 @click.option("--tables", metavar="NAMES", multiple=True, help="These tables or patterns, such as `a,b,sales.*`.")
 @click.option("--insecure", is_flag=True, help="Allow connections without TLS to other machines.")
 @click.option("--add", is_flag=True, help="Fail unless FILE exists, so that it is edited.")
-@click.option("--force", is_flag=True, help="Write FILE anew if it exists, and list what that discards.")
+@click.option("--force", is_flag=True, help="Replace FILE if it exists, and list what that discards.")
 def init(
     file: Path,
     source: str | None,

@@ -1,4 +1,4 @@
-"""Renames, widens and loosens the tables of a copy.  Each change is one transaction, and no table is built anew."""
+"""Renames, widens and loosens the tables of a copy.  Each change is one transaction, and no table is rebuilt."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ def add_shop(editor: FileEditor, shop: shops.ShopAddress, request: Request) -> l
     if database is None or not is_database(config, database):
         raise Rejected(
             f"{path} does not have the database of --to. Give its name in the file, or add it first. "
-            "To write the file anew, pass --force."
+            "To replace the file, pass --force."
         )
     if (section := editor.toml.read().get("shop")) is not None:
         if section["database"] != database:

@@ -13,7 +13,7 @@ from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.setup.lookup import system_at
 from crdtsync.hub.spec import COPIES, Flow, Group, HubConfig
 
-REPLACING = "To write the file anew, pass --force."
+REPLACING = "To replace the file, pass --force."
 
 
 def source_of(config: HubConfig, text: str) -> str:

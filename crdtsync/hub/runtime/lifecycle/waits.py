@@ -58,7 +58,7 @@ class WaitTracker:
             self.current = Waiting(reason, before.since if before and goes_on else now, now)
 
     def note_again(self, reason: Reason) -> Waiting:
-        """Note a reason that shows anew with each attempt.  The wait goes on if the last attempt has met it too."""
+        """Note a reason that each attempt reports again.  The wait goes on if the last attempt has met it too."""
         now = self._clock.time()
         waiting, noted_at = self._repeated or (None, 0.0)
         if waiting is None or waiting.reason != reason or now - noted_at > ATTEMPTS_APART_MAX:

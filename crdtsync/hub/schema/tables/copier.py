@@ -114,7 +114,7 @@ class Copier:
 
     @property
     def is_blocked(self) -> bool:
-        """Whether the copy may refuse or delete rows that its model keeps, while the hub tries to mend that."""
+        """Whether the copy may refuse or delete rows that its model keeps, while the hub tries to correct that."""
         refused = (id for id, each in self._refusals.items() if each.error.is_passing and id in self._target.objects)
         return bool(self._undropped) or any(id.kind == "column" or is_rule(self._target.objects[id]) for id in refused)
 

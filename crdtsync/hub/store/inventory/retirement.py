@@ -38,6 +38,6 @@ def refuse_what_was_removed(config: HubConfig, store: State) -> None:
         if config.flows_of(name) and (before := usage.load(store, name)) is not None and before.has_lost_ids:
             raise ConfigError(
                 f"{config.where('systems', name)}: {name} was removed together with its local ids, so its rows would "
-                "be doubled. Give the system another name, and its rows are paired anew.",
+                "be doubled. Give the system another name, and its rows are paired again.",
                 changed="",
             )
