@@ -102,11 +102,12 @@ class Oracle:
         parent = (cascade.before or {})[REFERENCE]
         given = [step for step in self.writes(cascade.tag) if step.time < cascade.time and step.alters(REFERENCE)]
         since = max((step.time for step in given if _value_of(step, REFERENCE) == parent), default=cascade.time)
-        for deletion in (step for step in self._deletions(parent) if step.time <= cascade.time):
+        deletions = [step for step in self._deletions(parent) if step.time <= cascade.time]
+        for deletion in deletions:
             there = [step for step in self.steps[cascade.tag] if step.system == deletion.system and not step.is_undone]
             if not any(since <= step.time <= deletion.time and _value_of(step, REFERENCE) == parent for step in there):
                 return True
-        return not self._deletions(parent) and self._may_go(parent, cascade.time)
+        return not deletions and self._may_go(parent, cascade.time)  # the same cascade took the parent
 
     def _check_deletions(self, tag: str) -> None:
         for step in self.steps[tag]:
