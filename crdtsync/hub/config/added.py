@@ -10,9 +10,8 @@ import msgspec
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.file import read_again
-from crdtsync.hub.config.flow_groups import DATABASES
 from crdtsync.hub.config.ids import counts_in_ranges, is_database, is_local
-from crdtsync.hub.config.renames import NAMINGS, stored_namings, with_namings
+from crdtsync.hub.config.renames import NAMINGS, TRACKED, stored_namings, with_namings
 from crdtsync.hub.spec import Addition, Group, HubConfig, Naming
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
@@ -34,7 +33,7 @@ def store_additions(store: State, system: str, additions: Sequence[Addition]) ->
 
 def revision(config: HubConfig, store: State) -> list[bytes | None]:
     """Changes when the additions or the names do."""
-    databases = [name for name, system in config.systems.items() if system.type in DATABASES]
+    databases = [name for name, system in config.systems.items() if system.type in TRACKED]
     return store.rows.packed(
         "", [*(ADDITIONS + name for name in config.followed), *(NAMINGS + name for name in databases)]
     )

@@ -24,6 +24,7 @@ from crdtsync.hub.store.state import State
 T = TypeVar("T")
 
 NAMINGS = state.ROOT + "additions/names/"  # + system: a list of `Naming`
+TRACKED = (*DATABASES, "mariadb")  # the types of the systems whose migrations the hub notices
 
 
 def stored_namings(store: State, system: str) -> list[Naming]:
@@ -55,7 +56,7 @@ def with_namings(config: HubConfig, namings: Sequence[Naming]) -> HubConfig:
         flow = replace(written, fields=entity.fields, foreign_keys=entity.foreign_keys)
         if found := naming_of(flow, own):
             flow = _renamed(flow, found, own)
-        elif (flow.system, flow.resource) in left and config.systems[flow.system].type in DATABASES:
+        elif (flow.system, flow.resource) in left and config.systems[flow.system].type in TRACKED:
             flow.first_names = {"resource": f"{flow.resource}/{flow.entity}"}  # another table has had this name
         _withhold(flow, config.without_additions.entities.get(flow.entity), own)
         flows.append(flow)

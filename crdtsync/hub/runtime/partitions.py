@@ -57,6 +57,9 @@ STRAYS_SECONDS = 1.0  # between two looks for them
 
 
 class Running(Protocol):
+    @property
+    def is_outdated(self) -> bool: ...
+
     def totals(self) -> Totals: ...
 
     def stop(self) -> None: ...
@@ -171,6 +174,8 @@ class PartitionHost:
 
     def _follow_placement(self, number: int) -> None:
         try:
+            if number in self.hubs and self.hubs[number].is_outdated:
+                self.hubs.pop(number).stop()
             if not self._is_held(number):
                 self._given_up.pop(number, None)
                 if (hub := self.hubs.pop(number, None)) is not None:

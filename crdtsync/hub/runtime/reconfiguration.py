@@ -217,13 +217,14 @@ def drop_leftovers(pipeline: Pipeline) -> None:
         if name in pipeline.config.entities and not pipeline.config.entities[name].sql:
             store.rows.delete(state.DERIVED + name)
     verified = {*routes, *(verified_as(entity) for entity in pipeline.config.entities.values() if entity.sql)}
+    divided = {flow.name for flow in pipeline.config.whole.flows if pipeline.config.partition is None} - set(routes)
     scheduled = [route.flow for route in routes.values() if route.flow.schedule]
     for rows, prefix, names in (
         (store.rows, runs.key_of("", "in"), {flow.name for flow in scheduled if flow.inbound}),
         (store.rows, runs.key_of("", "out"), {flow.name for flow in scheduled if flow.outbound}),
         (store.rows, state.BACKFILLS, {name for name, route in routes.items() if route.flow.inbound}),
         (store.rows, state.BRAKES, set(routes)),
-        (store.rows, state.GAPS, verified),
+        (store.rows, state.GAPS, verified | divided),
         (store.rows, state.VERIFY_REQUESTS, verified),
         (store.logs, state.VERIFIED, verified),
         (store.rows, change_starts.STARTS, {name for name, route in routes.items() if route.flow.deliver == "changes"}),
@@ -231,7 +232,7 @@ def drop_leftovers(pipeline: Pipeline) -> None:
         rows.delete_all([prefix + name for name, _ in rows.items(prefix) if name not in names])
     dependents.drop_leftovers(pipeline.config, store)
     for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):
-        if flow_conflicts.is_about_flow(row) and row["flow"] not in routes:
+        if flow_conflicts.is_about_flow(row) and row["flow"] not in (*routes, *divided):
             flow_conflicts.lapse(store, id, "The flow was removed.")
         elif row["kind"] == level_conflicts.KIND and not (doubted_counts.is_doubt(row) or _is_judged(pipeline, row)):
             flow_conflicts.lapse(store, id, "No flow writes this level to the system any more.")

@@ -45,7 +45,9 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, al
     """Decide an open conflict.  A value that does not fit leaves it open, with the reason."""
     with pipeline.work() as work:
         row = work.get(state.OPEN_CONFLICTS + id)
-        if row is None or row["entity"] not in pipeline.mergers:
+        # The main hub also asks about the migrations of its partitions' tables.
+        known = pipeline.config.whole.entities if row and flow_conflicts.is_about_flow(row) else pipeline.mergers
+        if row is None or row["entity"] not in known:
             log.warning("Conflict %s is no longer open, so the resolution by %s is not applied", id, by)
             return
         if flow_conflicts.is_about_flow(row):

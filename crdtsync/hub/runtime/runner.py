@@ -109,7 +109,7 @@ class Hub:
         self._scheduler, self._reload_workers = scheduler or Threads(), reload_workers
         target = Target(lambda: self.config, self._check_file, self._reload_partitions, self._take_file)
         self._reloader = Reloader(target, config, store, self._scheduler)
-        file = added.with_additions(config, store)
+        file = (added.with_additions if config.partition is None else layout.with_stored_namings)(config, store)
         config = file if file.partition is not None else layout.main_part(file)
         self.node, self.config, self.pipeline = node, file, Pipeline(node, config, spans_for(config, node.name))
         self.context = WorkerContext(config, self.pipeline.state, self.pipeline.stats)
@@ -168,6 +168,11 @@ class Hub:
     def roles(self) -> list[str]:
         """The systems that this node runs now."""
         return [role for role in list(self._held) if role != MERGE]
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether it is a partition whose tables have got new names, so that its host has to start it again."""
+        return self._reloader.is_outdated
 
     @property
     def address(self) -> str:

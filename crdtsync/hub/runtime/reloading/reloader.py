@@ -68,6 +68,7 @@ class Reloader:
         self._is_partition = file.partition is not None  # its host replaces it instead
         self.due = Signal()  # asks for the next heartbeat at once
         self.is_draining = False  # the hub is to end its tasks, and to start none
+        self.is_outdated = False  # it is a partition, and has other namings than its store
         self.refused_additions = ""  # why the hub cannot take them
         digest = "" if self._is_partition else shared_digest(file)
         self.outcome = Outcome(reloads.last_request(store), "started", str(file.path), digest)
@@ -104,6 +105,7 @@ class Reloader:
 
     def look(self) -> None:
         """Note the end of a reload, and begin the next if one is due.  Call it before every heartbeat."""
+        self.is_outdated = self._is_partition and added.revision(self._hub.file(), self._store) != self._revision
         if self._current is not None and self._current.is_over:
             self._note_outcome(self._current)
             self._finished.append(self._current)

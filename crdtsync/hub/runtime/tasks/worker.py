@@ -24,6 +24,7 @@ from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.hub.safety.identity.guard import Guard
 from crdtsync.hub.safety.identity.witnesses import Witnesses
 from crdtsync.hub.schema.ids.translator import connect
+from crdtsync.hub.schema.migrations.partitions import PartitionTracker
 from crdtsync.hub.schema.migrations.tracker import Tracker
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.signals import Backpressure, Progress
@@ -86,7 +87,8 @@ class WorkerContext:
 
     def tracker(self, system: str) -> Tracker:
         """Return the one that the tasks of a system share."""
-        return self._trackers.get(system) or self._trackers.setdefault(system, Tracker(self.config, self.store, system))
+        kind = Tracker if self.config.partition is None else PartitionTracker
+        return self._trackers.get(system) or self._trackers.setdefault(system, kind(self.config, self.store, system))
 
     def requiring(self, check: Check) -> WorkerContext:
         """Return a context whose workers also wait for this check.  Set `changed` when the check's answer changes.

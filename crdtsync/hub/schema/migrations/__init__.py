@@ -14,4 +14,5 @@ database: `schema/tables/` repeats the changes in the copies.
 | `questions`     | asks a person whether a table or a column was renamed                        |
 | `holds`         | the tables that wait, and the copies that have yet to follow                 |
 | `tracker`       | stores what a look has found, and screens the rows that are read             |
+| `partitions`    | what a partition knows of all this                                           |
 """

@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from crdtsync.hub.config import renames
 from crdtsync.hub.config.checks import connector_can
-from crdtsync.hub.config.flow_groups import DATABASES
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
@@ -57,12 +57,21 @@ class _Look:
     changes: dict[str, list[Change]] = field(default_factory=dict)  # of the tables with flows, by their earlier names
 
 
+class Findings(msgspec.Struct):
+    """What the partitions need of a look.  The fields are those of `Tracker`."""
+
+    holds: Holds
+    columns: dict[str, frozenset[str]]
+    screened: dict[str, frozenset[str]]
+
+
 class Tracker:
     """Any task of the system may call.  It alone writes the system's models, namings and holds."""
 
     def __init__(self, config: HubConfig, store: State, system: str) -> None:
+        config = config.whole if config.partition is None else config  # the main hub looks for its partitions too
         self._config, self._store, self._system = config, store, system
-        self.is_used = config.partition is None and config.systems[system].type in DATABASES
+        self.is_used = config.systems[system].type in renames.TRACKED
         self._flows = [flow for flow in config.flows_of(system) if flow.inbound and self.is_used]
         self._lock, self._reader = threading.RLock(), HoldReader(store)
         self._renamed_at: dict[str, float] = {}  # by table, when a look first found it under another name
@@ -72,6 +81,7 @@ class Tracker:
         self._questions: list[Question] = []  # those that were open at the last look
         self._columns: dict[str, frozenset[str]] = {}  # by resource
         self._screened: dict[str, frozenset[str]] = {}  # by resource, the columns that its events may have
+        self.findings: dict[str, Any] | None = None  # the last look's `Findings`, if partitions read the system
 
     # -- for the stream
 
@@ -157,13 +167,16 @@ class Tracker:
 
         Returns whether it has.  The flow is outdated then.
         """
-        if not self.is_used or flow.map or any(each.inbound for each in self._config.flows_on(flow.link)):
+        if not self.is_used or flow.map or self._is_read(flow):
             return False
         readers = [each for each in self._config.flows_about(flow.entity) if each.inbound]
         found = outcomes.repeated_renames(flow, readers, [column.name for column in table.columns])
         for first, name in found.items():
             self.note_names(flow, partial(Naming.with_column, first=first, name=name))
         return bool(found)
+
+    def _is_read(self, flow: Flow) -> bool:
+        return any(each.inbound for each in self._config.flows_on(flow.link))
 
     def release_if_unread(self) -> None:
         """End the holds and the questions of a system that is no longer read, since no look would."""
@@ -314,6 +327,11 @@ class Tracker:
                 if flow.renamed or _has_personal_fields(flow):
                     dropped = (each for each in model.dropped_columns if flow.column_for(flow.first_name(each)) == each)
                     screened[flow.resource] = frozenset([*model.columns, *dropped, *sql.KEYLESS_COLUMNS])
+        if divided := [flow for flow in self._flows if self._config.entities[flow.entity].is_partitioned]:
+            holds = replace(load_holds(self._store, self._system), questions=[], mark=None)
+            self.findings = msgspec.to_builtins(Findings(holds, columns, screened))
+            own = {flow.resource for flow in self._flows if flow not in divided}  # it decodes no other events
+            screened = {resource: known for resource, known in screened.items() if resource in own}
         self.held, self._columns, self._screened = held, columns, screened
 
 

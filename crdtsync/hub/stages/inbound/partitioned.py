@@ -5,10 +5,14 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
+from typing import Any
 
 from crdtsync import errors
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.schema.migrations.partitions import PartitionTracker
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
@@ -42,9 +46,10 @@ class ParcelReader(PageReader):
         It does in a pause too, for which the main hub first sends the rest of a source's transaction.
         """
         partition, session = self._pipeline.config.partition, ""
-        assert partition is not None
+        tracker = worker.context.tracker(self._system)
+        assert partition is not None and isinstance(tracker, PartitionTracker)
         self._serial = self._store.rows.get(self._serial_key, 0)
-        inlet = Inlet(lambda: (self._serial, self._store.rows.get(self._reached_key)))
+        inlet = Inlet(partial(self._progress, tracker))
         with self._fetching(partition, worker), self._exchange.serving(partition, self._system, inlet):
             while not worker.stopping:
                 if (offer := inlet.take(WAKE)) is None:
@@ -54,7 +59,7 @@ class ParcelReader(PageReader):
                         self._position = self._begin("stream", worker)
                         worker.disconnect()
                     session = offer.session
-                    yield from self._take(offer.parcel, worker)
+                    yield from self._take(offer.parcel, tracker, worker)
                 except errors.Closed:
                     raise
                 except Exception as error:
@@ -62,6 +67,12 @@ class ParcelReader(PageReader):
                     inlet.finish(worker.message_for(error))
                 else:
                     inlet.finish()
+
+    def _progress(self, tracker: PartitionTracker, namings: list[Any] | None) -> tuple[int, Any]:
+        """See `Inlet.attach`.  A main hub of release 0.4 sends no namings."""
+        if namings is not None and not tracker.take_namings(namings):
+            raise Unavailable("It is starting again with the new names of a migration.")
+        return self._serial, self._store.rows.get(self._reached_key)
 
     @contextmanager
     def _fetching(self, partition: int, worker: Worker) -> Iterator[None]:
@@ -76,8 +87,12 @@ class ParcelReader(PageReader):
         ):
             yield
 
-    def _take(self, parcel: Parcel, worker: Worker) -> Steps[None]:
-        page = parcel.page
+    def _take(self, parcel: Parcel, tracker: PartitionTracker, worker: Worker) -> Steps[None]:
+        if parcel.findings is not None:
+            tracker.take_findings(parcel.findings)
+        page = dataclasses.replace(parcel.page, events=tracker.screen(parcel.page.events))
+        if page.blocked is not None:  # before its gaps, so that nothing verifies a table that is held
+            self._note_blocked(worker, {flow: why for flow, why in page.blocked.items() if flow in self._flows})
         if page.events and self._transactions is not None:
             self._store.rows.put(self._reached_key, page.events[-1].version)
         self._position = self._apply("stream", dataclasses.replace(page, acknowledges=False), self._position)
@@ -87,8 +102,6 @@ class ParcelReader(PageReader):
             self._unsynced.add("stream")
         if page.acknowledges:
             self._sync("stream")
-        if page.blocked is not None:
-            self._note_blocked(worker, {flow: why for flow, why in page.blocked.items() if flow in self._flows})
         self._note_progress(worker, page, parcel.read_until)
         worker.succeeded()
         self.unstarted.clear()

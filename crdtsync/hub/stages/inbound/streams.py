@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import logging
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from typing import Any, Literal
 
@@ -17,6 +17,7 @@ from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.schema.migrations.holds import Hold
 from crdtsync.hub.schema.migrations.tracker import SETTLE_SECONDS
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.backfills import Backfills
@@ -156,13 +157,23 @@ class PageReader:
             page = dataclasses.replace(page, events=events)
         self._blocked = self._blocked if page.blocked is None else page.blocked
         if tracker.held or self._held:
-            new, self._held = tracker.held.keys() - self._held, tracker.held
-            held = {flow: f"{hold.reason.sentence} {hold.advice}" for flow, hold in self._held.items()}
+            holds = tracker.held
+            held = {flow: f"{hold.reason.sentence} {hold.advice}" for flow, hold in holds.items()}
             page = dataclasses.replace(page, blocked={**self._blocked, **held})
-            for resource in (route.flow.resource for route in self._intake.routes if route.flow.name in new):
-                self._note_blocked(worker, page.blocked or {})  # first, so that nothing verifies it
-                self._note_gaps(Page(gaps=[Gap(f"A migration has held {resource}.", resource=resource)], rescan=True))
+            self._note_new_holds(holds.keys() - self._held, page.blocked or {}, worker)
+            self._held = holds
         return page
+
+    def _note_new_holds(self, names: set[str], blocked: Mapping[str, str], worker: Worker) -> None:
+        def gaps_of(flows: Iterable[Flow]) -> list[Gap]:
+            resources = (flow.resource for flow in flows if flow.name in names)
+            return [Gap(f"A migration has held {resource}.", resource=resource) for resource in resources]
+
+        if gaps := gaps_of(route.flow for route in self._intake.routes):
+            self._note_blocked(worker, blocked)  # first, so that nothing verifies them
+            self._note_gaps(Page(gaps=gaps, rescan=True))
+        if self._dispatcher is not None:
+            self._dispatcher.report_gaps(gaps_of(self._dispatcher.flows), blocked, worker)
 
     def _await_standby(self, worker: Worker, page: Page) -> Steps[None]:
         """The connector acknowledges the page when it is asked for the next.  Partitions have no connection."""

@@ -14,9 +14,11 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Literal
+
+import msgspec
 
 from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.runtime.lifecycle import conditions
@@ -27,6 +29,7 @@ from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.parcels import Parcel
 from crdtsync.hub.stages.partitions.remote import Receiver
 from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 
 PARCELS_AHEAD = 12  # that may wait for a partition while the stream is read on
@@ -42,6 +45,8 @@ class Dispatcher:
     def __init__(self, store: State, divider: Divider, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
         """`flows` are the partitioned ones that read it."""
         self._exchange, self._system, self._rows, self._divider = exchange, system, store.rows, divider
+        self._store, self.flows = store, flows
+        self._findings: object = None  # the last that the partitions have got through this connection
         # The flows that are back in the file, until the partitions have stored a gap for them.
         self._returned = [flow for flow in flows if self._rows.get(state.UNREAD + flow.name)]
         self._couriers: list[_Courier] = []
@@ -54,6 +59,7 @@ class Dispatcher:
     def attached(self, worker: Worker) -> Iterator[bool]:
         """Around one connection of the stream.  It waits for all partitions, and gives False if it is interrupted."""
         self._position, self._furthest, session = None, None, worker.clock.unique_id()
+        self._findings = None
         try:
             yield self._attach_all(worker, session)
         except Unavailable:
@@ -70,10 +76,11 @@ class Dispatcher:
     def _attach_all(self, worker: Worker, session: str) -> bool:
         safe = self._rows.get(state.DISPATCHED + self._system, [])
         count = self._divider.partitions
+        namings = msgspec.to_builtins([each for each in worker.context.config.namings if each.system == self._system])
         deadline = time.monotonic() + PATIENCE_SECONDS
         while (number := len(self._couriers)) < count and not (worker.stopping or worker.paused):
             try:
-                receiver, (serial, reached) = self._exchange.attach(number, self._system, session)
+                receiver, (serial, reached) = self._exchange.attach(number, self._system, session, namings)
             except Unavailable as error:
                 if time.monotonic() > deadline:  # it does not back off, since that would delay a failover
                     worker.failed(_about(number, error))
@@ -82,6 +89,7 @@ class Dispatcher:
                     worker.wait_for(conditions.PARTITIONS.about(self._system))
                 worker.sleep(WAKE / 4)
             else:
+                deadline = time.monotonic() + PATIENCE_SECONDS  # after a rename, each starts again in its turn
                 expected = safe[number] if number < len(safe) else 0
                 self._couriers.append(_Courier(number, receiver, session, serial, expected, self._parcel_moved))
                 if serial > expected and reached is not None:
@@ -93,8 +101,12 @@ class Dispatcher:
     def dispatch(self, page: Page, read_until: float | None, worker: Worker) -> Page:
         """Send the partitions their parts, and return the main hub's.  Raises Unavailable."""
         patience = _Patience(worker)
+        findings = worker.context.tracker(self._system).findings
+        news = None if findings is self._findings else findings
         if self._returned:
-            self._report_returned_flows(worker, patience)
+            self._report_returned_flows(worker)
+        if news is not None:
+            self._report_gaps_of_migrations(page, worker)
         if page.position is not None:
             self._position = codec.unpack(codec.pack(page.position))  # the connector may reuse its own
         own, shares = self._divider.divide(page)
@@ -102,7 +114,8 @@ class Dispatcher:
         if own:
             self._cuts.note_own_part(self._system, is_stored=False)
         for courier, events in zip(self._couriers, shares, strict=True):
-            courier.send(dataclasses.replace(page, events=events, position=self._position), read_until, patience)
+            courier.send(dataclasses.replace(page, events=events, position=self._position), read_until, patience, news)
+        self._findings = findings
         self._cuts.after_page(self._system, is_even=self._has_passed_all(page) and not page.unfinished)
         if not page.acknowledges:
             return dataclasses.replace(page, events=own, position=None)
@@ -117,13 +130,25 @@ class Dispatcher:
         """Call it once the page that `dispatch` has returned is stored."""
         self._cuts.note_own_part(self._system, is_stored=True)
 
-    def _report_returned_flows(self, worker: Worker, patience: _Patience) -> None:
+    def report_gaps(self, gaps: list[Gap], blocked: Mapping[str, str] | None, worker: Worker) -> None:
+        """Return once all partitions have stored them, and know what is `blocked`.  Raises Unavailable."""
+        patience = _Patience(worker)
+        for courier in self._couriers if gaps else ():
+            courier.send(Page(gaps=gaps, rescan=True, blocked=blocked), None, patience)
+            courier.wait(patience, until_empty=True)
+
+    def _report_gaps_of_migrations(self, page: Page, worker: Worker) -> None:
+        """A look notes them in the main hub's bucket, where nothing verifies these flows."""
+        for flow in self.flows:
+            if (gap := verifications.open_gap(self._store, flow.name)) is not None:
+                self.report_gaps([Gap(gap.reason, resource=flow.resource)], page.blocked, worker)
+                self._rows.delete(state.GAPS + flow.name)
+
+    def _report_returned_flows(self, worker: Worker) -> None:
         """Like any flow that returns, they read their records again if they can."""
         flows = [flow for flow in self._returned if flow.backfill and worker.connector.can("scan")]
         gaps = [Gap(f"{flow.name} was not in the hub file for a time.", resource=flow.resource) for flow in flows]
-        for courier in self._couriers if gaps else ():
-            courier.send(Page(gaps=gaps, rescan=True), None, patience)
-            courier.wait(patience, until_empty=True)
+        self.report_gaps(gaps, None, worker)
         self._rows.delete_all(state.UNREAD + flow.name for flow in self._returned)
         self._returned = []
 
@@ -175,7 +200,9 @@ class _Courier:
         self._is_stopped = False
         threading.Thread(target=self._run, name=f"hub courier/{number}", daemon=True).start()
 
-    def send(self, page: Page, read_until: float | None, patience: _Patience) -> None:
+    def send(
+        self, page: Page, read_until: float | None, patience: _Patience, findings: dict[str, Any] | None = None
+    ) -> None:
         self.wait(patience, until_empty=False)
         if self._has_lost_events:
             reason = f"Partition {self._number} has lost changes, as after a failover or a restore."
@@ -185,7 +212,7 @@ class _Courier:
         self._report("sent")
         with self._changed:
             self._waiting += 1
-            self._parcels.append(Parcel(page, self.serial, read_until))
+            self._parcels.append(Parcel(page, self.serial, read_until, findings))
             self._changed.notify_all()
 
     def wait(self, patience: _Patience, *, until_empty: bool) -> None:

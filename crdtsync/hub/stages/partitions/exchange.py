@@ -77,9 +77,12 @@ class Exchange:
 
     # -- for the main hub
 
-    def attach(self, partition: int, system: str, session: str) -> tuple[remote.Receiver, tuple[int, Any]]:
+    def attach(
+        self, partition: int, system: str, session: str, namings: list[Any]
+    ) -> tuple[remote.Receiver, tuple[int, Any]]:
         """The inlet of the node that runs a partition, and the result of its `attach`.  Raises Unavailable."""
-        return self._find(("inlet", partition, system), remote.RemoteInlet, lambda inlet: inlet.attach(session))
+        address = ("inlet", partition, system)
+        return self._find(address, remote.RemoteInlet, lambda inlet: inlet.attach(session, namings))
 
     def find_seat(self, partition: int, system: str) -> tuple[remote.Participant, dict[str, bool] | None]:
         """Likewise its seat, and the result of `ready`."""

@@ -20,8 +20,8 @@ class Offer(NamedTuple):
 class Inlet:
     """The partition's thread calls `take`, and then `finish`.  The methods for the main hub raise Unavailable."""
 
-    def __init__(self, progress: Callable[[], tuple[int, Any]]) -> None:
-        """`progress` gives the result of `attach`."""
+    def __init__(self, progress: Callable[[list[Any] | None], tuple[int, Any]]) -> None:
+        """`progress` takes the namings of `attach`, and gives its result."""
         self._changed = threading.Condition()
         self._progress, self._session = progress, ""
         self._offer: Offer | None = None  # until it is finished
@@ -30,8 +30,8 @@ class Inlet:
 
     # -- for the main hub
 
-    def attach(self, session: str) -> tuple[int, Any]:
-        """Begin a connection of the stream, which ends any other.
+    def attach(self, session: str, namings: list[Any] | None) -> tuple[int, Any]:
+        """Begin a connection of the stream, which ends any other.  It fails until the partition has these `namings`.
 
         Returns the serial of the last stored parcel, and the version of the last event that may be stored.
         """
@@ -42,7 +42,7 @@ class Inlet:
                 raise Unavailable("It is still storing a page.")
             self._session, self._error = session, ""
             self._check(session)
-            return self._progress()
+            return self._progress(namings)
 
     def offer(self, session: str, parcel: Parcel) -> bool:
         """Hand over the next parcel, and `wait` for it."""

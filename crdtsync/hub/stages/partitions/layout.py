@@ -7,7 +7,9 @@ import math
 
 from msgspec.structs import replace
 
+from crdtsync.hub.config.added import extended
 from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.config.renames import stored_namings
 from crdtsync.hub.kit.shares import Share, partition_of
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
@@ -70,6 +72,15 @@ def part_of(config: HubConfig, number: int) -> HubConfig:
         file=config,
         partition=number,
     )
+
+
+def with_stored_namings(part: HubConfig, store: state.State) -> HubConfig:
+    """A partition's part with the namings in its own bucket; see `schema/migrations/partitions.py`."""
+    file = part.whole
+    namings = [each for system in file.systems for each in stored_namings(store, system)]
+    if part.partition is None or namings == file.namings:
+        return part
+    return part_of(extended(file, file.additions, namings), part.partition)
 
 
 def part_in(config: HubConfig, bucket: str) -> HubConfig:

@@ -24,17 +24,20 @@ class Parcel:
     page: Page
     serial: int  # of the last parcel with events or gaps that the partition has got, this one included
     read_until: float | None  # every change that the system made before this time is in it, or in an earlier one
+    findings: dict[str, Any] | None = None  # `Tracker.findings`, unless an earlier parcel has had the same
 
     def joined_with(self, later: Parcel) -> Parcel | None:
         """One parcel that has the effect of both, or None if they must be stored one after the other."""
         first, second = self.page, later.page
         # An empty page says that the stream has caught up, and a gap belongs between two events.
         are_plain = all(page.events and not (page.gaps or page.rescan) for page in (first, second))
+        are_plain &= later.findings is None
         if not are_plain or first.acknowledges or len(first.events) + len(second.events) > JOINED_EVENTS_MAX:
             return None
         blocked = first.blocked if second.blocked is None else second.blocked
         page = dataclasses.replace(second, events=first.events + second.events, blocked=blocked)
-        return Parcel(page, later.serial, self.read_until if later.read_until is None else later.read_until)
+        read_until = self.read_until if later.read_until is None else later.read_until
+        return Parcel(page, later.serial, read_until, self.findings)
 
     def as_row(self) -> dict[str, Any]:
         """For `codec.pack`.  The time becomes an age, since the clocks of two machines differ."""
@@ -50,6 +53,7 @@ class Parcel:
             "unfinished": page.unfinished,
             "serial": self.serial,
             "age": None if self.read_until is None else time.time() - self.read_until,
+            "findings": self.findings,
         }
 
     def without_unpackable_values(self) -> Parcel:
@@ -69,7 +73,8 @@ class Parcel:
             acknowledges=row["acknowledges"],
             unfinished=row["unfinished"],
         )
-        return Parcel(page, row["serial"], None if row["age"] is None else time.time() - row["age"])
+        read_until = None if row["age"] is None else time.time() - row["age"]
+        return Parcel(page, row["serial"], read_until, row.get("findings"))  # release 0.4 sends none
 
 
 class Order(NamedTuple):

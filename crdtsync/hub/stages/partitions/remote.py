@@ -105,8 +105,8 @@ class RemoteOutlet(Line):
 
 
 class RemoteInlet(Line):
-    def attach(self, session: str) -> tuple[int, Any]:
-        serial, version = self.call("attach", session)
+    def attach(self, session: str, namings: list[Any] | None) -> tuple[int, Any]:
+        serial, version = self.call("attach", session, namings)
         return serial, version
 
     def offer(self, session: str, parcel: Parcel) -> bool:
@@ -120,10 +120,10 @@ class RemoteInlet(Line):
         return bool(self.call("wait", session))
 
 
-def _use_inlet(inlet: Any, verb: str, session: str, parcel: Any = None) -> Any:
+def _use_inlet(inlet: Any, verb: str, session: str, argument: Any = None) -> Any:
     if verb == "offer":
-        return inlet.offer(session, Parcel.from_row(parcel))
-    return inlet.attach(session) if verb == "attach" else inlet.wait(session)
+        return inlet.offer(session, Parcel.from_row(argument))
+    return inlet.attach(session, argument) if verb == "attach" else inlet.wait(session)
 
 
 class RemoteSeat(Line):

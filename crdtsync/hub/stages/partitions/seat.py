@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from typing import Any, Literal, NamedTuple
 
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.partitions.inlet import WAIT_SECONDS
@@ -86,6 +87,9 @@ class JointConnector(Connector):
     def can(self, method: str) -> bool:
         """The round's writer takes only writes and a commit, so it cannot undo a part of them."""
         return method != "deferring" and self._own.can(method)
+
+    def catalogue(self) -> Catalogue:
+        return self._own.catalogue()
 
     def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
         return self._own.look_up(flow, writes)
