@@ -79,7 +79,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             reading=extension.mapper(config, reader, fields, store),
             exact=connector.marks_own_writes and not history,
             never_reuses_refs=connector.never_reuses_refs,
-            places=state.digest(flow.entity, link_name(reader) if reader.inbound else [flow.name])[:12],
+            places=places_name(flow.entity, link_name(reader) if reader.inbound else "", flow.name),
             moves_rows=writer.outbound
             and writer.deliver == "state"
             and not (writer.dry_run or reader.dry_run or traits[writer.name].keeps_keys)
@@ -126,6 +126,11 @@ def consumer_name(route: Route) -> str:
 def link_name(flow: Flow) -> str:
     """A dry run has links of its own, which take no part in merging."""
     return flow.link + " (dry run)" * flow.dry_run
+
+
+def places_name(entity: str, read_link: str, writer: str) -> str:
+    """Return `Route.places` for a link that is read, or else for the flow with the name `writer`."""
+    return state.digest(entity, read_link or [writer])[:12]
 
 
 def _policies(config: HubConfig, flow: Flow) -> dict[str, str]:

@@ -1,7 +1,7 @@
 """Keeps records linked to their rows when the file changes a direction or the ids, or leaves a table out for a while.
 
-It only notes each change among the hub's lasting decisions, before any task starts.  `stages/inbound/resumption.py`
-and `schema/ids/` act on those.
+`note` only stores each change among the hub's lasting decisions, before any task starts.  `carry_places`,
+`stages/inbound/resumption.py` and `schema/ids/` act on those.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from collections.abc import Iterator
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.ids import column_of, field_of, has_local_ids, holds_rows, is_local, path_of
+from crdtsync.hub.config.routes import places_name
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.runtime import keyless
-from crdtsync.hub.runtime.lifecycle.copies import was_ever_read
+from crdtsync.hub.runtime.lifecycle.copies import has_read_all_rows
 from crdtsync.hub.safety.gate.addresses import holds_records
 from crdtsync.hub.safety.gate.claims import UNSURVEYED, Claims, Survey
 from crdtsync.hub.spec import Entity, Flow, HubConfig
@@ -22,6 +23,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy, Decisions, Holder
 from crdtsync.hub.store.logs import cursors
+from crdtsync.hub.store.records.places import copy_places, drop_places
 
 UNREAD = (
     "{system} is no longer read for {tables}. The hub replaces the edits there that it has not read yet, and saves "
@@ -71,6 +73,29 @@ def note(pipeline: Pipeline) -> list[tuple[str, str]]:
     return list(noting.sentences())
 
 
+def carry_places(pipeline: Pipeline) -> None:
+    """Hand the changes of keys that are still due in a table to the flow that has the table now.
+
+    They are stored for the link while a table is read, and otherwise for the flow that writes it.  Call it before the
+    node begins to merge, and so to rename records.  It can be repeated after a kill.
+    """
+    store, in_use = pipeline.state, {route.places for route in pipeline.routes.values()}
+    for entity in pipeline.config.entities:
+        for link, holder in decisions.load(store, entity).holders.items():
+            route = pipeline.routes.get(holder.reader or holder.writer)
+            if route is None or holder.places in ("", route.places):
+                continue
+            is_orphaned = holder.places not in in_use  # another flow may still write the same table
+            with pipeline.lock:
+                if is_orphaned and (route.flow.inbound or route.moves_rows):
+                    copy_places(store, holder.places, route.places)
+                stored = decisions.load(store, entity)
+                stored.holders[link].places = route.places
+                decisions.save(store, entity, stored)
+                if is_orphaned:
+                    drop_places(store, holder.places)
+
+
 class _Noting:
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline, self._config, self._store = pipeline, pipeline.config, pipeline.state
@@ -87,20 +112,19 @@ class _Noting:
         for link in {**now.holders, **flows}:
             present = flows.get(link, [])
             holder = now.holders.get(link) or Holder(present[0].system)
-            if holder.is_read and self._has_read_all_rows(holder):
+            if holder.is_read and has_read_all_rows(self._store, holder):
                 holder.resumed_at, holder.copy, holder.has_missed_changes = 0, None, False
             if holder.is_only_written:
                 self._note_deliveries(entity, link, holder, present, becomes_local=becomes_local)
+            last_places = _places_of(entity, link, holder)
             self._note_direction(holder, present)
+            holder.places = holder.places or last_places or _places_of(entity, link, holder)
             self._note_ids(holder, present)
             now.holders[link] = holder
         if entity in self._config.entities:
             keyless.rename_records(self._pipeline, entity, before)
             self._note_references(self._config.entities[entity], now)
         decisions.save(self._store, entity, now)
-
-    def _has_read_all_rows(self, holder: Holder) -> bool:
-        return not holder.resumed_at or (holder.is_prepared and was_ever_read(self._store, holder.reader))
 
     def _note_deliveries(
         self, entity: str, link: str, holder: Holder, flows: list[Flow], *, becomes_local: bool
@@ -169,3 +193,8 @@ class _Noting:
         for (sentence, system), names in self._changes.items():
             more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
             yield system, sentence.format(system=system, tables=", ".join(names[:NAMES_MAX]) + more)
+
+
+def _places_of(entity: str, link: str, holder: Holder) -> str:
+    """Return the `Route.places` of the holder's flows, or an empty string if it has none."""
+    return places_name(entity, link if holder.is_read else "", holder.writer) if holder.reader or holder.writer else ""

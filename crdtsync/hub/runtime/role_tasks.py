@@ -7,7 +7,7 @@ from functools import partial
 from crdtsync.hub.commerce.deliveries import extend
 from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config.derived import held_systems
-from crdtsync.hub.runtime import merging, reconfiguration, upgrade
+from crdtsync.hub.runtime import continuity, merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.identities import with_guard
 from crdtsync.hub.runtime.inventories import inventory_takers
 from crdtsync.hub.runtime.partitions import PartitionHost, look_for_strays
@@ -52,6 +52,7 @@ class RoleTasks:
         pipeline, context = self._pipeline, self._context
         if role == MERGE:
             reconfiguration.drop_leftovers(pipeline)
+            continuity.carry_places(pipeline)
             upgrade.skip_empty_entities(pipeline)
             found = [
                 *merging.workers(pipeline, context, self._exchange, self._budget),

@@ -8,6 +8,7 @@ import pytest
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.editor import FileEditor
 from crdtsync.hub.stages.inbound.streams import PageReader
+from crdtsync.hub.stages.outbound.moves import Mover
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from tests.hub.clock import clock
@@ -373,3 +374,76 @@ def test_a_replace_in_a_former_copy_counts_before_the_backfill_has_reached_its_r
     for site in (office, branch):
         assert site.run("SELECT shade FROM colour WHERE name = 'red'") == [(None,)]
     assert not both.trouble()
+
+
+def painted(sites, *, two_way):
+    """Like `copied`, with a table that refers to the colours by their names."""
+    both = sites("sqlite", "sqlite")
+    office, branch = both
+    office.run(
+        "CREATE TABLE wall (name text PRIMARY KEY, colour text NOT NULL REFERENCES colour ON UPDATE CASCADE)",
+        "CREATE UNIQUE INDEX shades ON colour (shade) WHERE shade > 1",
+        "UPDATE colour SET shade = 2 WHERE name = 'red'",
+        "INSERT INTO wall VALUES ('north', 'red')",
+    )
+    both.start(branch, two_way=two_way, tables=["colour", "wall"])
+    both.settle(branch, tables=["colour"])
+    return both, office, branch
+
+
+RED_TO_PINK = (update("colour", "red", name="pink"), "UPDATE wall SET colour = 'pink'")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("was_two_way", "is_sent", "has_map"),
+    [(True, False, False), (True, True, False), (True, False, True), (False, False, False), (False, True, False)],
+)
+def test_a_change_of_a_key_that_is_due_outlasts_a_change_of_direction(sites, was_two_way, is_sent, has_map):
+    both, office, branch = painted(sites, two_way=was_two_way)
+    if is_sent:
+        lost = ConnectionError("The answer and the echo are lost.")
+        with mock.patch.object(Mover, "_confirm", side_effect=lost):
+            clock.stall("stream/branch")
+            office.run(*RED_TO_PINK)
+            both.have([branch], colour=[("pink", 2), ("blue", 1)])
+            both.stop()
+            clock.stall()
+    else:
+        with both.undelivered():
+            office.run(*RED_TO_PINK)
+
+    for shade, two_way in ((3, not was_two_way), (4, was_two_way)):
+        text = both.text(branch, two_way=two_way, tables=["colour", "wall"])
+        if has_map and not two_way:
+            text += '[[flows]]\nsystem = "branch"\nentity = "colour"\ndirection = "out"\nmap = { shade = "shade" }\n'
+        both.run(text)
+        both.rest()
+        (branch if two_way else office).run(update("colour", "pink", shade=shade))
+        both.have(both.all, colour=[("pink", shade), ("blue", 1)])
+        assert office.run("SELECT * FROM wall") == branch.run("SELECT * FROM wall") == [("north", "pink")]
+    both.rest()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "changes",
+    [
+        RED_TO_PINK,
+        (delete("colour", "blue"), update("colour", "red", name="blue"), "UPDATE wall SET colour = 'blue'"),
+        (*RED_TO_PINK, update("colour", "blue", name="red"), "INSERT INTO colour VALUES ('blue', 5)"),
+    ],
+    ids=["to a free key", "to that of a deleted row", "in a shift"],
+)
+def test_a_key_changes_before_the_backfill_has_reached_its_row_in_a_former_copy(sites, changes):
+    both, office, branch = painted(sites, two_way=False)
+    both.stop()
+    office.run(*changes)
+    colours, walls = office.run("SELECT * FROM colour"), office.run("SELECT * FROM wall")
+    clock.stall("scan/branch")
+    both.start(branch, tables=["colour", "wall"])
+    clock.sleep(2)
+    clock.stall()
+    both.have(both.all, colour=colours)
+    both.rest()
+    assert office.run("SELECT * FROM wall") == branch.run("SELECT * FROM wall") == walls

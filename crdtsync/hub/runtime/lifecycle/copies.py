@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory.decisions import Holder
 from crdtsync.hub.store.state import State
 
 COPIED = state.ROOT + "copied/"  # + flow: its fingerprint, once it has delivered what its sources had at first
@@ -34,3 +35,8 @@ def was_computed(store: State, entity: str) -> bool:
 def has_had_first_copy(store: State, flow: Flow) -> bool:
     """Whether the outbound flow has delivered its first copy, even if the flow has changed since."""
     return bool(store.rows.get(COPIED + flow.name))
+
+
+def has_read_all_rows(store: State, holder: Holder) -> bool:
+    """False while the hub takes up a table again that it has had before; see `stages/inbound/resumption.py`."""
+    return not holder.resumed_at or (holder.is_prepared and was_ever_read(store, holder.reader))

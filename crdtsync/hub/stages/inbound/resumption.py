@@ -29,6 +29,7 @@ from crdtsync.hub.store.inventory.decisions import Copy
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.records.places import Places
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
 
@@ -139,9 +140,10 @@ class _CopiedRows:
         for reading in readings:
             firsts.setdefault(reading.old_key or reading.key or "", reading)
         own = decisions.own_rows(work.state, self._flow, firsts)
+        by_record = self._by_record({key: reading for key, reading in firsts.items() if key not in own})
         found = []
-        for record in work.records(self._flow.entity, [key for key in firsts if key not in own]):
-            reading, link = firsts[record.key], work.link(record, self._route.link_prefix)
+        for record in work.records(self._flow.entity, list(by_record)):
+            reading, link = by_record[record.key], work.link(record, self._route.link_prefix)
             if link.known or reading.values is None or reading.arrival.event.deleted or record.merged.erased:
                 continue
             is_insert = reading.arrival.event.type == "insert" and not reading.arrival.origin.baseline
@@ -155,6 +157,24 @@ class _CopiedRows:
         histories = History.of(work.state, self._flow.entity, self._copy, differing)
         for record, reading, values in found:
             self._link(record, reading, values, histories.get(record.key) or History(self._copy))
+
+    def _by_record(self, by_row: dict[str, Reading]) -> dict[str, Reading]:
+        """A row may still be under a key that its record has left."""
+        places = Places(self._work, self._route)
+        if not places.any:
+            return by_row
+        for key, reading in by_row.items():
+            if (origin := places.get(key).awaits) and self._has_arrived(places.records_at(origin), reading):
+                self._work.flush()
+                places.finish_move(origin, key)
+                self._work.flush(atomic=True)
+        return {record: reading for key, reading in by_row.items() for record in places.records_at(key)[-1:]}
+
+    def _has_arrived(self, moving: list[str], reading: Reading) -> bool:
+        """Whether a row is that of a move which the hub had sent to the copy, and whose answer was lost."""
+        event, records = reading.arrival.event, self._work.records(self._flow.entity, moving)
+        states = [record.merged.values for record in records]
+        return not event.deleted and is_alike(self._config, self._flow, states, event.data)
 
     def _replaces_copied_row(self, record: Record) -> bool:
         """For an insert.  SQLite logs a REPLACE as one, with no deletion of the row that the hub had delivered."""

@@ -13,8 +13,10 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.extension import extension_of
+from crdtsync.hub.runtime.lifecycle.copies import has_read_all_rows
 from crdtsync.hub.stages.core.pages import Arrival
 from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
@@ -90,13 +92,15 @@ class Renamer:
     def _move_link(self, work: Work, prefix: str, record: Record, target: Record, arrival: Arrival) -> None:
         route = self._linked.get(prefix)
         link, other = self._resealed(work.link(record, prefix), target.key), work.link(target, prefix)
-        if link == NO_LINK and other == NO_LINK:
+        has_row = link.may_exist or self._may_have_unlinked_row(work, route, record)
+        has_other_row = other.may_exist or self._may_have_unlinked_row(work, route, target)
+        if link == NO_LINK and other == NO_LINK and not (has_row or has_other_row):
             return
-        if route is not None and self._make_room(work, route, target, other.may_exist):
+        if route is not None and self._make_room(work, route, target, has_other_row):
             other = Link()
             work.moved_links.append((prefix, target.key, PARKING))  # no record takes the result of a write to it
         is_source = prefix == self._source.link_prefix
-        if route is None or is_source or (link.may_exist and (route.moves_rows or not route.two_way)):
+        if route is None or is_source or (has_row and (route.moves_rows or not route.two_way)):
             moved = link
             left = self._vacated(link, arrival) if is_source else self._left_behind(work, route, record.key, link)
             work.moved_links.append((prefix, record.key, target.key))
@@ -109,6 +113,20 @@ class Renamer:
         moved.unmerged = left.unmerged = ""
         record.links[prefix], target.links[prefix] = left, moved
         record.dirty[prefix] = target.dirty[prefix] = NO_RULES if route is None else route.rules
+
+    def _may_have_unlinked_row(self, work: Work, route: Route | None, record: Record) -> bool:
+        """Whether a former one-way copy may have the record's row, which its backfill has yet to reach."""
+        if route is None or not route.moves_rows or route.link_prefix == self._source.link_prefix:
+            return False
+        holder, merged = decisions.holder_of(work.state, route.flow), record.merged
+        if holder.copy is None or has_read_all_rows(work.state, holder):
+            return False
+        if holder.is_prepared and work.link(record, route.link_prefix).known:  # until then, links are outdated
+            return False
+        if Places(work, route).get(record.key).location:
+            return True
+        is_deletion_due = merged.version > 0 and merged.moved is None and merged.version >= holder.copy.delivered_until
+        return (merged.exists or is_deletion_due) and not decisions.own_rows(work.state, route.flow, [record.key])
 
     def _vacated(self, link: Link, arrival: Arrival) -> Link:
         """As after a deletion, so that neither a late event nor the echo of a write brings the old key back."""

@@ -19,6 +19,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.items import compiled_builder, item_for
 from crdtsync.hub.store import pieces, state
+from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.records.merged import FORMER_MARK, VERSION_STEP, Merged, Published
 from crdtsync.hub.store.records.places import Places
@@ -53,6 +54,8 @@ class OneWay:
         if not self._remembers and not flow.dry_run:
             rows.put(state.UNNOTED + flow.name, True)
         self._unnoted = rows.get(state.UNNOTED + flow.name)  # the target may have records that are not remembered
+        # Nor are the rows remembered that it had while it was read.  Under a restriction, it may not learn other keys.
+        self._was_read = not flow.restriction and decisions.holder_of(pipeline.state, flow).was_ever_read
         self._dependents = Dependents.of(pipeline.state, route)
         self._is_compared = bool(flow.restriction) and connector_can(pipeline.config, flow.system, "scan")
         self._id = state.digest(flow.name)[:8]
@@ -155,7 +158,7 @@ class OneWay:
 
     def may_have(self, key: str) -> bool:
         """Whether the flow may have written a row with this key."""
-        return not self._remembers or bool(self._rows.get(self._sent_key(key), self._unnoted))
+        return not self._remembers or self._was_read or bool(self._rows.get(self._sent_key(key), self._unnoted))
 
     def moved(self, work: Work, key: str, to: str) -> None:
         """The target's row under a key is under `to` now, or deleted if that is empty."""

@@ -44,6 +44,7 @@ class Holder(Struct):
     has_missed_changes: bool = False  # its system's stream has gone on without it
     resumed_at: float = 0  # when a file began to read it after one that did not, until all its rows have been read
     is_prepared: bool = False  # for that; see `stages/inbound/resumption.py`
+    places: str = ""  # the `Route.places` under which the hub has noted which of its rows are under other keys
 
     @property
     def is_read(self) -> bool:

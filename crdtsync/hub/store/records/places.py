@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.links.edit import Time, Version
 from crdtsync.hub.store.logs import cursors, dead_letters
@@ -21,6 +22,7 @@ from crdtsync.hub.store.records.merged import is_parking_key
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.spellings import Spellings
 from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.state import State
 
 
 class Move(Struct, array_like=True, frozen=True):
@@ -229,6 +231,24 @@ class Places:
         if location == key:
             location, renamed_at = "", 0
         self.put(key, replace(self.get(key), location=location, renamed_at=renamed_at))
+
+
+def copy_places(store: State, name: str, to: str) -> None:
+    """Replace the places of one `Route.places` with those of another.  No task may be using either."""
+    drop_places(store, to)
+    prefix, count = f"{state.PLACES}{name}/", 0
+    for some in chunks(store.bucket.items(prefix)):
+        store.rows.put_packed({f"{state.PLACES}{to}/{row.key.removeprefix(prefix)}": row.value for row in some})
+        count += len(some)
+    if count:
+        store.rows.put(state.PLACES + to, count)
+
+
+def drop_places(store: State, name: str) -> None:
+    """`name` is a `Route.places`."""
+    if store.rows.get(state.PLACES + name) is not None:
+        store.rows.delete(state.PLACES + name)
+    store.rows.delete_all(list(store.bucket.keys(f"{state.PLACES}{name}/")))
 
 
 def may_have_row(work: Work, route: Route, record: Record) -> bool:
