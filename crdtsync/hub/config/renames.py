@@ -24,7 +24,8 @@ from crdtsync.hub.store.state import State
 T = TypeVar("T")
 
 NAMINGS = state.ROOT + "additions/names/"  # + system: a list of `Naming`
-TRACKED = (*DATABASES, "mariadb")  # the types of the systems whose migrations the hub notices
+MIGRATING = (*DATABASES, "mariadb")  # the types of the systems whose migrations the hub notices
+TRACKED = (*MIGRATING, "delta")  # of those that can have namings
 
 
 def stored_namings(store: State, system: str) -> list[Naming]:

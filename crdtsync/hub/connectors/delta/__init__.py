@@ -1,16 +1,18 @@
 """Delta Lake as a target, in a folder or on S3.  See docs/reference/connectors/delta.md.
 
-| module      | job                                                              |
-|-------------|------------------------------------------------------------------|
-| `settings`  | the keys in the hub file                                         |
-| `sink`      | applies a flow's batch in one commit, and reads its records back |
-| `history`   | turns writes into versions with periods of validity              |
-| `columns`   | the types of columns, and how values are stored under them       |
-| `rows`      | finds and replaces rows in the data files, and joins small files |
-| `table`     | the log: creation, ownership, commits and the removal of files   |
-| `storage`   | what holds the files, and a folder that does                     |
-| `bucket`    | the same on S3                                                   |
-| `catalogue` | the tables, for `table_like` and `hub init`                      |
+| module        | job                                                              |
+|---------------|------------------------------------------------------------------|
+| `settings`    | the keys in the hub file                                         |
+| `sink`        | applies a flow's batch in one commit, and reads its records back |
+| `history`     | turns writes into versions with periods of validity              |
+| `columns`     | the types of columns, and how values are stored under them       |
+| `rows`        | finds and replaces rows in the data files, and joins small files |
+| `table`       | the log: creation, ownership, commits and the removal of files   |
+| `storage`     | what holds the files, and a folder that does                     |
+| `bucket`      | the same on S3                                                   |
+| `catalogue`   | the tables, for `table_like` and `hub init`                      |
+| `alterations` | repeats a migration of a table's model                           |
+| `moves`       | moves a table to another folder                                  |
 """
 
 from __future__ import annotations
@@ -95,11 +97,11 @@ class Delta(Connector, CanScan, CanWrite, CanLookUp, CanDescribe):
             return table.epoch
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
-        with reporting(self._storage):
+        with reporting(self._storage), self._table(flow.resource).lock:
             return self._sink(flow).write(writes)
 
     def delete_old_files(self, flow: Flow) -> None:
-        with reporting(self._storage):
+        with reporting(self._storage), self._table(flow.resource).lock:
             self._sink(flow).purge()
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
@@ -114,7 +116,7 @@ class Delta(Connector, CanScan, CanWrite, CanLookUp, CanDescribe):
             return self._sink(flow).look_up(writes)
 
     def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
-        with reporting(self._storage):
+        with reporting(self._storage), self._table(flow.resource).lock:
             return self._sink(flow).put_back(contents)
 
 

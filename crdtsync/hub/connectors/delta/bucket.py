@@ -20,6 +20,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from crdtsync.hub.connectors.delta.settings import DeltaSettings
+from crdtsync.hub.connectors.delta.storage import LOG
 
 RETRIES = 1  # the hub tries again too, and shows that it does
 IN_MEMORY_BYTES_MAX = 32 << 20  # of a file that is read.  Only another program writes larger ones
@@ -105,6 +106,17 @@ class Bucket:
                 key = f"{self._prefix}{folder}/{name}"
                 for each in [key] if name.endswith(".parquet") else [key, *self._listing(f"{key}/")]:
                     client.delete_object(Bucket=self._name, Key=each)
+
+    def rename(self, table: str, name: str) -> bool:
+        return False
+
+    def copy(self, table: str, name: str) -> None:
+        source, target = f"{self._prefix}{table}/", f"{self._prefix}{name}/"
+        paths = sorted((key.removeprefix(source) for key in self._listing(source)), key=lambda e: e.startswith(LOG))
+        with self._requests() as client:
+            for path in paths:
+                original = {"Bucket": self._name, "Key": source + path}
+                client.copy_object(Bucket=self._name, Key=target + path, CopySource=original)
 
     def sync_commit(self, table: str, version: int) -> None:
         """S3 answers only once it is stored."""

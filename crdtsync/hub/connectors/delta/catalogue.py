@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from crdtsync.hub.connectors.delta import columns
+from crdtsync.hub.connectors.delta.alterations import DeltaAlterations
+from crdtsync.hub.connectors.delta.settings import declared_types
 from crdtsync.hub.connectors.delta.storage import Storage, reporting
 from crdtsync.hub.connectors.delta.table import Table
+from crdtsync.hub.kit.alterations import Alterations
 from crdtsync.hub.kit.catalogue import Catalogue, Column, TableDefinition
 from crdtsync.hub.spec import COPIES, Flow
 
@@ -15,6 +19,13 @@ from crdtsync.hub.spec import COPIES, Flow
 class DeltaCatalogue(Catalogue):
     def __init__(self, storage: Storage, table_of: Callable[[str], Table], flows: Sequence[Flow]) -> None:
         self._storage, self._table_of, self._flows = storage, table_of, {flow.resource: flow for flow in flows}
+        self._interrupted = threading.Event()
+
+    def alterations(self) -> Alterations:
+        return DeltaAlterations(self._storage, self._table_of, self._flows, self._interrupted)
+
+    def interrupt(self) -> None:
+        self._interrupted.set()
 
     def tables(self) -> list[TableDefinition]:
         found = []
@@ -41,16 +52,16 @@ class DeltaCatalogue(Catalogue):
             for wanted in tables:
                 (table := self._table_of(wanted.name)).load()
                 if table.is_missing:
-                    options = self._flows[wanted.name].options
+                    flow = self._flows[wanted.name]
                     kinds = {column.name: columns.type_like(column) for column in wanted.columns}
-                    table.create(options.mode, kinds | options.columns)
+                    table.create(flow.options.mode, kinds | declared_types(flow))
 
     def add_column(self, table: str, column: Column) -> None:
-        options = self._flows[table].options
-        with reporting(self._storage):
-            (found := self._table_of(table)).load()
-            if not found.obstacle(options.mode):
-                found.add_columns({column.name: options.columns.get(column.name) or columns.type_like(column)})
+        flow, found = self._flows[table], self._table_of(table)
+        with reporting(self._storage), found.lock:
+            found.load()
+            if not found.obstacle(flow.options.mode):
+                found.add_columns({column.name: declared_types(flow).get(column.name) or columns.type_like(column)})
 
     def allow_null(self, table: str, column: str) -> None:
         """All columns do."""

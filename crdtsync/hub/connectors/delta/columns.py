@@ -31,6 +31,7 @@ TYPE_NAMES = "string, integer, float, decimal(18,2), boolean, date, datetime, lo
 DIGITS_MAX = 38
 ANY_DECIMAL = "decimal(38,18)"  # what Spark makes of a decimal without a size
 JSON_MARK = {b"crdtsync.type": b"json"}
+FORMER_NAMES = b"crdtsync.former_names"  # in the metadata of `KEY`, which one commit changes together with the columns
 BY_KIND: dict[ColumnKind, str] = {
     "integer": "integer", "float": "float", "boolean": "boolean", "text": "string", "bytes": "binary", "date": "date",
     "datetime": "datetime", "json": "json",
@@ -63,6 +64,23 @@ def type_of_field(field: Any) -> str:
         return f"decimal({field.type.precision},{field.type.scale})"
     is_json = JSON_MARK.items() <= (field.metadata or {}).items()
     return "json" if is_json else _BY_ARROW.get(field.type, str(field.type))
+
+
+def former_names(schema: Any) -> dict[str, str]:
+    """By each name that the table has had and lacks now, the present name of that column.  Empty if it was dropped."""
+    stored = KEY in schema.names and (schema.field(KEY).metadata or {}).get(FORMER_NAMES)
+    names: dict[str, str] = msgspec.json.decode(stored) if stored else {}
+    return {former: name for former, name in names.items() if former not in schema.names}
+
+
+def with_former_name(schema: Any, former: str, name: str) -> Any:
+    """`schema` is that after the change."""
+    if former == name:
+        return schema
+    names = {old: name if new == former else new for old, new in former_names(schema).items()} | {former: name}
+    key = schema.field(KEY)
+    marked = key.with_metadata((key.metadata or {}) | {FORMER_NAMES: msgspec.json.encode(names)})
+    return schema.set(schema.get_field_index(KEY), marked)
 
 
 def type_like(column: Column) -> str:

@@ -10,7 +10,7 @@ versions that later ones have replaced get files of their own, which changes nev
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 from uuid import uuid4
 
@@ -46,6 +46,17 @@ class Rows:
             if len(self._hashes_in(file)) if CURRENT in schema.names else True:
                 yield from map(_latest, self._read(file, schema))
 
+    def every(self, schema: Any) -> Iterator[Any]:
+        """These columns of all rows, past versions included."""
+        return (rows for file in self._table.files() for rows in self._read(file, schema))
+
+    def overwrite(self, parts: Iterable[Any], schema: Any) -> None:
+        """In one commit, give the table these rows and their schema in place of all that it has."""
+        output = _Output(self._table, schema, self._key_columns)
+        for rows in parts:
+            output.add(rows)
+        self._table.overwrite(output.finish(), schema)
+
     def with_keys(self, keys: Sequence[str]) -> Any:
         """Their latest rows."""
         schema, wanted = self._table.schema, pa.array(keys, pa.string())
@@ -64,7 +75,7 @@ class Rows:
             return
         if len(small := [file for file in files if file.path.startswith(SMALL)]) >= SMALL_FILES_MAX:
             touched = list(dict.fromkeys([*touched, *small]))
-        output = _Output(self._table, self._key_columns)
+        output = _Output(self._table, schema, self._key_columns)
         for file in touched:
             for rows in self._read(file, schema):
                 is_dropped = _has(rows, replaced)
@@ -135,9 +146,9 @@ def _repeats(texts: Any) -> bool:
 class _Output:
     """The new files of one commit."""
 
-    def __init__(self, table: Table, key_columns: Sequence[str]) -> None:
+    def __init__(self, table: Table, schema: Any, key_columns: Sequence[str]) -> None:
         self._table = table
-        self._numbers = [each.name for each in table.schema if each.name in key_columns and each.type == pa.int64()]
+        self._numbers = [each.name for each in schema if each.name in key_columns and each.type == pa.int64()]
         self._latest: list[Any] = []
         self._past: list[Any] = []
         self._added: list[AddAction] = []

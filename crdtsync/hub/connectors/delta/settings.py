@@ -9,7 +9,7 @@ from crdtsync.hub.connectors.delta import columns
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.kit.units import Seconds
-from crdtsync.hub.spec import Table
+from crdtsync.hub.spec import Flow, Table
 
 S3_URL = re.compile(r"s3://[\w.-]+(/[\w.=/-]*)?", re.ASCII)
 
@@ -59,3 +59,8 @@ class DeltaOptions(Table, kw_only=True):
                 raise ValueError(f"The column {name!r} cannot have the type {kind!r}. Use {columns.TYPE_NAMES}")
             if name.lower() in columns.OWN:
                 raise ValueError(f"The hub needs the name {name} for a column of its own. Remove it from `columns`")
+
+
+def declared_types(flow: Flow) -> dict[str, str]:
+    """The flow's `columns`, by the names that those have now."""
+    return {flow.renamed.get(name, name): kind for name, kind in flow.options.columns.items()}

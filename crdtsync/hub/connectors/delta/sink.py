@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import chain
 from typing import Any
 
@@ -14,6 +15,7 @@ from crdtsync.hub.connectors.delta import columns
 from crdtsync.hub.connectors.delta.columns import CURRENT, KEY, VALID_FROM, VERSION
 from crdtsync.hub.connectors.delta.history import Row, Versions
 from crdtsync.hub.connectors.delta.rows import Rows
+from crdtsync.hub.connectors.delta.settings import declared_types
 from crdtsync.hub.connectors.delta.table import Table
 from crdtsync.hub.connectors.documents import PAGE_BYTES, stored_event
 from crdtsync.hub.kit.whole_rows import WholeRow
@@ -41,12 +43,17 @@ class Sink:
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
         self._load()
+        if self._table.is_missing and self._flow.table_like:  # also for a deletion, since the table may have moved
+            raise Unavailable(f"The table {self._table.location} is missing. The hub is about to create it.")
         changes = list(_each_change(writes)) if self._mode == "history" else writes
+        if former := self._former_names():
+            changes = [_with_present_names(write, former) for write in changes]
         written = [write for write in changes if not write.deleted]
         if self._table.is_missing and not written:
             return [Result() for _ in writes]
-        self._prepare(written)
-        new, reasons = self._converted(written)
+        key_columns = [former.get(name, name) for name in self._key_columns]
+        self._prepare(written, key_columns)
+        new, reasons = self._converted(written, key_columns)
         erased = [write.key for write in writes if write.erase]
         if self._mode == "history":
             self._add_versions(changes, new, reasons, erased)
@@ -62,13 +69,16 @@ class Sink:
         if not self._table.is_missing:
             self._table.purge()
 
-    def _prepare(self, written: Sequence[Write]) -> None:
+    def _former_names(self) -> dict[str, str]:
+        """A write can have been planned, or saved for an undo, before the hub altered the table."""
+        return columns.former_names(self._table.schema) if self._flow.table_like else {}
+
+    def _prepare(self, written: Sequence[Write], key_columns: list[str]) -> None:
         """Create the table and the columns that are missing.  A column without a type waits for its first value."""
-        table, declared = self._table, self._flow.options.columns
-        if table.is_missing and self._flow.table_like:
-            raise Unavailable(f"The table {table.location} is missing. The hub is about to create it.")
+        table, former = self._table, self._former_names()
+        declared = {name: kind for name, kind in declared_types(self._flow).items() if name not in former}
         names = dict.fromkeys(chain.from_iterable({tuple(write.data): None for write in written}))
-        kinds = dict.fromkeys(self._key_columns, "string")
+        kinds = dict.fromkeys(key_columns, "string")
         for name in (name for name in names if name not in kinds and name not in table.schema.names):
             kinds[name] = columns.type_for(write.data.get(name) for write in written)
         kinds = {name: kind for name, kind in (kinds | declared).items() if kind}
@@ -77,7 +87,7 @@ class Sink:
         else:
             table.add_columns(kinds)
 
-    def _converted(self, written: Sequence[Write]) -> tuple[Any, Reasons]:
+    def _converted(self, written: Sequence[Write], key_columns: list[str]) -> tuple[Any, Reasons]:
         """The rows of the records of which all writes fit the table."""
         schema, records, keys = self._table.schema, [each.data for each in written], [each.key for each in written]
         own = {KEY: keys, VERSION: [write.version for write in written]}
@@ -87,7 +97,7 @@ class Sink:
             if name in columns.OWN:
                 arrays.append(pa.array(own[name], field.type) if name in own else pa.nulls(len(keys), field.type))
                 continue
-            is_key = name in self._key_columns
+            is_key = name in key_columns
             values = [write.key_data[name] for write in written] if is_key else [data.get(name) for data in records]
             array, unfit = columns.to_array(field, values, is_key=is_key)
             arrays.append(array)
@@ -159,6 +169,15 @@ class Sink:
         writes = {each["key"]: Write(each["key"], each["key_data"], each["data"], each["data"]) for each in contents}
         results = dict(zip(writes, self.write(list(writes.values())), strict=True))
         return [results[each["key"]] for each in contents]
+
+
+def _with_present_names(write: Write, former: dict[str, str]) -> Write:
+    """If it has both names of a column, the former one is that of a new column."""
+    if former.keys().isdisjoint(write.data) and former.keys().isdisjoint(write.key_data):
+        return write
+    names = {old: new for old, new in former.items() if new not in write.data and new not in write.key_data}
+    data = {names.get(name, name): value for name, value in write.data.items() if names.get(name) != ""}
+    return replace(write, data=data, key_data={former.get(name, name): part for name, part in write.key_data.items()})
 
 
 def _each_change(writes: Sequence[Write]) -> Iterator[Write]:

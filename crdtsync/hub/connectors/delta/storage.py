@@ -39,6 +39,12 @@ class Storage(Protocol):
     def remove(self, folder: str, names: Sequence[str]) -> None:
         """Delete these files and folders of a folder."""
 
+    def rename(self, table: str, name: str) -> bool:
+        """Move a table's folder at once and durably.  Returns False if this storage cannot."""
+
+    def copy(self, table: str, name: str) -> None:
+        """Only if it cannot `rename`.  The log goes last, so that a reader finds every file that it lists."""
+
     def sync_commit(self, table: str, version: int) -> None:
         """Make a commit that the library has written outlast a power cut."""
 
@@ -99,6 +105,14 @@ class Folder:
             else:
                 path.unlink(missing_ok=True)
         _sync(self._path / folder)
+
+    def rename(self, table: str, name: str) -> bool:
+        (self._path / table).rename(self._path / name)
+        _sync(self._path)
+        return True
+
+    def copy(self, table: str, name: str) -> None:
+        raise NotImplementedError("A folder is renamed.")
 
     def sync_commit(self, table: str, version: int) -> None:
         log = self._path / table / LOG

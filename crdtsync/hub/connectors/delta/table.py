@@ -4,11 +4,13 @@
 - A commit succeeds only on the very version that was read, and only in a term that was still current after that read.
   So a hub that wakes from a freeze cannot undo the work of its successor.
 - The hub notes the table's id and version after each commit.  A table that lacks those has lost data.
+- Whoever adds or deletes files holds the table's `lock`.  Or an erasure could delete those of a commit that is to come.
 """
 
 from __future__ import annotations
 
 import math
+import threading
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 from urllib.parse import unquote
@@ -20,7 +22,9 @@ from deltalake.transaction import AddAction, RemoveAction
 
 from crdtsync.hub.connector import Notes, Unavailable
 from crdtsync.hub.connectors.delta import columns
+from crdtsync.hub.connectors.delta.moves import Moves
 from crdtsync.hub.connectors.delta.storage import LOG, Storage
+from crdtsync.hub.kit.catalogue import SchemaRefused
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.support.clock import Clock
 
@@ -45,6 +49,8 @@ class Table:
         self._storage, self._name, self._notes, self._clock = storage, name, notes, clock
         self._keep_hours = math.ceil(keep_seconds / 3600)
         self.location = f"{storage.root}/{name}"
+        self.lock = notes.shared(f"lock/{name}", threading.RLock)
+        self._moves = Moves(storage, notes)
         self._delta: DeltaTable | None = None
         self._has_other_files = False
         self._loaded_at, self._vacuumed_at = -math.inf, -math.inf
@@ -58,7 +64,9 @@ class Table:
         position = self._notes.get(f"position/{self._name}")
         stamp, self._loaded_at = self._storage.stamp(self._name), -math.inf
         try:
-            if self._delta and stamp is not None and stamp == self._stamp:
+            if self._moves.is_left(self._name):
+                self._delta, self._has_other_files = None, False
+            elif self._delta and stamp is not None and stamp == self._stamp:
                 self._delta.update_incremental()
             else:
                 self._delta = DeltaTable(self.location, storage_options=self._storage.options)
@@ -131,6 +139,7 @@ class Table:
             "delta.logRetentionDuration": f"interval {max(self._keep_hours, LOG_HOURS_MIN)} hours",
         }
         schema = pa.schema(columns.fields_of(self._with_free_names(kinds) | columns.OWN_BY_MODE[mode]))
+        self._moves.make_room(self._name)
         require_current_term()
         DeltaTable.create(
             self.location, schema, configuration=properties, storage_options=self._storage.options,
@@ -165,20 +174,40 @@ class Table:
     def commit(self, added: Sequence[AddAction], removed: Sequence[DataFile]) -> None:
         """Afterwards the table has to be loaded again."""
         assert self._delta is not None
-        now, version = int(self._clock.time() * 1000), self._delta.version() + 1
+        now = int(self._clock.time() * 1000)
         removals = [RemoveAction(file.path, True, now, file.size, {}) for file in removed]
+        self._commit([*added, *removals], "append", self._delta.schema())
+
+    def overwrite(self, added: Sequence[AddAction], schema: Any) -> None:
+        """Replace all files, and Arrow's `schema`.  Afterwards the table has to be loaded again."""
+        self._commit(list(added), "overwrite", Schema.from_arrow(schema))
+
+    def _commit(self, actions: list[AddAction | RemoveAction], mode: str, schema: Schema) -> None:
+        assert self._delta is not None
+        version = self._delta.version() + 1
         require_current_term()
         self._loaded_at = -math.inf
         try:
             self._delta.create_write_transaction(
-                [*added, *removals], "append", self._delta.schema(),
-                commit_properties=EXCLUSIVE, post_commithook_properties=KEEP_LOG,
-            )  # fmt: skip
+                actions, mode, schema, commit_properties=EXCLUSIVE, post_commithook_properties=KEEP_LOG
+            )
         except CommitFailedError as error:
             raise Unavailable(f"The commit to {self.location} has failed, perhaps for another writer's.") from error
         self._stamp = self._storage.stamp(self._name)
         self._storage.sync_commit(self._name, version)
         self._notes.put(f"position/{self._name}", [self._id, version])
+
+    def move_to(self, name: str) -> None:
+        """With its log, so that time travel goes on.  Raises SchemaRefused."""
+        position, self._loaded_at = self._notes.get(f"position/{self._name}"), -math.inf
+        self._notes.put(f"position/{self._name}", None)  # or the empty folder would seem to have lost data
+        try:
+            self._moves.move(self._name, name, self._id)
+        except SchemaRefused:
+            self._notes.put(f"position/{self._name}", position)
+            raise
+        self._notes.put(f"position/{name}", position)
+        self._notes.put(f"setback/{name}", self.epoch or None)
 
     def vacuum(self) -> None:
         """Now and then, delete the expired files and commits, and the files of commits that never happened."""
@@ -187,6 +216,7 @@ class Table:
             if self._delta is not None and not self.obstacle():
                 self._delta.vacuum(self._keep_hours, False, False, full=True, post_commithook_properties=KEEP_LOG)
                 self._delta.cleanup_metadata()
+                self._moves.clean_up(self._name, self._id)
             self._vacuumed_at = self._clock.monotonic()
 
     def purge(self) -> None:
@@ -197,3 +227,4 @@ class Table:
             needed = {LOG, *(unquote(file.path).partition("/")[0] for file in self.files())}
             require_current_term()
             self._storage.remove(self._name, [name for name in names if name not in needed])
+            self._moves.clean_up(self._name, self._id)

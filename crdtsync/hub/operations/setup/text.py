@@ -125,7 +125,7 @@ def _target_flows(target: Target, source: Address, subjects: list[Subject], dire
     def flow(entity: Value, own: Mapping[str, Value]) -> str:
         keys = {"system": target.address.name, "entity": entity, "direction": direction, **own}
         keys |= {"all_columns": "map" not in own, "table_like": source.name, "schema": "whole", **WRITING}
-        keys["follow_renames"] = not target.address.is_lake
+        keys["follow_renames"] = True
         if target.address.is_lake:
             del keys["schema"]
             keys |= LAKE_KEYS

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -71,11 +72,12 @@ class Tracker:
     def __init__(self, config: HubConfig, store: State, system: str) -> None:
         config = config.whole if config.partition is None else config  # the main hub looks for its partitions too
         self._config, self._store, self._system = config, store, system
-        self.is_used = config.systems[system].type in renames.TRACKED
+        self.is_used = config.systems[system].type in renames.MIGRATING
         self._flows = [flow for flow in config.flows_of(system) if flow.inbound and self.is_used]
         self._lock, self._reader = threading.RLock(), HoldReader(store)
         self._renamed_at: dict[str, float] = {}  # by table, when a look first found it under another name
         self._changing: frozenset[str] = frozenset()  # the entities whose names are about to change
+        self._renaming = ""  # the flow whose table is being given new names
         self.is_outdated = False  # the flows have other names than the store, so the hub is about to replace them
         self.held: dict[str, Hold] = {}  # by flow that reads
         self._questions: list[Question] = []  # those that were open at the last look
@@ -142,9 +144,18 @@ class Tracker:
     # -- for the flows that write, and for `schema/tables/`
 
     def reason_to_wait(self, flow: Flow) -> Reason | None:
-        if flow.entity in self._changing:
+        if flow.entity in self._changing or flow.name == self._renaming:
             return conditions.MIGRATION.about(flow.system)
         return self._reader.reason_to_wait(flow) if connector_can(self._config, self._system, "catalogue") else None
+
+    @contextmanager
+    def renaming(self, flow: Flow) -> Iterator[None]:
+        """The flow waits meanwhile, and so keeps no other from its turn.  A lake has to write the whole table again."""
+        self._renaming = flow.name
+        try:
+            yield
+        finally:
+            self._renaming = ""
 
     def note_followed(self, revisions: Mapping[str, int]) -> None:
         """The copies of these entities have followed these revisions of their models."""

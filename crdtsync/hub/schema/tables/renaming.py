@@ -56,7 +56,7 @@ class Renames:
         if not (flow.follow_renames and reader):
             return False
         shared = [reader.first_resource, *Known.load(self._store, flow).names.get(TABLE, ())]
-        is_portable = "." not in reader.resource or len({self._type_of(each) for each in (flow, reader)}) == 1
+        is_portable = "." not in reader.resource or self._type_of(flow) in (self._type_of(reader), "delta")
         return is_portable and flow.resource != reader.resource and flow.resource in shared
 
     def _type_of(self, flow: Flow) -> str:
@@ -74,9 +74,10 @@ class Renames:
         if table is not None and self._is_read(flow) and not self._is_traced(flow, table):
             return True
         try:
-            self._rename_columns(flow, table, columns)
-            if is_due:
-                self._rename_table(flow, table, likeness.model_flow.resource)
+            with self._tracker.renaming(flow):
+                self._rename_columns(flow, table, columns)
+                if is_due:
+                    self._rename_table(flow, table, likeness.model_flow.resource)
         except SchemaRefused as error:
             if not error.is_passing:
                 self.warnings.append(
