@@ -87,10 +87,6 @@ def batch():
         node.pncounter("a").increment()
         node.pncounter("b").increment()
 
-def be_struck():  # a function, because in Python 3.13 a `with` does not cover the last instruction of a loop
-    while due:
-        rng.choice(calls)()
-
 signal.signal(signal.SIGALRM, strike)
 rng, node = random.Random(1), crdtsync.open(sys.argv[1])
 watcher = node.watch()
@@ -103,7 +99,8 @@ for _ in range({ROUNDS}):
     with contextlib.suppress(Struck, RuntimeError):
         due = True
         signal.setitimer(signal.ITIMER_REAL, rng.random() * 0.002 + 1e-5)
-        be_struck()
+        while due:
+            rng.choice(calls)()
     due = False
 other = threading.Thread(target=lambda: (batch(), node.sync(), node.status()), daemon=True)
 other.start()
@@ -118,7 +115,7 @@ print("answered")
 """
 
 
-@pytest.mark.skipif(sys.version_info[:2] == (3, 14), reason="its `with` may keep a lock: python/cpython#148874")
+@pytest.mark.skipif(sys.version_info[:2] in {(3, 13), (3, 14)}, reason="its `with` may keep a lock: docs/limits.md")
 @pytest.mark.long
 def test_a_storm_of_interrupts_leaks_no_lock(tmp_path: Path) -> None:
     """Run in a subprocess, because a failure would hang the process."""
