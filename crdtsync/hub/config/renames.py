@@ -8,7 +8,7 @@ may use either name.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
@@ -27,9 +27,19 @@ NAMINGS = state.ROOT + "additions/names/"  # + system: a list of `Naming`
 MIGRATING = (*DATABASES, "mariadb")  # the types of the systems whose migrations the hub notices
 TRACKED = (*MIGRATING, "delta")  # of those that can have namings
 
+FindNamings = Callable[[HubConfig], Sequence[Naming]]  # those of the hub that has run a file, for a command
+
 
 def stored_namings(store: State, system: str) -> list[Naming]:
     return msgspec.convert(store.rows.get(NAMINGS + system, []), list[Naming])
+
+
+def namings_in(stores: Sequence[State], config: HubConfig) -> list[Naming]:
+    """Of a hub and then its partitions, which alone know the names in the tables that they only write."""
+    found: dict[tuple[str, str, str], Naming] = {}
+    for naming in (each for store in stores for system in config.systems for each in stored_namings(store, system)):
+        found.setdefault((naming.system, naming.entity, naming.first_resource), naming)
+    return list(found.values())
 
 
 def store_namings(store: State, system: str, namings: Sequence[Naming]) -> None:

@@ -16,6 +16,7 @@ from crdtsync.hub.config.columns import TYPE_NAMES
 from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.config.ids import holds_rows, is_database
 from crdtsync.hub.config.partitions import related_tables
+from crdtsync.hub.config.renames import FindNamings, with_namings
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
@@ -33,26 +34,44 @@ from crdtsync.hub.spec import Flow, HubConfig
 
 
 def check(
-    path: str | os.PathLike[str], *, connect: bool = True, environment: Mapping[str, str] | None = None
+    path: str | os.PathLike[str],
+    *,
+    connect: bool = True,
+    environment: Mapping[str, str] | None = None,
+    find_namings: FindNamings | None = None,
 ) -> Iterator[Row]:
     """Findings as they are made: level (`error`, `warning` or `ok`), where (`file:line`), system and message.
 
     A system without errors gets one `ok`.  So does each of its ranges of ids, and what its check has seen.
-    Systems are only checked once the file is valid.
+    Systems are only checked once the file is valid.  `find_namings` may be slow, so it is called only once a
+    database does not fit the file.
     """
     try:
-        config = load(path, environment)
+        yield from _findings(load(path, environment), connect, find_namings)
     except ConfigError as error:
         for line in error.message.splitlines():
             match = re.fullmatch(rf"({re.escape(os.path.normpath(path))}(?::\d+)?): (.*)", line)
             yield finding("error", match[1] if match else str(path), "", match[2] if match else line)
-        return
+
+
+def _findings(config: HubConfig, connect: bool, find_namings: FindNamings | None) -> Iterator[Row]:
+    """Raises ConfigError if the file does not go with the namings."""
     yield from _file(config)
     yield from check_coordinator(config) if connect else ()
     answers: dict[str, Identity] = {}
     for name in config.systems:
-        yield from check_system(config, name, connect=connect, answers=answers)
+        found = list(check_system(config, name, connect=connect, answers=answers))
+        if connect and find_namings and is_database(config, name) and any(map(_may_be_about_rename, found)):
+            config, find_namings = with_namings(config, find_namings(config)), None
+            if config.namings:
+                answers.pop(name, None)
+                found = list(check_system(config, name, answers=answers))
+        yield from found
     yield from _ranges(config) if connect else ()
+
+
+def _may_be_about_rename(row: Row) -> bool:
+    return bool(row["level"] == "error" or (row["level"] == "warning" and "column" in row["message"]))
 
 
 def _ranges(config: HubConfig) -> Iterator[Row]:
@@ -120,7 +139,10 @@ def _rename_advice(config: HubConfig, problem: Problem) -> str:
         return ""
     if problem.warning or not re.search(r"has no (table|column)", problem.message):
         return ""
-    return "If a migration has renamed it since the hub's first start, change nothing: `crdtsync hub plan` knows that."
+    return (
+        "If a migration has renamed it since the hub's first start, change nothing: `crdtsync hub plan` knows that, "
+        "and so does `crdtsync hub check --node DIR` once the hub has followed it."
+    )
 
 
 def finding(level: str, where: str, system: str, message: str) -> Row:

@@ -10,6 +10,7 @@ from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.plan import plan
 from crdtsync.hub.schema.migrations.holds import load_holds
 from crdtsync.hub.store import state
+from tests.cli.running import call
 from tests.hub.helpers import rows, until
 from tests.hub.kept.support import latest, take_back
 from tests.hub.kinds.conftest import database
@@ -145,9 +146,45 @@ def test_check_plan_and_init_after_a_rename(site):
     assert not [text for each in planned["systems"] for text in each["errors"] + each["notes"]]
     assert planned["complete"] and not any(planned["totals"].values())
 
-    assert init(site.file.parent, source, target, options=["--tables", "client"]).code == 0
+    refused = init(site.file.parent, source, target, options=["--tables", "client"])
+    assert refused.code and "may be one of them: customer" in refused.err
+    site.file.write_text(site.file.read_text() + '[entities.client]\nresource = "client"\nids = "local"\n')
     with pytest.raises(ConfigError, match="client is the former customer"):
         plan(crdtsync.hub.load(site.file), site.running.node)
+
+
+@long
+@pytest.mark.threads
+def test_check_and_init_find_the_renames_in_the_directory_of_the_hub(site, tmp_path):
+    source, target = with_notes(site)
+    source.run("CREATE TABLE coupon (code text PRIMARY KEY)", "INSERT INTO coupon VALUES ('ten')")
+    has(target, "SELECT * FROM coupon", [("ten",)])
+    source.run("ALTER TABLE customer RENAME TO client", "ALTER TABLE coupon RENAME TO voucher")
+    source.run(*(f"ALTER TABLE note RENAME {each}" for each in ("owner TO client_id", "id TO number", "body TO text")))
+    has(target, "SELECT number, client_id, text, code FROM note, client, voucher", [(1, 1, "a", "ten")])
+    until(lambda: len(site.running.config.namings) == 6)
+    site.becomes_healthy()
+    site.stop()
+    site.running.node.close()
+    checked, before = call("hub", "check", str(site.file)), site.file.read_text()
+    assert checked.code == 0 and "column" not in checked.out, checked.out
+    assert init(tmp_path, source, options=["--tables", "client"]).code == 0 and site.file.read_text() == before
+
+    (moved := tmp_path / "elsewhere/data").parent.mkdir()
+    (tmp_path / "hub-node").rename(moved)
+    assert call("hub", "check", str(site.file)).code == 1
+    empty, migrated = SQLite(tmp_path / "empty.db"), SQLite(tmp_path / "migrated.db")
+    migrated.run(*(sql for (sql,) in source.run("SELECT sql FROM sqlite_master WHERE name IN ('client', 'note')")))
+    done = init(tmp_path, source, empty, migrated, options=["--two-way", "--tables", "voucher", "--node", str(moved)])
+    assert done.code == 0 and ": error: " not in done.err, done.err
+    with crdtsync.open(moved) as node, crdtsync.hub.run(node, site.file) as site.running:
+        for number, each in enumerate((empty, migrated)):
+            has(each, "SELECT number, name, code FROM note, client, voucher WHERE client_id = id", [(1, "ann", "ten")])
+            each.run(f"UPDATE note SET text = 'edit {number}'")
+            for other in (source, target, empty, migrated):
+                has(other, "SELECT text FROM note", [(f"edit {number}",)])
+        assert site.entities == {"customer", "note", "coupon"}
+        site.becomes_healthy()
 
 
 @long

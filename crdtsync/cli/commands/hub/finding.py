@@ -1,4 +1,4 @@
-"""Finds the node that has run a hub file, for a command that was given no --node."""
+"""Finds the node that has run a hub file, for a command that was given no --node or needs none."""
 
 from __future__ import annotations
 
@@ -7,13 +7,16 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from crdtsync.cli.options import DEFAULT_NODE, Remote
+from crdtsync.cli.options import DEFAULT_NODE, Remote, read_token
 from crdtsync.cli.stopped_nodes import opened_copies
 from crdtsync.errors import CrdtsyncError
 
 if TYPE_CHECKING:
     from crdtsync.hub import HubConfig
+    from crdtsync.hub.spec import Naming
     from crdtsync.hub.store.state import State
+
+REQUEST_SECONDS = 15.0
 
 
 class _Found(NamedTuple):
@@ -34,6 +37,46 @@ def nodes_of(config: HubConfig, remote: Remote) -> list[str]:
     running = [each.node for each in found if each.is_running]
     is_one_cluster = len({each.cluster for each in found}) == 1
     return running[:1] if running and is_one_cluster else [each.node for each in found]
+
+
+class Renames:
+    """Those that a hub has followed, for a command that also works without its state."""
+
+    def __init__(self, directory: Path | None) -> None:
+        """Without a `directory`, it looks beside the file and in the working directory."""
+        self._directory = directory
+        self._found: list[Naming] | None = None
+
+    @property
+    def found(self) -> list[Naming]:
+        """Empty until somebody has asked."""
+        return self._found or []
+
+    def find(self, config: HubConfig) -> list[Naming]:
+        """Only a `directory` that cannot be read is an error."""
+        if self._found is None and self._directory is not None:
+            self._found = _namings_at(config, self._directory, is_named=True)
+        if self._found is None:
+            self._found = next(filter(None, _namings_nearby(config)), [])
+        return self._found
+
+
+def _namings_nearby(config: HubConfig) -> Iterator[list[Naming]]:
+    with suppress(OSError):
+        for directory in _directories(config.folder, Path.cwd()):
+            with suppress(CrdtsyncError, OSError):
+                yield _namings_at(config, directory, is_named=False)
+
+
+def _namings_at(config: HubConfig, directory: Path, *, is_named: bool) -> list[Naming]:
+    from crdtsync.hub.config.renames import namings_in
+    from crdtsync.hub.operations.plan.scratch import states_of
+
+    with ExitStack() as stack:
+        remote = Remote((str(directory),), REQUEST_SECONDS, "table", token=read_token(None))
+        stores = states_of(opened_copies(directory, stack) or [stack.enter_context(remote.client())], config)
+        namings = namings_in(stores, config)
+        return namings if namings and (is_named or has_run(config, stores[0])) else []
 
 
 def _directories(*folders: Path) -> Iterator[Path]:

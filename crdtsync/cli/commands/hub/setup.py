@@ -6,13 +6,14 @@ import os
 import re
 import shlex
 from collections import Counter
-from itertools import chain
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from crdtsync.cli.commands.hub.common import plural
+from crdtsync.cli.commands.hub.finding import Renames
 from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import FilePath, output_option
 from crdtsync.cli.output import Printer, say
@@ -20,6 +21,11 @@ from crdtsync.daemon.escape import safe
 
 if TYPE_CHECKING:
     from crdtsync.hub.operations.setup.request import Request
+
+node_option = click.option(
+    "--node", type=click.Path(exists=True, file_okay=False, path_type=Path), metavar="DIR",
+    help="The hub's directory, which knows the renames that it has followed.  [default: one beside FILE or here]",
+)  # fmt: skip
 
 
 @click.command("init")
@@ -32,6 +38,7 @@ if TYPE_CHECKING:
 @click.option("--insecure", is_flag=True, help="Allow connections without TLS to other machines.")
 @click.option("--add", is_flag=True, help="Fail unless FILE exists, so that it is edited.")
 @click.option("--force", is_flag=True, help="Replace FILE if it exists, and list what that discards.")
+@node_option
 def init(
     file: Path,
     source: str | None,
@@ -42,6 +49,7 @@ def init(
     insecure: bool,
     add: bool,
     force: bool,
+    node: Path | None,
 ) -> None:
     """Write or edit a hub file: for a shop, for whole databases, or a starter that needs no server.
 
@@ -69,22 +77,22 @@ def init(
     request = Request(source or "", targets, two_way, tables, insecure, one_way)
     has_options = bool(source is not None or targets or two_way or one_way or tables or insecure or add)
     if add or (has_options and file.exists() and not force):
-        _edit(file, request)
+        _edit(file, request, Renames(node))
     elif has_options and not (source and targets):
         raise click.UsageError("Name the databases with both --from and --to.")
     else:
         _write(file, request if has_options else None, force=force)
 
 
-def _edit(file: Path, request: Request) -> None:
+def _edit(file: Path, request: Request, renames: Renames) -> None:
     from crdtsync.hub.operations.setup.revision import edit_hub_file
 
-    outcome = edit_hub_file(file, request)
+    outcome = edit_hub_file(file, request, renames.find)
     say(f"Changed {file}:" if outcome.changes else f"There is nothing to change in {file}.")
     for line in (*(f"  {change}" for change in outcome.changes), *outcome.notes):
         say(line)
     if outcome.changes:
-        _say_next_steps(file, outcome.passwords, is_new=False)
+        _say_next_steps(file, outcome.passwords, renames)
 
 
 def _write(file: Path, request: Request | None, *, force: bool) -> None:
@@ -104,7 +112,7 @@ def _write(file: Path, request: Request | None, *, force: bool) -> None:
     if outcome:
         for line in (f"Wrote {file}.", *outcome.notes):
             say(line)
-        _say_next_steps(file, outcome.passwords, is_new=True)
+        _say_next_steps(file, outcome.passwords, None)
     else:
         say(f"Wrote {', '.join(map(str, written))}. Next:")
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
@@ -112,10 +120,13 @@ def _write(file: Path, request: Request | None, *, force: bool) -> None:
         say("  crdtsync hub why product:A-1      # in another terminal")
 
 
-def _say_next_steps(file: Path, passwords: dict[str, str], *, is_new: bool) -> None:
+def _say_next_steps(file: Path, passwords: dict[str, str], renames: Renames | None) -> None:
+    """A new file has no `renames`."""
     from crdtsync.hub.operations.check import check as findings_of
 
-    findings = [row for row in findings_of(file, environment={**os.environ, **passwords}) if row["level"] != "ok"]
+    is_new, find_namings = renames is None, None if renames is None else lambda _: renames.found
+    checked = findings_of(file, environment={**os.environ, **passwords}, find_namings=find_namings)
+    findings = [row for row in checked if row["level"] != "ok"]
     for line in dict.fromkeys(map(_line, findings)):
         say(line)
     has_errors = any(row["level"] == "error" for row in findings)
@@ -148,8 +159,9 @@ def _line(finding: dict[str, Any]) -> str:
 @click.argument("file", type=FilePath(), metavar="FILE")
 @click.option("--offline", is_flag=True, help="Check only the file, and connect to no system.")
 @click.option("--print", "spell_out", is_flag=True, help="Only print the entities and flows that [shop] stands for.")
+@node_option
 @output_option
-def check(file: Path, offline: bool, spell_out: bool, output: str) -> int:
+def check(file: Path, offline: bool, spell_out: bool, node: Path | None, output: str) -> int:
     """Check a hub file, and each system's connection and permissions.
 
     Each finding names the line that it is about. Nothing is changed. The exit code is 1 if there is an error.
@@ -159,8 +171,13 @@ def check(file: Path, offline: bool, spell_out: bool, output: str) -> int:
 
     if spell_out:
         return _print_shorthands(file)
-    findings = []
-    for row in chain(findings_of(file, connect=not offline), () if offline else check_new_tables(file)):
+    findings, renames = [], Renames(node)
+
+    def all_findings() -> Iterator[dict[str, Any]]:
+        yield from findings_of(file, connect=not offline, find_namings=renames.find)
+        yield from () if offline else check_new_tables(file, renames.found)
+
+    for row in all_findings():
         findings.append(row)
         if output == "table":
             click.echo(safe(_line(row)))

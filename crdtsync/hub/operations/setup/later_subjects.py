@@ -51,8 +51,11 @@ class LaterSubjects:
         for subject, flow in zip(self.old, flows.values(), strict=True):
             subject.name, subject.key = flow.entity, tuple(sql.key_columns(flow))
             subject.ids = config.entities[flow.entity].ids
+        # The hub's own entity for a table keeps its name through a rename.
+        renamed = (each for each in config.namings if each.system == layout.source)
+        first_names = {each.resource: each.entity for each in renamed if each.entity not in config.entities}
         for subject in self.all[len(flows) :]:
-            subject.name = names.take(subject.name)
+            subject.name = names.take(first_names.get(subject.table.name, subject.name))
             subject.ids = "local" if subject.is_numbered and subject.table.name in paired else subject.ids
         wanted = {table.name for table in new}
         self.new = [each for each in self.all[len(flows) :] if each.table.name in wanted]

@@ -20,7 +20,7 @@ from crdtsync.hub.operations.setup.lookup import address_of
 from crdtsync.hub.operations.setup.selection import Selection
 from crdtsync.hub.operations.setup.targets import Placement, Target
 from crdtsync.hub.schema.new_tables.placing import flow_keys as keys_of_followed
-from crdtsync.hub.spec import COPIES
+from crdtsync.hub.spec import COPIES, Flow
 
 
 @dataclass
@@ -132,7 +132,7 @@ class Revision:
         flows.let_in(placed)
         flows.extend_wildcard("except", [subject.name for subject in further if subject.name not in placed])
         for placement in target.placements:
-            own = self._own_keys(placement, has_pii=bool(wildcard and wildcard.get("pii")))
+            own = self._own_keys(placement, address.name, has_pii=bool(wildcard and wildcard.get("pii")))
             own |= {"direction": "out"} if placement.subject.is_one_way and direction == "both" else {}
             if own or wildcard is None:
                 flow = own_flow(wildcard or usual, placement.subject.name, own)
@@ -140,7 +140,7 @@ class Revision:
                     {key: each for key, each in flow.items() if flow["direction"] == "both" or key not in text.READING}
                 )
 
-    def _own_keys(self, placement: Placement, *, has_pii: bool) -> Document:
+    def _own_keys(self, placement: Placement, target: str, *, has_pii: bool) -> Document:
         """Return the keys in which a target's flow differs from its flow with "*"."""
         subject = placement.subject
         if (reader := self.layout.readers.get(subject.name)) is None:
@@ -148,6 +148,10 @@ class Revision:
         entity, of_table = self.layout.config.entities[subject.name], text.entity_keys(subject)
         defaults = {"resource": literal(entity.resource), "key": entity.key or "id"}
         own = {key: of_table[key] for key in defaults if of_table[key] != defaults[key]} | text.flow_keys(placement)
+        if reader.renamed and not placement.exists and reader.as_first_named().key == defaults["key"]:
+            own.pop("key", None)  # the hub gives the new table the present names by itself
+        if reader.renamed and not reader.map:
+            own |= self._map_after_renames(reader, placement, target, has_map="map" in own)
         if reader.map:  # the source's flow has chosen the fields, and their names
             columns = {field: column_of(path) for field, path in reader.map.items() if field != COPIES}
             computed = {} if placement.exists else {field: field for field, column in columns.items() if not column}
@@ -157,6 +161,13 @@ class Revision:
             personal = {name for name, field in entity.fields.items() if field.pii}
             own["map"] = {field: path for field, path in own["map"].items() if field not in personal}
         return own
+
+    def _map_after_renames(self, reader: Flow, placement: Placement, target: str, *, has_map: bool) -> Document:
+        """Fields keep their first names.  From a table that has the new ones, the hub would read further fields."""
+        others = {name: theirs for name, theirs in placement.columns.items() if name not in placement.subject.key}
+        is_misread = placement.exists and target in self.two_way and any(reader.first_name(e) != e for e in others)
+        paths = {reader.first_name(name): literal(text.path_of(theirs)) for name, theirs in others.items()}
+        return {"map": paths} if has_map or is_misread else {}
 
     # -- entities
 

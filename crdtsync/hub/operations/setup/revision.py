@@ -11,6 +11,7 @@ from pathlib import Path
 
 from crdtsync.hub.config.editor import FileEditor
 from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.config.renames import FindNamings, with_namings
 from crdtsync.hub.config.toml_text import TomlText
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.numbering import NumbersRows
@@ -32,10 +33,12 @@ from crdtsync.hub.operations.setup.selection import Selection, select
 from crdtsync.hub.operations.setup.targets import Target, target_of
 from crdtsync.hub.safety.identity.checks import identify
 from crdtsync.hub.schema.ids.pairs import PairTable
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import HubConfig, Naming
+
+IF_RENAMED = "After a rename, let the hub follow it first, and pass the hub's directory with --node."
 
 
-def edit_hub_file(path: Path, request: Request) -> Outcome:
+def edit_hub_file(path: Path, request: Request, find_namings: FindNamings = lambda _: ()) -> Outcome:
     """The outcome has no `changes` if the file had all this already.
 
     Raises Rejected, NotFound for a database that cannot be read, ConfigError and OSError, and has then changed nothing.
@@ -46,7 +49,7 @@ def edit_hub_file(path: Path, request: Request) -> Outcome:
     if (shop := shops.shop_address(request.source)) is not None:
         outcome = Outcome(add_shop(editor, shop, request), {})
     else:
-        outcome = _Steps(editor, request).run()
+        outcome = _Steps(editor, request, find_namings(editor.config)).run()
     editor.save()
     return Outcome(outcome.notes, passwords | outcome.passwords, differences.changes(before, str(editor.toml)))
 
@@ -54,10 +57,11 @@ def edit_hub_file(path: Path, request: Request) -> Outcome:
 class _Steps:
     """For databases and lakes.  It changes the editor's text, and does not save it."""
 
-    def __init__(self, editor: FileEditor, request: Request) -> None:
+    def __init__(self, editor: FileEditor, request: Request, namings: Sequence[Naming]) -> None:
+        self._namings = namings
         self._editor, self._request, self._notes = editor, request, list[str]()
         self._filled: set[str] = set()  # the targets that a hub has run with
-        self._layout = layout = Layout(editor.config, source_of(editor.config, request.source))
+        self._layout = layout = Layout(with_namings(editor.config, namings), source_of(editor.config, request.source))
         self._source = lookup.address_of(layout.config, layout.source)
         self._named = lookup.target_addresses(layout.config, request.targets)
         self._named = self._named or [lookup.address_of(layout.config, name) for name in layout.targets]
@@ -85,7 +89,11 @@ class _Steps:
 
     def _read_again(self) -> None:
         if self._editor.has_changed:
-            self._layout = Layout(self._editor.check(), self._layout.source)
+            self._layout = Layout(self._edited(), self._layout.source)
+
+    def _edited(self) -> HubConfig:
+        """The file as it would be saved, with the names that its tables and columns have now."""
+        return with_namings(self._editor.check(), self._namings)
 
     def _revise(self, source: Connector, gaining: list[str]) -> None:
         assert isinstance(source, NumbersRows)
@@ -106,7 +114,7 @@ class _Steps:
         def write() -> HubConfig:
             self._editor.toml = TomlText(base)
             revision.apply(self._editor.toml)
-            return self._editor.check()
+            return self._edited()
 
         about_rows = choose_ids(layout.source, subjects.all, compared, write)
         references.keep_needed(subjects.all)
@@ -114,8 +122,10 @@ class _Steps:
 
     def _let_source_read(self, selection: Selection) -> None:
         """A table that is named comes back also if only the source's `except` has kept it out."""
-        config = self._layout.config
-        named = [name for name, entity in config.entities.items() if entity.resource in selection.named]
+        config, chosen = self._layout.config, selection.named
+        own = (each for each in self._namings if each.system == self._layout.source)
+        present = {each.entity: each.resource for each in own if each.entity in config.entities}
+        named = [name for name, entity in config.entities.items() if present.get(name, entity.resource) in chosen]
         FlowTables(self._editor.toml, self._layout.source).let_in(named)
         self._read_again()
 
@@ -126,7 +136,12 @@ class _Steps:
         if gaining and subjects.missing:
             raise Rejected(
                 f"{layout.source} lacks the tables of these entities, so their ids cannot be chosen: "
-                f"{listed(subjects.missing)}. Correct their `resource` in {path}, or take them out."
+                f"{listed(subjects.missing)}. Correct their `resource` in {path}, or take them out. {IF_RENAMED}"
+            )
+        if subjects.new and subjects.missing:
+            raise Rejected(
+                f"{layout.source} lacks the tables of these entities, so a table that seems new may be one of them: "
+                f"{listed(subjects.missing)}. Correct their `resource` in {path}, or take them out. {IF_RENAMED}"
             )
         for name in gaining:
             if name in layout.targets and not directions.turning_entities(layout, name, layout.readers):

@@ -1,26 +1,27 @@
-"""What `crdtsync hub check` says about the tables that are not in `known_tables`.  It has only the file."""
+"""What `crdtsync hub check` says about the tables that are not in `known_tables`.  It has no additions."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import cache
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.renames import with_namings
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.check import finding
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.schema.new_tables.proposal import LaterTables
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import HubConfig, Naming
 
 
-def check_new_tables(path: str | os.PathLike[str]) -> Iterator[Row]:
+def check_new_tables(path: str | os.PathLike[str], namings: Sequence[Naming] = ()) -> Iterator[Row]:
     """Warnings in the form of `check`, which reports a file that is not valid and a system that is down."""
     with suppress(ConfigError):
-        config = load(path)
+        config = with_namings(load(path), namings)
         for system, group in config.followed.items():
             for text in _warnings(config, system) if group.known_tables is not None else ():
                 yield finding("warning", config.where("systems", system), system, config.redact(text))
