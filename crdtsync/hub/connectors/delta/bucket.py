@@ -20,7 +20,6 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from crdtsync.hub.connectors.delta.settings import DeltaSettings
-from crdtsync.hub.connectors.delta.storage import LOG
 
 RETRIES = 1  # the hub tries again too, and shows that it does
 IN_MEMORY_BYTES_MAX = 32 << 20  # of a file that is read.  Only another program writes larger ones
@@ -112,7 +111,8 @@ class Bucket:
 
     def copy(self, table: str, name: str) -> None:
         source, target = f"{self._prefix}{table}/", f"{self._prefix}{name}/"
-        paths = sorted((key.removeprefix(source) for key in self._listing(source)), key=lambda e: e.startswith(LOG))
+        paths = [key.removeprefix(source) for key in self._listing(source)]
+        paths.sort(key=lambda path: path.startswith("_"))  # no data file's name begins like that of the log
         with self._requests() as client:
             for path in paths:
                 original = {"Bucket": self._name, "Key": source + path}
