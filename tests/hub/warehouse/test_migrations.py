@@ -1,13 +1,13 @@
 """A lake follows the migrations of its model."""
 
-from dataclasses import replace
+from datetime import date, datetime
 from decimal import Decimal
 
 import polars
 import pytest
 
 from crdtsync.hub import Column, Unavailable
-from crdtsync.hub.connectors.delta import bucket, table
+from crdtsync.hub.connectors.delta import bucket, storage, table
 from crdtsync.hub.kit.catalogue import SchemaRefused, TableDefinition
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.schema.migrations.tracker import Tracker
@@ -136,11 +136,58 @@ def test_a_write_that_was_planned_before_a_rename_reaches_the_renamed_column(tmp
 
 
 @long
+@pytest.mark.parametrize(
+    ("old", "value", "new", "expected"),
+    [
+        (Column("x", "integer"), 7, Column("x", "decimal", size=6, scale=2), Decimal("7.00")),
+        (Column("x", "integer"), 7, Column("x", "text"), "7"),
+        (Column("x", "text"), "7", Column("x", "integer"), 7),
+        (Column("x", "text"), "007", Column("x", "integer"), "007"),
+        (Column("x", "text"), '{"a": 1}', Column("x", "json"), '{"a":1}'),
+        (Column("x", "date"), date(2026, 1, 2), Column("x", "datetime"), datetime(2026, 1, 2)),
+        (Column("x", "datetime"), datetime(2026, 1, 2), Column("x", "date"), date(2026, 1, 2)),
+    ],
+)
+def test_a_column_gets_another_type_unless_a_value_needs_the_old_one(tmp_path, old, value, new, expected):
+    direct, altering = copy_in(tmp_path)
+    direct.connector.catalogue().add_column("item", old)
+    direct.write(put(1, x=value))
+    altering.convert_column("item", new)
+    assert direct.write(put(3, x=None)) == ["ok"]
+    assert direct.lake.rows("item", "id", "x") == [(1, expected), (2, None), (3, None)]
+    has_feature = "timestampNtz" in (direct.lake.table("item").protocol().reader_features or ())
+    assert has_feature == ("datetime" in (old.kind, new.kind))
+
+
+@long
+def test_a_saved_column_and_a_drop_can_be_repeated_after_a_kill(tmp_path, monkeypatch):
+    direct, altering = copy_in(tmp_path)
+    assert (altering.count_rows("item"), altering.count_rows("item", "price")) == (2, 1)
+    fail_once(monkeypatch, table.Table, "overwrite")
+    with pytest.raises(Unavailable):
+        altering.save_columns("item", ["id", "price"], "saved")
+    altering.save_columns("item", ["id", "price"], "saved")
+    digest = altering.digest_rows("item")
+    altering.drop_column("item", "price")
+    direct.write(put(1, name="first", price=Decimal(2)))
+    assert direct.lake.frame("item").columns == ["id", "name", "_key", "_version"]
+    assert direct.lake.rows("saved", "id", "price") == [(1, Decimal("1.25")), (2, None)]
+
+    altering.drop_table("item", "all", digest)
+    assert direct.lake.rows("all", "name") == [("first",), ("two",)]
+    fail_once(monkeypatch, storage.Folder, "remove")
+    with pytest.raises(Unavailable):
+        altering.drop_table("all")
+    altering.drop_table("all")
+    assert [path.name for path in direct.lake.root.iterdir()] == ["saved"]
+
+
+@long
 def test_a_change_that_is_refused_or_cut_off_leaves_the_table_as_it_was(tmp_path, monkeypatch):
     direct, altering = copy_in(tmp_path)
     before = direct.lake.files("item")
     with pytest.raises(SchemaRefused, match="not all values"):
-        altering.widen_column("item", replace(COLUMNS[2], scale=1))
+        altering.convert_column("item", Column("price", "integer"))
     with pytest.raises(SchemaRefused, match="is taken"):
         altering.rename_column("item", "name", "PRICE")
     (tmp_path / "lake/article").mkdir()

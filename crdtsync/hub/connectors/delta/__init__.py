@@ -12,6 +12,7 @@
 | `bucket`      | the same on S3                                                   |
 | `catalogue`   | the tables, for `table_like` and `hub init`                      |
 | `alterations` | repeats a migration of a table's model                           |
+| `conversion`  | gives a column's values another type                             |
 | `moves`       | moves a table to another folder                                  |
 """
 

@@ -1,4 +1,4 @@
-"""Moves a table to another folder.  At every moment, one of the two folders has the whole table.
+"""Moves a table to another folder, or removes it.  At every moment, a folder has the whole table or none.
 
 A file system renames a folder at once.  On S3 the objects are copied, and a note of the hub then makes the copy the
 table.  What a kill leaves in the other folder goes at the table's next vacuum or erasure.
@@ -18,7 +18,7 @@ ORIGIN = "origin/"  # + the folder that it goes to: the one that it leaves
 
 
 class Move(NamedTuple):
-    target: str
+    target: str  # empty if it is dropped
     table_id: str
     is_copied: bool
 
@@ -52,6 +52,13 @@ class Moves:
         self._note(source, Move(target, table_id, is_copied=True))
         self.clean_up(target, table_id)
 
+    def drop(self, folder: str, table_id: str) -> None:
+        """Without an id, it only finishes a drop or a move that a kill has cut off."""
+        if table_id:
+            self.clean_up(folder, table_id)
+            self._note(folder, Move("", table_id, is_copied=True))
+        self._remove_if_left(folder)
+
     def _note(self, source: str, move: Move) -> None:
         require_current_term()
         self._notes.put(MOVE + source, list(move))
@@ -79,6 +86,6 @@ class Moves:
             self._notes.sync()
 
     def _remove(self, folder: str) -> None:
-        names = self._storage.names(folder)
-        require_current_term()
-        self._storage.remove(folder, names)
+        if names := self._storage.names(folder):
+            require_current_term()
+            self._storage.remove(folder, names)

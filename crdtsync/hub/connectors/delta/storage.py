@@ -37,7 +37,7 @@ class Storage(Protocol):
         """Write a new file durably, from a buffer of Arrow."""
 
     def remove(self, folder: str, names: Sequence[str]) -> None:
-        """Delete these files and folders of a folder."""
+        """Delete these files and folders of a folder, and that too if it is empty then."""
 
     def rename(self, table: str, name: str) -> bool:
         """Move a table's folder at once and durably.  Returns False if this storage cannot."""
@@ -105,6 +105,8 @@ class Folder:
             else:
                 path.unlink(missing_ok=True)
         _sync(self._path / folder)
+        if not self.names(folder):
+            (self._path / folder).rmdir()
 
     def rename(self, table: str, name: str) -> bool:
         (self._path / table).rename(self._path / name)

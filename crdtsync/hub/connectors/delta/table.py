@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 import pyarrow as pa
-from deltalake import CommitProperties, DeltaTable, PostCommitHookProperties, Schema
+from deltalake import CommitProperties, DeltaTable, PostCommitHookProperties, Schema, TableFeatures
 from deltalake.exceptions import CommitFailedError, TableNotFoundError
 from deltalake.transaction import AddAction, RemoveAction
 
@@ -91,6 +91,16 @@ class Table:
     @property
     def _id(self) -> str:
         return str(self._delta.metadata().id) if self._delta else ""
+
+    @property
+    def mode(self) -> str:
+        """Empty unless it is the hub's."""
+        return self._delta.metadata().configuration.get(MODE, "") if self._delta else ""
+
+    @property
+    def digest(self) -> str:
+        """Changes with every commit."""
+        return f"{self._id}/{self._delta.version()}" if self._delta else ""
 
     @property
     def epoch(self) -> str:
@@ -180,6 +190,15 @@ class Table:
 
     def overwrite(self, added: Sequence[AddAction], schema: Any) -> None:
         """Replace all files, and Arrow's `schema`.  Afterwards the table has to be loaded again."""
+        assert self._delta is not None
+        has_feature = "timestampNtz" in (self._delta.protocol().reader_features or ())
+        if "local_datetime" in map(columns.type_of_field, schema) and not has_feature:
+            require_current_term()
+            self._delta.alter.add_feature(
+                TableFeatures.TimestampWithoutTimezone, allow_protocol_versions_increase=True,
+                commit_properties=EXCLUSIVE, post_commithook_properties=KEEP_LOG,
+            )  # fmt: skip
+            self._storage.sync_commit(self._name, self._delta.version())
         self._commit(list(added), "overwrite", Schema.from_arrow(schema))
 
     def _commit(self, actions: list[AddAction | RemoveAction], mode: str, schema: Schema) -> None:
@@ -208,6 +227,11 @@ class Table:
             raise
         self._notes.put(f"position/{name}", position)
         self._notes.put(f"setback/{name}", self.epoch or None)
+
+    def drop(self) -> None:
+        self._loaded_at = -math.inf
+        self._notes.put(f"position/{self._name}", None)
+        self._moves.drop(self._name, self._id)
 
     def vacuum(self) -> None:
         """Now and then, delete the expired files and commits, and the files of commits that never happened."""
