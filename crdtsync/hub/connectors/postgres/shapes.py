@@ -115,13 +115,14 @@ def migration(db: Database, source: Source, before: Shape, entry: Entry, *, stre
     """What has happened to the rows of a table since it had a shape."""
     now, resource = shape_of(entry, before.newest), source.resource
     if name := _changed_column(source, before, entry):
-        return Gap(f"A migration has added or changed the column {name} of {resource}.", resource=resource)
+        reason = f"A migration has added or changed the column {name} of {resource}."
+        return Gap(reason, resource=resource, is_log_whole=now.parts == before.parts)
     if now.parts != before.parts or _have_rows(db, [part for part in entry.parts if part.oid > before.newest]):
         return Gap(f"A partition of {resource} was attached, detached or dropped.", resource=resource)
     if now.files == before.files:
         return None
     if now.altered != before.altered:
-        return Gap(f"A migration has rewritten the table {resource}.", resource=resource)
+        return Gap(f"A migration has rewritten the table {resource}.", resource=resource, is_log_whole=True)
     if streams_truncate and not source.table.partitioned:  # the stream does not report it for a single partition
         return None  # otherwise it was VACUUM FULL or the like, which keeps the rows
     return Gap(f"The table {resource}, or a partition of it, was truncated or rewritten.", "emptied", resource)

@@ -26,6 +26,9 @@ NOW = "round((julianday('now') - 2440587.5) * 86400, 3)"
 ROW_OPS = ("insert", "update", "delete")
 GAP = "rescan"  # the `op` of a row that stands for changes that were not recorded
 NO_GAP = "[]"  # the `layout` of such a row if it takes the place of a change that was discarded
+# How the reasons of the gaps end during which the triggers have recorded every write.
+ALTERED = "The columns or the key of the table {} have changed."
+RENAMED = " was renamed to {}."
 # The reasons of the gaps after which a table may still be being loaded.
 MOVED = "Another table has taken the place of the table {}."
 REBUILT = "The table {} was built again, or the hub's triggers on it were dropped."
@@ -205,4 +208,6 @@ def gap_of(change: Row) -> Gap:
     if not change[4]:
         return Gap("Changes were made while no trigger recorded them.")
     resource, reason, kind = json.loads(change[4])
-    return Gap(reason, kind, resource, is_replaced=reason in (MOVED.format(resource), REBUILT.format(resource)))
+    is_replaced = reason in (MOVED.format(resource), REBUILT.format(resource))
+    has_kept_triggers = reason.endswith((ALTERED.format(resource), RENAMED.format(resource)))
+    return Gap(reason, kind, resource, is_replaced=is_replaced, is_log_whole=has_kept_triggers)

@@ -16,7 +16,16 @@ from xxhash import xxh3_64_hexdigest
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import literal, quote
-from crdtsync.hub.connectors.sqlite.change_table import MOVED, REBUILT, ROW_OPS, ChangeTable, event_of, parsed_layout
+from crdtsync.hub.connectors.sqlite.change_table import (
+    ALTERED,
+    MOVED,
+    REBUILT,
+    RENAMED,
+    ROW_OPS,
+    ChangeTable,
+    event_of,
+    parsed_layout,
+)
 from crdtsync.hub.connectors.sqlite.layout import layout_of
 from crdtsync.hub.connectors.sqlite.migrations import recorded_tables, rename_unread_changes
 from crdtsync.hub.connectors.sqlite.triggers import Triggers, same_key
@@ -77,7 +86,7 @@ class Installation:
         digests |= {table: _digest(triggers) for table, triggers in self.needed.items()}
         renamed = self._follow_renames()
         reasons = {table: reason for table, triggers in self.needed.items() if (reason := self._missed(triggers))}
-        reasons |= {table: f"The table {old} was renamed to {table}." for table, old in renamed.items()}
+        reasons |= {table: f"The table {old}{RENAMED.format(table)}" for table, old in renamed.items()}
         installed = {name: trigger.statement for name, trigger in self._installed.items()}
         if not reasons and installed == statements and digests == self._digests:
             return
@@ -123,7 +132,7 @@ class Installation:
             is_same = triggers.description in found[0].statement
         else:
             is_same = self._digests[table] == _digest(triggers)
-        return "" if is_same else f"The columns or the key of the table {table} have changed."
+        return "" if is_same else ALTERED.format(table)
 
     def _has_moved(self, table: str) -> bool:
         """Triggers stay with a table that is renamed."""

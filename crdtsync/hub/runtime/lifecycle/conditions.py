@@ -178,6 +178,12 @@ COPY_SCHEMA = _define(
     Awaited.SYSTEM,
     15 * MINUTE,
 )
+CASCADE = _define(
+    "cascade",
+    "Its deletions would cascade to {subject} by a foreign key that another database has dropped. Drop it here too.",
+    Awaited.SYSTEM,
+    15 * MINUTE,
+)
 RENAME = _define(
     "rename",
     "A person has to say whether the table {subject}, or a column of it, was renamed.",

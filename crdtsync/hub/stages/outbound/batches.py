@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass, field
 
 from crdtsync.hub.connector import Connector, Result
-from crdtsync.hub.runtime.lifecycle.conditions import MustWait, Reason
+from crdtsync.hub.runtime.lifecycle.conditions import CASCADE, COPY_SCHEMA, MIGRATION, MustWait, Reason, reason_behind
 from crdtsync.hub.stages.core.pages import Item
 from crdtsync.hub.stages.outbound.delivery import Delivery, Postponement
 from crdtsync.hub.stages.outbound.dues import Due
@@ -22,6 +22,8 @@ Reasons = dict[Delivery, Reason]
 # Called with a connector and the resources before those are written, outside a transaction.  Raises Unavailable.
 BeforeWrite = Callable[[Connector, Collection[str]], None]
 Attempts = Mapping[str, Counter[str]]  # by flow and key
+
+AFTER_MIGRATIONS = (MIGRATION, COPY_SCHEMA, CASCADE)  # a write that is given up for these is often followed by a gap
 
 
 @dataclass
@@ -87,6 +89,7 @@ class Batch:
 
     def __init__(self, dues: Dues, attempts: Attempts) -> None:
         self.parts = {each.flow.name: Part(each, due, attempts[each.flow.name]) for each, due in dues.items()}
+        self._is_atomic = False  # a write that is given up leaves nothing of it in the system
 
     def write(self, connector: Callable[[], Connector]) -> None:
         """Give each item its result.  Raises Unavailable."""
@@ -100,10 +103,12 @@ class Batch:
                         spans.enter_context(traced)
                 if any(part.items for part in self.parts.values()):
                     self._send_all(connector)
-        except Exception:
+        except Exception as error:
+            reason = reason_behind(error)
+            is_undone = self._is_atomic and reason is not None and reason.condition in AFTER_MIGRATIONS
             for part in self.parts.values():
                 if part.items:
-                    part.delivery.unanswered(part.items)
+                    part.delivery.unanswered(part.items, is_undone=is_undone)
             raise
 
     def _complete(self) -> None:

@@ -320,8 +320,12 @@ class Delivery:
         with self._blamed():
             return self.writer.send(items)
 
-    def unanswered(self, items: list[Item]) -> None:
-        self._planner.unanswered([item for item in items if not item.error])
+    def unanswered(self, items: list[Item], *, is_undone: bool = False) -> None:
+        """`is_undone`: the system is known not to have applied them."""
+        sent = [item for item in items if not item.error]
+        self._planner.unanswered(sent)
+        if is_undone and isinstance(self._planner, TwoWay):
+            self._planner.take_back_creations(sent)
 
     @contextmanager
     def _blamed(self) -> Iterator[None]:

@@ -207,6 +207,15 @@ class TwoWay:
             for record in work.records(self._flow.entity, [item.renamed_to or item.write.key for item in items]):
                 self._note_failed_attempt(record, work.link(record, self._route.link_prefix))
 
+    def take_back_creations(self, items: list[Item]) -> None:
+        """The system has not applied these.  Otherwise a gap in its log would seem to hide the rows' deletion."""
+        with self._pipeline.work() as work:
+            for record in work.records(self._flow.entity, [item.write.key for item in items if _creates(item)]):
+                link = work.link(record, self._route.link_prefix)
+                if self._route.exact and link.has_unanswered_creation and not link.known:
+                    link.written = {}
+                    self._store_link(record, [])
+
     def _note_failed_attempt(self, record: Record, link: Link) -> None:
         if link.intent is not None and not link.intent.failed:
             self._store_link(record, link.unanswered(self._route.rules))

@@ -145,13 +145,14 @@ class Transaction(Batch):
     def _send_all(self, connector: Callable[[], Connector]) -> None:
         connector()  # a failure to connect is that of all flows
         refusals = restarts = 0
+        self._is_atomic = True
         if sum(len(part.items) for part in self.parts.values()) == 1:  # one write needs no transaction around it
             for part in self.parts.values():
                 self._send(part, part.items)
             if not self._refused():
                 return
         while True:
-            is_atomic = refusals < REFUSALS_MAX
+            is_atomic = self._is_atomic = refusals < REFUSALS_MAX
             if connector().can("deferring"):
                 self._deferring = partial(_deferring, connector(), in_transaction=is_atomic)
             try:
