@@ -9,6 +9,8 @@ again, that default would tie with the value in the original row, or be later.
 | the same if the column is NOT NULL, or in an original row | any other value     |
 
 This holds only if both tables had the column when the row was inserted.  A migration's default has to fill the NULLs.
+
+Two databases may add a column at different times.  What a migration has filled in then loses to any other value.
 """
 
 from __future__ import annotations
@@ -40,13 +42,22 @@ class Defaults:
         self._route, self._flow, self._writer = route, route.flow, writer
         self._readers = {each.flow.system: each.flow for each in routes if each.flow.inbound and each.exact}
 
-    def backdate(self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> None:
-        """Call it with the edits that a backfill, or the echo of an insert, has just found in the link's row."""
+    def backdate(
+        self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str], *, is_baseline: bool
+    ) -> None:
+        """Call it with the edits that were just found in the link's row."""
+        if is_baseline or arrival.event.own:
+            self._backdate_inserted(work, record, link, arrival, edited)
+        if self._writer is not None and self._route.exact and not (arrival.event.own or EXISTS in edited):
+            self._backdate_filled(work, record, link, arrival, edited)
+
+    def _backdate_inserted(self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> None:
+        """For a backfill, or the echo of an insert."""
         creation = record.merged.winners.get(EXISTS)
         creator = self._readers.get(creation.system) if creation and record.merged.exists else None
         if creation is None or creator is None or EXISTS in edited or not self._route.exact:
             return
-        is_copy = EXISTS in link.written and link.written[EXISTS].time > time_of(link.edits.get(EXISTS))
+        is_copy = _is_copy(link)
         if not (is_copy or (creator.link == self._flow.link and creation.time > INITIAL)):
             return
         for name in (name for name in edited if self._is_first_value(link, name, arrival)):
@@ -59,6 +70,24 @@ class Defaults:
             elif not is_copy and _is_constant_default(column, value):
                 link.edits[name].time = _before_first_values(record)
 
+    def _backdate_filled(self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> None:
+        """For the first values of a column that a migration has added to a known row."""
+        for name in (link.edits.keys() & edited) - link.written.keys():
+            edit, policy = link.edits[name], self._route.rules.policies.get(name, "lww")
+            if edit.after != NEVER or edit.old is not None or edit.value is None or policy != "lww":
+                continue
+            column, added_at = _added_column(work, self._flow, name)
+            if column is None or added_at == NEVER:
+                continue
+            # A framework may drop the default after it has used it.
+            is_filled = edit.time <= INITIAL and _is_copy(link) and self._had_column_before(work, name, added_at)
+            if is_filled or _is_constant_default(column, arrival.event.data.get(column.name)):
+                edit.time = _before_first_values(record)
+
+    def _had_column_before(self, work: Work, field: str, time: Time) -> bool:
+        """Return whether any of the databases had."""
+        return any(_column_at(work, flow, field, time) for flow in self._readers.values())
+
     def _is_first_value(self, link: Link, name: str, arrival: Arrival) -> bool:
         """Return whether the edit is only the first sight of a field that another system's value can replace."""
         edit, event = link.edits[name], arrival.event
@@ -68,11 +97,22 @@ class Defaults:
         return is_undated and self._writer is not None and self._writer.mapper.sends(name)
 
 
+def _is_copy(link: Link) -> bool:
+    """Return whether the hub has inserted the row."""
+    return EXISTS in link.written and link.written[EXISTS].time > time_of(link.edits.get(EXISTS))
+
+
 def _column_at(work: Work, flow: Flow, field: str, time: Time) -> Column | None:
     """Return a field's column if the table already had it at that time.  The flow may still leave it out."""
+    column, added_at = _added_column(work, flow, field)
+    return column if added_at < time else None
+
+
+def _added_column(work: Work, flow: Flow, field: str) -> tuple[Column | None, Time]:
+    """Return a field's column, and when a migration has added it, if one has."""
     name = column_of(flow.map[field]) if field in flow.map else flow.column_for(field)
     model = model_in(work.cached, flow.system, flow.resource)
-    return model.table.column(name) if model is not None and model.added_at.get(name, NEVER) < time else None
+    return (None, NEVER) if model is None else (model.table.column(name), model.added_at.get(name, NEVER))
 
 
 def _is_constant_default(column: Column, value: Any) -> bool:

@@ -240,8 +240,8 @@ class RecordReader:
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
         if edited and before is not None:
             echoes.note_echoed_edits(record, route.link_prefix, before)
-        if edited and (baseline or event.own):
-            self._defaults.backdate(work, record, link, arrival, edited)
+        if edited:
+            self._defaults.backdate(work, record, link, arrival, edited, is_baseline=baseline)
         if edited and has_returned:
             self._date_after_deletion(record, link, edited)
         if remembered:
