@@ -14,7 +14,8 @@ def has(database, query, rows):
     try:
         until(lambda: database.rows(query) == rows, 60)
     except AssertionError:
-        assert database.run(query) == rows
+        found = database.run(query)
+        assert found == rows, found
 
 
 def numbered(database):
@@ -42,10 +43,10 @@ class Site:
         """A server's role is no superuser."""
         return SQLite(self.file.with_name(f"{name}.db")) if kind == "sqlite" else self._database(kind)
 
-    def start(self, table="customer"):
+    def start(self, table="customer", customer="ann"):
         self.stop()
         self.running = self._hub(self.file.read_text())
-        until(lambda: ("ann",) in (self.target.rows(f"SELECT name FROM {table}") or ()))
+        until(lambda: (customer,) in (self.target.rows(f"SELECT name FROM {table}") or ()))
 
     def stop(self):
         if self.running is not None:

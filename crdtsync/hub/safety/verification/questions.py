@@ -50,6 +50,7 @@ class Questions:
         earlier, self._has_changed = report.question, report.has_changed
         self._config, self._routes, self._store, self._side, self._flow = config, routes, store, side, side.flow
         self._gap, self._earlier = gap, earlier
+        self.verified_at = report.finished or 0  # the end of the pass before
         self._gap_id, self._kinds = (gap.id, gap.kinds) if gap else ("", [])
         self.is_restore = self._was_restored = "restored" in self._kinds  # the first also after an older dump
         self.is_failover = "failover" in self._kinds
@@ -170,7 +171,7 @@ class Questions:
             too_many = f"They are more than the {allowance.rows_max or 0:,} that a remembered answer covers."
             return "" if allowance.covers(missing) else too_many
         if "held" in self._kinds:
-            return "They exceed the flow's limit for reported deletions."
+            return "The hub has held these deletions back."
         if self._has_changed:
             return "The flow has changed since its last verification."
         if self._earlier is not None and self._cause != "reload":

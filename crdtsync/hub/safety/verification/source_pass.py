@@ -291,6 +291,9 @@ class SourcePass(Pass):
         outside = [each.key for each in self._left_filter]
         if vanished and not doubt and (comparison.read or not self._questions.may_be_empty):
             doubt = comparison.doubt_about_absence()
+        if vanished and not doubt:  # MySQL logs no cascade
+            outdated = self._job.source.tracker.keys.outdated_cascades(self._questions.verified_at)
+            doubt = next((each.sentence for each in outdated if flow.entity in each.reached), "")
         answer = self._questions.about_missing(list(vanished), outside, comparison.read, doubt)
         if answer == "keep":
             self.repairs.overrule(self._left_filter)

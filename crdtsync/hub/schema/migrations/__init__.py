@@ -13,6 +13,7 @@ database: `schema/tables/` repeats the changes in the copies.
 | `outcomes`      | what the changes of a table mean for one of its flows                        |
 | `questions`     | asks a person whether a table or a column was renamed                        |
 | `holds`         | the tables that wait, and the copies that have yet to follow                 |
+| `lost_keys`     | the foreign keys that one database has given up, and another still has       |
 | `tracker`       | stores what a look has found, and screens the rows that are read             |
 | `partitions`    | what a partition knows of all this                                           |
 """

@@ -4,6 +4,8 @@
   once the hold has ended.
 - Each loosened rule and each wider type raises the *revision* of its table.  A copy is not written until it has
   followed that revision.  The revision is stored before the rows that came after the migration.
+- A *lost key* is a foreign key or a cascade that the system has given up.  Another system may have it until its own
+  migration; see `lost_keys.py`.
 """
 
 from __future__ import annotations
@@ -41,6 +43,16 @@ class Question(Struct, frozen=True):
     id: str
 
 
+class LostKey(Struct, frozen=True):
+    child: str  # an entity
+    fields: tuple[str, ...]
+    parent: str  # an entity
+    former: str  # its `ON DELETE`
+    present: str  # the same.  Empty if there is no foreign key now
+    at: float  # when the hub noticed the change
+    is_in_copy: bool  # the hub has created the table, so the change follows another system's
+
+
 class Holds(Struct):
     """It is stored as a dict.  Its own dicts are by entity."""
 
@@ -48,6 +60,7 @@ class Holds(Struct):
     revisions: dict[str, int] = {}
     followed: dict[str, int] = {}  # the revisions of their models that this system's copies have followed
     questions: list[Question] = []  # also those that are answered, until their tables have no open one
+    lost_keys: list[LostKey] = []
     looks: int = 0  # how many have found a change
     mark: Any = None  # see `Identities`
 

@@ -24,6 +24,7 @@ from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.schema.migrations import outcomes, questions
 from crdtsync.hub.schema.migrations.changes import Change, Doubt, Kind, changes_between, match_columns, match_tables
 from crdtsync.hub.schema.migrations.holds import Hold, HoldReader, Holds, Question, load_holds, store_holds
+from crdtsync.hub.schema.migrations.lost_keys import Migration, SystemKeys, lost_after
 from crdtsync.hub.schema.migrations.models import (
     TableModel,
     former_names_of_release,
@@ -84,6 +85,8 @@ class Tracker:
         self._columns: dict[str, frozenset[str]] = {}  # by resource
         self._screened: dict[str, frozenset[str]] = {}  # by resource, the columns that its events may have
         self.findings: dict[str, Any] | None = None  # the last look's `Findings`, if partitions read the system
+        self.has_looked = False  # and has stored what it has found
+        self.keys = SystemKeys(config, self._reader, system)
 
     # -- for the stream
 
@@ -146,7 +149,9 @@ class Tracker:
     def reason_to_wait(self, flow: Flow) -> Reason | None:
         if flow.entity in self._changing or flow.name == self._renaming:
             return conditions.MIGRATION.about(flow.system)
-        return self._reader.reason_to_wait(flow) if connector_can(self._config, self._system, "catalogue") else None
+        if not connector_can(self._config, self._system, "catalogue"):
+            return None
+        return self._reader.reason_to_wait(flow) or self.keys.reason_to_wait(flow)
 
     @contextmanager
     def renaming(self, flow: Flow) -> Iterator[None]:
@@ -311,6 +316,8 @@ class Tracker:
         revisions = holds.revisions | {entity: holds.revisions.get(entity, 0) + 1 for entity in look.revised}
         looks = holds.looks + any(look.changes.values())
         now = replace(holds, held=look.held, revisions=revisions, questions=asked, looks=looks, mark=mark)
+        migration = Migration(look.before, look.now, look.flows, look.changes)
+        now.lost_keys = lost_after(holds.lost_keys, migration, self.keys.copies, store.clock.time())
         if (now, look.now) != (holds, look.before) or has_new_names:
             with store.bucket.batch():
                 store_models(store, self._system, look.before, look.now)
@@ -322,6 +329,7 @@ class Tracker:
         self.is_outdated = has_new_names
         self._questions = [each for each in asked if questions.is_open(store, each)]
         self._remember(look)
+        self.has_looked = True
         for table, changes in look.changes.items():
             for change in (each for each in changes if each.former):
                 old = table if change.kind is Kind.TABLE_RENAMED else f"{table}.{change.former}"
@@ -335,6 +343,7 @@ class Tracker:
                 continue
             for flow in flows:
                 columns[flow.resource] = frozenset(model.columns)
+                self.keys.note(flow, None if model.is_missing else model.table)
                 if flow.renamed or _has_personal_fields(flow):
                     dropped = (each for each in model.dropped_columns if flow.column_for(flow.first_name(each)) == each)
                     screened[flow.resource] = frozenset([*model.columns, *dropped, *sql.KEYLESS_COLUMNS])

@@ -99,6 +99,7 @@ class TableKeeper:
         self._missing_since: dict[str, float] = {}  # by flow
         self._copiers: dict[str, Copier] = {}  # by the model's system, once a table is copied exactly
         self._second_retries: dict[str, tuple[float, list[Flow]]] = {}  # likewise: when, and of which flows
+        self._retried_version = ""  # of the system's schema, when its dead letters were last tried again
         self._last_read: tuple[str, dict[str, TableDefinition | None]] = "", {}  # see `_definitions`
         self._rules = Rules(self._store)
         self._unfilled = [flow for flow in flows if flow.schema == "whole"]  # before their first copy
@@ -216,6 +217,7 @@ class TableKeeper:
         closest = [each for each in likenesses if each.flow.schema == "whole" and each.flow.name not in exact]
         warnings += self._follow_rules(catalogue, closest, tables)
         self.worker.warn([*keys.warnings, *warnings][:WARNINGS_MAX])
+        self._retry_after_migration(catalogue, exact)
         self._is_unfinished |= self._is_blocked
         if not self._is_blocked:
             self._tracker.note_followed({each: revisions[each] for each in revisions.keys() - unsettled})
@@ -327,6 +329,7 @@ class TableKeeper:
     def _take(self, flow: Flow, table: TableDefinition | None) -> None:
         """Let the flow write the columns that its table has, and have it deliver what those lack."""
         known = self._known(flow)
+        self._tracker.keys.note(flow, table, is_copy=known.is_ours)
         if table is None:
             if (
                 known.columns
@@ -369,11 +372,24 @@ class TableKeeper:
         """After a gap of this kind, only a person can have the missing rows deleted elsewhere."""
         self._missing_since[flow.name] = self._pipeline.clock.monotonic()
         reason = f"The table {flow.resource} has vanished from {self._system}."
-        log.warning("%s The hub creates it again unless it is back in %.0f s.", reason, VANISHED_SECONDS)
+        if self._migrates_itself(flow):
+            log.warning("%s Its rows wait until it is back, or %s has had the same migration.", reason, flow.table_like)
+        else:
+            log.warning("%s The hub creates it again unless it is back in %.0f s.", reason, VANISHED_SECONDS)
         with self._pipeline.lock:
             for reader in self._pipeline.config.flows_of(self._system):
                 if reader.inbound and reader.verify and reader.resource == flow.resource:
                     verifications.note_gap(self._store, reader.name, "restored", reason)
+
+    def _retry_after_migration(self, catalogue: Catalogue, exact: set[str]) -> None:
+        """The system's own migration may have removed the rule that has refused a row.  A copier sees to `exact`."""
+        flows = [flow for flow in self._flows if flow.name not in exact]
+        has_letters = next(iter(self._store.bucket.keys(state.DEAD_LETTERS)), None) is not None
+        if flows and has_letters and (version := catalogue.schema_version()) != self._retried_version:
+            self._retry_refused(flows)
+            if self._retried_version:
+                self._second_retries[self._system] = self._pipeline.clock.monotonic() + SECOND_RETRY_SECONDS, flows
+            self._retried_version = version
 
     def _retry_refused(self, flows: Sequence[Flow]) -> None:
         keys: dict[str, list[str]] = defaultdict(list)
@@ -484,7 +500,13 @@ class TableKeeper:
 
     def _is_due(self, flow: Flow) -> bool:
         since = self._missing_since.get(flow.name)
+        if since is not None and self._migrates_itself(flow):
+            return False
         return since is None or self._pipeline.clock.monotonic() - since >= VANISHED_SECONDS
+
+    def _migrates_itself(self, flow: Flow) -> bool:
+        """Then a table may be missing because its database was the first to rename or to drop it."""
+        return flow.follow_renames and not self._known(flow).is_ours
 
     def _create(
         self, catalogue: Catalogue, missing: list[Likeness], present: list[Likeness], tables: dict[str, TableDefinition]

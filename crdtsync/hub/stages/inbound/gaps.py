@@ -114,7 +114,7 @@ class Gaps:
     def _flows_of(self, resource: str) -> list[Flow]:
         return [flow for flow in self._flows if not resource or flow.resource in ("", resource)]
 
-    def _hold(self, resource: str, kind: verifications.GapKind, reason: str) -> None:
+    def hold(self, resource: str, kind: verifications.GapKind, reason: str) -> None:
         """No flow of the resource gets the events, so each has to find what they have changed."""
         for flow in self._flows_of(resource):
             if flow.name in self.verified:
@@ -161,7 +161,7 @@ class Gaps:
         for name, resource in self.unread.items():
             passing = [event for event in events if resource not in ("", event.resource)]
             if len(passing) < len(events):
-                self._hold(resource, "lost", f"{name} was not read while it had a new `resource` or `key`.")
+                self.hold(resource, "lost", f"{name} was not read while it had a new `resource` or `key`.")
             events = passing
         return events
 
@@ -177,9 +177,9 @@ class Gaps:
                 if not (brake.is_counting or may_delete):
                     continue
                 if reason := brake.weigh(events):
-                    self._hold(flow.resource, "lost" if brake.is_guessing else "held", reason)
+                    self.hold(flow.resource, "lost" if brake.is_guessing else "held", reason)
                     if brake.has_seen_all_rows_go:
-                        self._hold(flow.resource, "emptied", f"{flow.system} has deleted all rows of {flow.resource}.")
+                        self.hold(flow.resource, "emptied", f"{flow.system} has deleted all rows of {flow.resource}.")
                     events = [event for event in events if not brake.is_deletion(event)]
         return events
 

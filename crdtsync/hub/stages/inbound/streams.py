@@ -22,6 +22,7 @@ from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.inbound.outdated_cascades import OutdatedCascades
 from crdtsync.hub.stages.inbound.rereads import read_again
 from crdtsync.hub.stages.inbound.restarts import Restarts
 from crdtsync.hub.stages.inbound.transactions import WholeTransactions
@@ -69,6 +70,7 @@ class PageReader:
         self._unstored: Page | None = None
         self._blocked: Mapping[str, str] = {}  # by the connector
         self._held: Mapping[str, Hold] = {}  # by a migration
+        self._cascades = OutdatedCascades(pipeline, system, intake.gaps)
 
     def is_failing(self, stream: Worker) -> bool:
         return stream.failures > 0
@@ -103,6 +105,8 @@ class PageReader:
         asked, restarts = self._pipeline.clock.time(), self.restarts.count
         try:
             for page in pages:
+                if method == "stream":
+                    yield from self._cascades.await_looks(page, worker)
                 if worker.stopping:
                     return False
                 check_page(page, method)
@@ -155,6 +159,7 @@ class PageReader:
             raise Migrating
         if page.events and (events := tracker.screen(page.events)) is not page.events:
             page = dataclasses.replace(page, events=events)
+        page = self._cascades.screen(page, tracker)
         self._blocked = self._blocked if page.blocked is None else page.blocked
         if tracker.held or self._held:
             holds = tracker.held

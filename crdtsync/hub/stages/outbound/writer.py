@@ -92,7 +92,8 @@ class Writer:
             writes = [_as_erasure(w) if w.deleted and screen.present_verdict(w.key).hides else w for w in writes]
         if self._source is not None:
             self._source.require_no_unread_restart(self._flow)
-        if self._flow.table_like and (reason := self._tracker.reason_to_wait(self._flow)):
+        follows_migrations = self._flow.table_like or (self._source is not None and self._tracker.is_used)
+        if follows_migrations and (reason := self._tracker.reason_to_wait(self._flow)):
             raise MustWait(reason)  # it has come up since the turn began, and before one of its records
         require_current_term()  # the node may have stood still since it planned
         try:
