@@ -18,7 +18,7 @@ from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.state import State
 
 ADDITIONS = state.ROOT + "additions/"  # + system: a list of `Addition`.  It exists from the first look at its tables
-KNOWN = state.ROOT + "known-tables/"  # + system/digest: the name of a table that is not new, beyond `known_tables`
+KNOWN = state.ROOT + "known-tables/"  # + system/digest: the name of a table that is not new, whatever the file says
 
 
 def stored_additions(store: State, system: str) -> list[Addition] | None:
@@ -46,14 +46,17 @@ class KnownTables:
         listed = config.followed.get(system, Group()).known_tables or []
         self._store, self._prefix = store, f"{KNOWN}{system}/"
         self._patterns = [text for text in listed if set(text) & set("*?[")]
-        self._names = {*listed, *(name for _, name in (store.rows.items(self._prefix) if store else ()))}
+        self._stored = {name for _, name in (store.rows.items(self._prefix) if store else ())}
+        self._names = {*listed, *self._stored}
 
     def __contains__(self, name: str) -> bool:
         return name in self._names or any(fnmatchcase(name, pattern) for pattern in self._patterns)
 
     def add(self, name: str) -> None:
-        if self._store is not None and name not in self:
+        """It is stored even if the file lists it, since that entry may be deleted along with the table's entity."""
+        if self._store is not None and name not in self._stored:
             self._store.rows.put(self._prefix + state.short_digest(name), name)
+            self._stored.add(name)
         self._names.add(name)
 
 
@@ -127,8 +130,11 @@ def _beside_the_file(file: HubConfig, addition: Addition) -> Addition:
 def note_written_tables(config: HubConfig, store: State) -> None:
     """A table that has had an entity in the file stays out once that is removed.  Call it at every start."""
     file = config.without_additions
-    for system in file.followed:
+    for system in file.systems:
+        additions = stored_additions(store, system)  # those that follow go on without `new_tables`
+        if additions is None and system not in file.followed:
+            continue
         known = KnownTables(file, store, system)
-        taken_over = [each.table for each in stored_additions(store, system) or () if each.entity in file.entities]
+        taken_over = [each.table for each in additions or () if each.entity in file.entities]
         for name in (*(flow.resource for flow in file.flows_of(system)), *taken_over):
             known.add(name)

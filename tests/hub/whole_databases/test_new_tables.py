@@ -187,6 +187,31 @@ def test_the_file_takes_an_entity_over(site):
 
 
 @long
+def test_an_entity_that_was_deleted_with_its_entry_in_known_tables_stays_out(site):
+    site.prepare(("sqlite", "sqlite"), [], "CREATE TABLE secret (id int PRIMARY KEY)")
+    site.start()
+    site.edit('[entities.secret]\nresource = "secret"\nkey = "id"\n', "")
+    site.edit(' "secret",', "")
+    site.start()
+    site.follows_another_table()
+    assert site.entities == {"customer", "marker"}
+
+
+@long
+def test_an_entity_that_the_file_has_taken_over_without_new_tables_stays_out(site):
+    site.prepare(options=[])
+    site.start()
+    site.follows_another_table()
+    site.edit("new_tables = true", "")
+    site.edit('known_tables = [\n    "customer",\n]', "")
+    text = site.file.read_text()
+    for entity in ('\n[entities.marker]\nresource = "marker"\nkey = "marker_key"\n', ""):
+        site.file.write_text(text + entity)
+        site.start()
+    assert site.entities == {"customer"}
+
+
+@long
 def test_the_tables_of_a_migration_tool_and_of_a_moment_do_not_follow(site):
     source, target = site.prepare()
     site.start()
