@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import re
-import stat
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -180,29 +178,38 @@ def literal(text: str) -> str:
 
 
 def write_file(path: Path, text: str) -> None:
-    """Write a hub file.  One that exists is replaced in one step, and keeps its permissions, its owner and any symlink.
+    """Write a hub file.  Raises OSError.
 
-    Raises OSError.
+    One that exists is overwritten in place.  A bind mount holds on to the file itself: a rename onto it fails within a
+    container, and one outside leaves the container with the old text.  Between the steps, the file has the old or the
+    new text, with blank lines after it.
     """
+    data = text.encode()
     if not path.is_file():
-        path.write_bytes(text.encode())
+        path.write_bytes(data)
         return
-    target = path.resolve()
-    if not os.access(target, os.W_OK):  # the rename would not ask
-        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
-    before = target.stat()
-    descriptor, partial = tempfile.mkstemp(".partial", f"{target.name}.", target.parent)
+    with path.open("r+b") as file, _spare_copy(path.resolve(), data):
+        missing = len(data) - file.seek(0, os.SEEK_END)
+        file.write(b"\n" * missing)  # so that a full disk shows before any text is replaced
+        file.seek(0)
+        file.write(data + b"\n" * -missing)
+        file.truncate(len(data))
+        sync_file(file.fileno())
+
+
+@contextmanager
+def _spare_copy(path: Path, data: bytes) -> Iterator[None]:
+    """Keep the new text beside the file during the block, in case a power cut tears that.  The folder may refuse it."""
+    spare = ""
     try:
-        with open(descriptor, "wb") as file:
-            for owner, group in ((-1, before.st_gid), (before.st_uid, -1)):
-                with suppress(PermissionError):  # only root may give a file away
-                    os.fchown(descriptor, owner, group)
-            os.fchmod(descriptor, stat.S_IMODE(before.st_mode))
-            file.write(text.encode())
-            file.flush()
-            sync_file(descriptor)
-        os.replace(partial, target)
+        with suppress(OSError):
+            descriptor, spare = tempfile.mkstemp(".new", f"{path.name}.", path.parent)
+            with open(descriptor, "wb") as file:
+                file.write(data)
+                file.flush()
+                sync_file(descriptor)
+            sync_directory(path.parent)
+        yield
     finally:
-        with suppress(FileNotFoundError):
-            os.unlink(partial)
-    sync_directory(target.parent)
+        if spare:
+            os.unlink(spare)

@@ -1,9 +1,12 @@
 """Editing a hub file in place."""
 
+import errno
+from unittest import mock
+
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config.editor import FileEditor
+from crdtsync.hub.config.editor import FileEditor, write_file
 from crdtsync.hub.config.toml_text import TomlText
 
 FILE = """\
@@ -95,6 +98,15 @@ def test_the_file_keeps_its_permissions_its_link_and_its_line_ends(path):
     assert path.read_bytes() == before.replace(b'"both"\r\ntable_like', b'"out"\r\ntable_like')
     assert link.is_symlink() and path.stat().st_mode & 0o777 == 0o640
     assert sorted(each.name for each in path.parent.iterdir()) == ["hub.toml", "link.toml"]
+
+
+@pytest.mark.parametrize("text", ["# shorter\n", FILE + "# longer\n"], ids=["shorter", "longer"])
+def test_a_mounted_file_is_written_in_place_although_its_folder_is_read_only(path, text):
+    mounted = path.with_name("mounted.toml")
+    mounted.hardlink_to(path)  # like a bind mount, it does not follow a rename
+    with mock.patch("tempfile.mkstemp", side_effect=OSError(errno.EROFS, "Read-only file system")):
+        write_file(path, text)
+    assert mounted.read_text() == path.read_text() == text
 
 
 def test_neither_a_mistake_nor_another_edit_is_written_over_the_file(path):
