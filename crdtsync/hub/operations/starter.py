@@ -14,7 +14,7 @@ TEXT = """\
 #
 #   crdtsync hub check FILE           tests the file and each connection
 #   crdtsync hub plan FILE            shows what a start would create, change and delete
-#   crdtsync start data --hub FILE    runs it
+#   crdtsync start DIR --hub FILE     runs it, and keeps its state in DIR
 #   crdtsync hub status               shows how it is doing
 #
 # Paths are relative to this file.  In any text, ${NAME} is replaced by that environment variable.

@@ -134,3 +134,19 @@ def test_init_does_not_suggest_a_directory_with_other_files(tmp_path, monkeypatc
     (tmp_path / "data/prices.csv").touch()
     said = call("hub", "init", "hub.toml").err
     assert "hub plan hub.toml --first-start" in said and "crdtsync start crdtsync-data --hub" in said
+
+
+@pytest.mark.long
+def test_init_suggests_a_directory_and_ports_of_its_own_for_a_second_file(tmp_path, monkeypatch, hub):
+    monkeypatch.chdir(tmp_path)
+    with closing(sqlite3.connect("books.db")) as db:
+        db.execute("CREATE TABLE book (id INTEGER PRIMARY KEY)")
+    first, second = "start data --hub first.toml --http", "start report-data --hub report.toml --serve 127.0.0.1:7411"
+    report = ("hub", "init", "report.toml", "--from", "sqlite:///books.db", "--to", "sqlite:///report.db")
+    assert first in call("hub", "init", "first.toml").err
+    assert second in call(*report).err
+    with crdtsync.open("data") as node:
+        hub(crdtsync.hub.load(tmp_path / "first.toml"), node=node).stop()
+    assert first in call("hub", "init", "first.toml", "--force").err
+    said = call(*report, "--two-way").err
+    assert second in said and "hub reload --node report-data" in said and "--node data" not in said

@@ -39,6 +39,12 @@ def nodes_of(config: HubConfig, remote: Remote) -> list[str]:
     return running[:1] if running and is_one_cluster else [each.node for each in found]
 
 
+def has_run_in(config: HubConfig, directory: str) -> bool:
+    """Return whether the node in a directory, which may be stopped, has run the file."""
+    remote = Remote((directory,), REQUEST_SECONDS, "table", token=read_token(None))
+    return _look_at(config, remote, directory) is not None
+
+
 class Renames:
     """Those that a hub has followed, for a command that also works without its state."""
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from crdtsync.cli.commands.hub.common import plural
+from crdtsync.cli.commands.hub.directories import Advice, advice_for
 from crdtsync.cli.commands.hub.finding import Renames
 from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import FilePath, output_option
@@ -77,25 +78,27 @@ def init(
     request = Request(source or "", targets, two_way, tables, insecure, one_way)
     has_options = bool(source is not None or targets or two_way or one_way or tables or insecure or add)
     if add or (has_options and file.exists() and not force):
-        _edit(file, request, Renames(node))
+        _edit(file, request, node)
     elif has_options and not (source and targets):
         raise click.UsageError("Name the databases with both --from and --to.")
     else:
-        _write(file, request if has_options else None, force=force)
+        _write(file, request if has_options else None, node, force=force)
 
 
-def _edit(file: Path, request: Request, renames: Renames) -> None:
+def _edit(file: Path, request: Request, node: Path | None) -> None:
     from crdtsync.hub.operations.setup.revision import edit_hub_file
 
+    renames = Renames(node)
     outcome = edit_hub_file(file, request, renames.find)
     say(f"Changed {file}:" if outcome.changes else f"There is nothing to change in {file}.")
     for line in (*(f"  {change}" for change in outcome.changes), *outcome.notes):
         say(line)
     if outcome.changes:
-        _say_next_steps(file, outcome.passwords, renames)
+        advice = advice_for(file, outcome.passwords, node, has_existed=True)
+        _say_next_steps(file, outcome.passwords, advice, renames)
 
 
-def _write(file: Path, request: Request | None, *, force: bool) -> None:
+def _write(file: Path, request: Request | None, node: Path | None, *, force: bool) -> None:
     """Without a request, it writes the starter."""
     from crdtsync.hub.operations.setup.differences import discarded
     from crdtsync.hub.operations.setup.draft import write_hub_file
@@ -109,18 +112,19 @@ def _write(file: Path, request: Request | None, *, force: bool) -> None:
         say(f"Replaced {file}, which without --force would have been edited:")
     for loss in losses:
         say(f"  {loss}")
+    advice = advice_for(file, outcome.passwords if outcome else {}, node, has_existed=bool(earlier))
     if outcome:
         for line in (f"Wrote {file}.", *outcome.notes):
             say(line)
-        _say_next_steps(file, outcome.passwords, None)
+        _say_next_steps(file, outcome.passwords, advice, None)
     else:
         say(f"Wrote {', '.join(map(str, written))}. Next:")
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
-        _suggest_plan_and_start(file, is_new=True)
-        say("  crdtsync hub why product:A-1      # in another terminal")
+        _suggest_plan_and_start(file, advice, is_new=True)
+        say(f"  crdtsync hub why product:A-1{advice.node_option}      # in another terminal")
 
 
-def _say_next_steps(file: Path, passwords: dict[str, str], renames: Renames | None) -> None:
+def _say_next_steps(file: Path, passwords: dict[str, str], advice: Advice, renames: Renames | None) -> None:
     """A new file has no `renames`."""
     from crdtsync.hub.operations.check import check as findings_of
 
@@ -135,20 +139,18 @@ def _say_next_steps(file: Path, passwords: dict[str, str], renames: Renames | No
         say(f"  export {variable}=...      # the password from the URL, which is not in the file")
     if has_errors:
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
-    _suggest_plan_and_start(file, is_new=is_new)
+    _suggest_plan_and_start(file, advice, is_new=is_new)
     if not is_new:
-        say("  crdtsync hub reload      # in place of the start, if the hub is running and needs no new variable")
+        remark = "in place of the start, if the hub is running and needs no new variable"
+        say(f"  crdtsync hub reload{advice.node_option}      # {remark}")
 
 
-def _suggest_plan_and_start(file: Path, *, is_new: bool) -> None:
+def _suggest_plan_and_start(file: Path, advice: Advice, *, is_new: bool) -> None:
     """The plan is for the start that follows it. A file that is not new may have run in another directory."""
-    from crdtsync.storage.directory import MARKER
-
-    is_foreign = any(Path("data").glob("*")) and not Path("data", MARKER).exists()  # a start would refuse it
-    directory = "crdtsync-data" if is_foreign else "data"
-    basis = f" --node {directory}" if Path(directory, MARKER).exists() else " --first-start" if is_new else ""
-    say(f"  crdtsync hub plan {shlex.quote(str(file))}{basis}      # what a start would do. It changes nothing")
-    say(f"  crdtsync start {directory} --hub {shlex.quote(str(file))} --http 127.0.0.1:7420")
+    name, directory = shlex.quote(str(file)), shlex.quote(advice.directory)
+    basis = f" --node {directory}" if advice.has_node else " --first-start" if is_new else ""
+    say(f"  crdtsync hub plan {name}{basis}      # what a start would do. It changes nothing")
+    say(f"  crdtsync start {directory} --hub {name} {advice.start_options}")
 
 
 def _line(finding: dict[str, Any]) -> str:

@@ -38,7 +38,7 @@ HEADER = """\
 # A crdtsync hub file, written by `crdtsync hub init`.  ${NAME} is replaced by that environment variable.
 #
 #   crdtsync hub plan FILE            shows what a start would create and change, and its emails
-#   crdtsync start data --hub FILE    runs it
+#   crdtsync start DIR --hub FILE     runs it, and keeps its state in DIR
 #   crdtsync hub check FILE --print   shows the entities and flows that [shop] stands for"""
 OTHER_PARTS = """\
 # These parts can cause further emails: "cancellations", "notes" and, for WooCommerce, "completion".
