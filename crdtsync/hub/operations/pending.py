@@ -45,8 +45,9 @@ class Drain:
     So it ends although the applications go on writing.
     """
 
-    def __init__(self, store: State, entities: Collection[str]) -> None:
-        self._store, self._entities = store, entities
+    def __init__(self, store: State, entities: Collection[str], tableless: Collection[str] = ()) -> None:
+        """`tableless` names the flows whose tables are gone.  Only what their systems have logged is waited for."""
+        self._store, self._entities, self._tableless = store, entities, tableless
         self._steps = ["in", "out"] * ROUNDS  # the directions that are left
         self._since: float | None = None  # when the present step began
         self._done: set[str] = set()  # the flows that are through it
@@ -91,15 +92,22 @@ class Drain:
             if flow.name in self._done or flow.name in self._given_up:
                 continue
             tasks = beats.get(runner_of(beats, flow.system), {}).get("workers", {})
-            if not (reason := self._unread(row, tasks) if direction == "in" else _undelivered(row)):
+            if not (reason := self._reason(row, tasks)):
                 self._done.add(flow.name)
-            elif obstacle := _obstacle(row):
+            elif flow.name not in self._tableless and (obstacle := _obstacle(row)):
                 yield Pending(flow.name, f"{reason} {obstacle}", seconds=math.inf)
             else:
                 read_until = min(_read_until(row, tasks), self._since or 0)
                 left = (row["lag"] or 0, -copied, -(row["backfill"] or {}).get("done", 0), -read_until)
                 pause = flow.every if flow.tier == "batch" and not row["error"] else 0
                 yield Pending(flow.name, f"{reason} {_cause(row)}".strip(), left, pause)
+
+    def _reason(self, row: Row, tasks: dict[str, Row]) -> str:
+        """Why one direction of a flow is not through yet, or an empty string."""
+        if row["name"] not in self._tableless:
+            return self._unread(row, tasks) if row["direction"] == "in" else _undelivered(row)
+        is_unread = row["direction"] == "in" and (not tasks or _read_until(row, tasks) < (self._since or 0))
+        return f"{row['system']} has not been read to its end." if is_unread else ""
 
     def _unread(self, row: Row, tasks: dict[str, Row]) -> str:
         if row["state"] != "running" or _read_until(row, tasks) < (self._since or 0):

@@ -15,7 +15,7 @@ from crdtsync.hub.safety.identity.restores import RESTORED
 from tests.hub.helpers import ready, until
 from tests.hub.identity.support import all_conflicts, confirm, conflicts, questions, until_healthy
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite, errors, hub_file, until_names
-from tests.hub.leaving.removing import remove
+from tests.hub.leaving.removing import removal, remove
 from tests.hub.servers import mysql, postgres
 from tests.hub.servers.pgbouncer import PgBouncer
 
@@ -127,15 +127,69 @@ def test_a_move_by_dump_takes_one_answer_and_copies_nothing_twice(site, hub):
     until_names([office, moved], "Ada", "Ben", "Cleo")
     moved.add("Dev")
     until_names([office, moved], "Ada", "Ben", "Cleo", "Dev")
+    slots = "SELECT slot_name FROM pg_replication_slots WHERE database = current_database()"
     if site.kind == "postgres":  # the former database has another name, and so has its slot
-        slots = "SELECT slot_name FROM pg_replication_slots WHERE database = current_database()"
         assert f"the replication slot {till(slots)[0][0]}." in str(status(running.pipeline.state)["warnings"])
-        running.config.path.write_text(hub_file(office, moved))
-        remove(running, unused=True)
+    assert "till has moved away from" in str(status(running.pipeline.state)["leftovers"])
+    running.config.path.write_text(hub_file(office, moved))
+    urls = [] if site.kind == "sqlite" else [db.dsn if site.kind == "postgres" else db.url for db in (moved, till)]
+    assert "the table crdtsync_hubs" in remove(running, unused=True, urls=urls)["systems"][0]["removed"]
+    assert moved("SELECT hub FROM crdtsync_hubs") and not status(running.pipeline.state)["leftovers"]
+    if site.kind == "postgres":
         assert (len(till(slots)), len(moved(slots))) == (0, 1)
     until_healthy(running)
     assert all_conflicts(running) == ["identity"]
     assert office("SELECT email FROM customers WHERE name = 'Ben'") == [("ben@example.org",)]
+
+
+@long
+def test_the_slot_on_a_former_server_is_named_until_it_is_removed(hub, postgres_server):
+    slots = "SELECT slot_name FROM pg_replication_slots WHERE database = current_database()"
+    with ExitStack() as stack:
+        other = stack.enter_context(postgres.PostgresServer())
+        stack.callback(postgres_server.drop_database, name := postgres_server.create_database())
+        for each in (name, "copy"):  # both slots get one name
+            postgres.execute(other.dsn(), f'CREATE DATABASE "{each}"')
+        old, new = (Postgres("erp", each.dsn(name)) for each in (postgres_server, other))
+        copy = Postgres("copy", other.dsn("copy"))
+        copying(hub, old, copy).stop()
+        run(other.bin / "psql", new.dsn, input=run(other.bin / "pg_dump", old.dsn))
+        running = stack.enter_context(hub(one_way(new, copy)))
+        running.config.path.write_text(one_way(new, copy))
+        confirm(running, *questions(running))
+        new.add("Ben")
+        until_names([copy], "Ada", "Ben")
+
+        for urls, error in (([], "Pass --url"), ([new.dsn], "that erp has now"), ([copy.dsn], "Another database")):
+            attempt = removal(running, unused=True, urls=urls)
+            attempt.plan()
+            (outcome,) = attempt.carry_out()["systems"]
+            assert error in outcome["error"] and f"the replication slot {old(slots)[0][0]}" in outcome["remove"]
+            assert "Nobody reads the slot" in str(status(running.pipeline.state)["warnings"])
+        remove(running, unused=True, force=True)
+        until_healthy(running)
+        remove(running, unused=True, urls=[old.dsn])
+        assert (len(old(slots)), len(new(slots))) == (0, 1) and not old("SELECT * FROM pg_publication")
+        assert not removal(running, unused=True, urls=[old.dsn]).plan()["systems"]
+
+
+@long
+def test_a_database_that_a_system_moves_back_to_is_not_removed(hub, tmp_path):
+    erp, copy, new = (SQLite(name, tmp_path) for name in ("erp", "copy", "new"))
+    copying(hub, erp, copy).stop()
+    new.path.unlink()
+    copy(f"VACUUM INTO '{new.path}'")
+    new.name = "copy"
+    for present, former, names in ((new, copy, ["Ada", "Ben"]), (copy, new, ["Ada", "Ben", "Cleo"])):
+        with hub(one_way(erp, present)) as running:
+            running.config.path.write_text(one_way(erp, present))
+            asked = questions(running)
+            assert all("has now" in each["error"] for each in removal(running, unused=True).plan()["systems"])
+            confirm(running, *asked)
+            erp.add(names[-1])
+            until_names([present], *names)
+            (left,) = status(running.pipeline.state)["leftovers"]
+            assert f"moved away from {former.path}." in left["text"]
 
 
 @long

@@ -332,3 +332,46 @@ def test_a_copy_that_is_no_longer_read_loses_its_triggers_and_can_be_read_again(
     running = start()
     settle(office, branch)
     assert is_healthy(running)
+
+
+@long
+def test_the_pairs_of_ids_stay_when_a_systems_last_table_has_left_the_file(database, write_file, start):
+    office, branch = database("sqlite"), database("sqlite")
+    office.run(PEOPLE[0], PEOPLE[2])
+    text = write_file(office, branch)
+    running = start()
+    has(branch, NAMES, [("Ada",)])
+    running.stop()
+    office.run("INSERT INTO person (name) VALUES ('Bo')")
+    branch.run("INSERT INTO person (name) VALUES ('Cy')")
+    running = start()
+    for each in (office, branch):
+        has(each, NAMES, [("Ada",), ("Bo",), ("Cy",)])
+    edit(running, lambda file: file.remove_entity("person"))
+    running = start()
+    for asked in ({"unused": True}, {"tables": ["person"]}):
+        with pytest.raises(Rejected, match="without a table, and its local ids would go"):
+            removal(running, **asked)
+    running.config.path.write_text(text)
+    running.reload()
+    branch.run("UPDATE person SET name = 'Di' WHERE name = 'Cy'")
+    has(office, NAMES, [("Ada",), ("Bo",), ("Di",)])
+
+
+@long
+@pytest.mark.parametrize(
+    ("kinds", "in_both"), [("sqlite sqlite", False), ("sqlite sqlite", True), ("mariadb postgres", False)]
+)
+def test_a_table_that_the_database_has_dropped_goes_without_force(database, write_file, start, kinds, in_both):
+    office, branch = map(database, kinds.split())
+    office.run(*PEOPLE, "INSERT INTO pet VALUES (1, 1)")
+    write_file(office, branch)
+    running = start()
+    has(branch, "SELECT id FROM pet", [(1,)])
+    assert is_healthy(running)
+    branch.run("INSERT INTO pet VALUES (2, 1)")
+    for each in (office, branch) if in_both else (office,):
+        each.run("DROP TABLE pet")
+    assert "no longer has the table pet" in str(removal(running, tables=["pet"]).plan()["notes"])
+    assert not remove(running, tables=["pet"])["undelivered"]
+    assert is_healthy(running)

@@ -50,13 +50,15 @@ class Hubs:
         beats = heartbeats(self._store) if self._start is None else {}
         return [node for node, beat in beats.items() if beat["state"] != "running" and len(beats) > 1]
 
-    def deliver(self, config: HubConfig, entities: Collection[str], patience: float) -> list[Pending]:
-        """Returns what is still pending once nothing has moved for `patience` seconds."""
+    def deliver(
+        self, config: HubConfig, entities: Collection[str], tableless: Collection[str], patience: float
+    ) -> list[Pending]:
+        """Returns what is still pending once nothing has moved for `patience` seconds.  See `Drain` for `tableless`."""
         if self._start is None and not self.are_running():
             return [Pending("all flows", "No hub runs on this node. Start it with --hub, or stop the node.")]
         running = self._start(self._without_new_flows(config)) if self._start else None
         try:
-            return self._await_delivery(entities, patience)
+            return self._await_delivery(entities, tableless, patience)
         finally:
             if running is not None:
                 running.stop()
@@ -70,8 +72,8 @@ class Hubs:
         settings = replace(config.hub, listen="")
         return dataclasses.replace(config, hub=settings, flows=flows, followed={}, written=None, original=None)
 
-    def _await_delivery(self, entities: Collection[str], patience: float) -> list[Pending]:
-        clock, drain = self._store.clock, Drain(self._store, entities)
+    def _await_delivery(self, entities: Collection[str], tableless: Collection[str], patience: float) -> list[Pending]:
+        clock, drain = self._store.clock, Drain(self._store, entities, tableless)
         before, stuck, moved_at = dict[str, Pending](), list[Pending](), clock.monotonic()
         while pending := drain.look():
             draining.announce(self._store, entities)

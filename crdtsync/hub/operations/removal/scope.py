@@ -8,11 +8,13 @@ from dataclasses import dataclass
 
 from crdtsync.hub.config import added
 from crdtsync.hub.config.editor import FileEditor
+from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.kit.hub_objects import HubObject
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.inventory import decisions, retirement
+from crdtsync.hub.store.inventory import decisions, former_places, retirement
 from crdtsync.hub.store.inventory import usage as usages
+from crdtsync.hub.store.inventory.former_places import FormerPlace
 from crdtsync.hub.store.inventory.leftovers import Needs, leftovers
 from crdtsync.hub.store.inventory.usage import Usage
 from crdtsync.hub.store.state import State
@@ -80,7 +82,8 @@ class Scope:
         self._editor: FileEditor | None = None
         self.kept_flows = [] if request.is_whole else self._kept_flows()
         self.parts = list(self._parts())
-        self._refuse_unasked_loss_of_ids()
+        self.former_places = self._former_places()
+        self.spared = self._spare_local_ids()
 
     def _usages(self) -> dict[str, Usage]:
         if self._store is not None:
@@ -128,14 +131,30 @@ class Scope:
         additions = [each for each in additions if each.system not in systems]
         return added.extended(editor.check(), additions, self.config.namings).flows
 
-    def _refuse_unasked_loss_of_ids(self) -> None:
-        """A system without flows loses its pairs of ids, and can then never be used again under its name."""
-        for name in () if self._request.is_whole else sorted({*self.whole_systems} - {*self._request.systems}):
-            if any(flow.has_local_ids for flow in self.config.flows_of(name)):
-                raise Rejected(
-                    f"That would leave {name} without a table, and its local ids would go for good.",
-                    hint=f"If you want that, add --system {name}, or remove the whole hub.",
-                )
+    def _spare_local_ids(self) -> list[str]:
+        """A system without flows loses its pairs of ids, and can then never be used again under its name.
+
+        Returns those that `unused` therefore passes over.  Raises Rejected if the request cannot do without them.
+        """
+        request = self._request
+        unasked = (name for name in self.whole_systems if not (request.is_whole or name in request.systems))
+        spared = [name for name in unasked if self._has_had_local_ids(name)]
+        self.parts = [part for part in self.parts if part.system not in spared]
+        if spared and (request.tables or not (self.parts or self.former_places)):
+            raise Rejected(
+                f"That would leave {spared[0]} without a table, and its local ids would go for good.",
+                hint=f"If you want that, add --system {spared[0]}, or remove the whole hub.",
+            )
+        return spared
+
+    def _has_had_local_ids(self, system: str) -> bool:
+        """Of a system whose settings are still in the file, so that its tables may come back."""
+        if any(flow.has_local_ids for flow in self.config.flows_of(system)):
+            return True
+        if self._store is None or system not in self.config.systems or not is_database(self.config, system):
+            return False
+        stored = decisions.Stored(self._store)
+        return any(stored.of(each.entity).has_local_ids for each in self.usages[system].tables if each.entity)
 
     def _refuse_untranslated_references(self) -> None:
         for child, parent in self.references():
@@ -161,7 +180,8 @@ class Scope:
 
     def _parts(self) -> Iterator[Part]:
         request = self._request
-        unused = {each.system for each in leftovers(self._store, self.kept_flows)} if self._store else set()
+        left = leftovers(self._store, self.kept_flows) if self._store else []
+        unused = {each.system for each in left if not each.former_address}
         for name, usage in self.usages.items():
             kept = [flow for flow in self.kept_flows if flow.system == name]
             tables = {each.name for each in usage.tables if each.entity in self.entities}
@@ -169,6 +189,10 @@ class Scope:
                 yield Part(name, usage, kept, None)
             elif tables and not usage.is_removed:
                 yield Part(name, usage, kept, tables)
+
+    def _former_places(self) -> list[FormerPlace]:
+        request, places = self._request, former_places.load_all(self._store) if self._store else []
+        return [each for each in places if request.is_whole or request.unused or each.system in request.systems]
 
     def leaving(self, flows: Sequence[Flow]) -> list[Flow]:
         """Those of some flows that need what goes."""
@@ -204,10 +228,9 @@ class Scope:
 
 
 def _require_writable(config: HubConfig) -> None:
-    path = config.path.resolve()
-    if not (os.access(path, os.W_OK) and os.access(path.parent, os.W_OK)):
+    if not os.access(config.path, os.W_OK):
         raise Rejected(
-            f"This command has to edit {config.path}, and may not write to that file or its folder.",
+            f"This command has to edit {config.path}, and may not write to that file.",
             hint="Make that edit yourself once the hub has caught up. Run `crdtsync hub reload`, and then this again.",
         )
 

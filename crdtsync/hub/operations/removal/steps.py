@@ -11,7 +11,7 @@ from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.removal.access import Access
 from crdtsync.hub.operations.removal.hubs import AGAIN, Hubs, Running
 from crdtsync.hub.operations.removal.scope import Request, Scope
-from crdtsync.hub.operations.removal.undoing import Findings, Undoing
+from crdtsync.hub.operations.removal.undoing import Findings, FormerUndoing, Undoing
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.inventory import retirement
@@ -68,18 +68,21 @@ class Removal:
     def _work(self) -> tuple[Scope, list[Undoing]]:
         scope = Scope(self._file, self._store, self._request)
         access, leaving = Access(scope.config, self._store, self._request), scope.whole_systems
-        undoings = (Undoing(part, self._store, access, leaving) for part in scope.parts)
+        store = self._store
+        undoings: list[Undoing] = [FormerUndoing(each, store, access, leaving) for each in scope.former_places if store]
+        undoings += [Undoing(part, store, access, leaving) for part in scope.parts]
         return scope, [each for each in undoings if not each.is_done]
 
     def plan(self) -> Row:
         """What it would do, ready for JSON.  It changes nothing."""
-        self._findings = [each.look() for each in self._undoings]
+        flows = self._flows_to_drain()
+        self._findings = [each.look(flows) for each in self._undoings]
         if self._store is not None and (entities := {flow.entity for flow in self._running_flows()}):
             self._unsettled = Unsettled.of(self._store, entities)
         return {
             "whole": self._request.is_whole,
             "tables": sorted(self._scope.entities),
-            "delivers": bool(self._flows_to_drain()),
+            "delivers": bool(flows),
             "edits_file": self._scope.edits_file,
             "systems": [each.as_row() for each in self._findings],
             "notes": list(self._notes()),
@@ -95,7 +98,7 @@ class Removal:
         self._stop_using()
         reached = {each.system for each in self._findings if not each.error}
         for each in self._undoings:
-            if each.part.system in reached:
+            if each.label in reached:
                 each.give_up_mark()
         findings = [each.carry_out(force=self._request.force) for each in self._undoings]
         is_complete = self._request.force or not any(each.error for each in findings)
@@ -116,11 +119,18 @@ class Removal:
         """Those that the user has taken out of the file already are not waited for."""
         return self._scope.leaving(self._scope.config.flows) if self._running_flows() else []
 
+    def _tableless(self) -> list[Flow]:
+        return [flow for each in self._findings for flow in each.tableless]
+
     def _notes(self) -> Iterator[str]:
         if self._store is None or self._hubs is None:
             yield "Without the hub's state, pending changes are not delivered. Make sure that no hub is running."
             return
         yield from self._unsettled.sentences(beyond=Unsettled())
+        for flow in self._tableless():
+            yield f"{flow.system} no longer has the table {flow.resource}, so no pending change is delivered to it."
+        for name in self._scope.spared:
+            yield f"{name} has no table left, and stays as it is, since it has local ids. To remove it: --system {name}"
         if systems := self._scope.losing_their_model():
             yield f"Migrations no longer reach {', '.join(systems)}. To follow another system, set `table_like`."
         if len(remaining := {flow.system for flow in self._scope.kept_flows}) == 1 and self._request.systems:
@@ -143,7 +153,8 @@ class Removal:
             if each.error and each.system in systems:
                 raise _refusal([f"{each.system}: {each.error}"])
         entities, counted = {flow.entity for flow in flows}, {flow.entity for flow in self._running_flows()}
-        stuck = [each.text for each in self._hubs.deliver(self._scope.config, entities, patience)]
+        tableless = {flow.name for flow in self._tableless()}
+        stuck = [each.text for each in self._hubs.deliver(self._scope.config, entities, tableless, patience)]
         if stuck and not force:
             raise _refusal(stuck)
         unseen = list(Unsettled.of(self._store, counted).sentences(beyond=self._unsettled))

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Collection, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -19,9 +20,14 @@ from crdtsync.hub.kit.identities import Mark
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.removal.access import Access, Connection
 from crdtsync.hub.operations.removal.scope import Part
+from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
 from crdtsync.hub.safety.identity import known
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import former_places
 from crdtsync.hub.store.inventory import usage as usages
+from crdtsync.hub.store.inventory.former_places import FormerPlace
+from crdtsync.hub.store.inventory.leftovers import SERVERS
 from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.state import State
 
@@ -32,11 +38,12 @@ STEPS = {SEQUENCE: "Move {} past the highest id.", REPLICA_IDENTITY_OF: "Restore
 class Findings:
     """Of one system."""
 
-    system: str
+    system: str  # its name, or `FormerPlace.label`
     going: list[HubObject] = field(default_factory=list)  # in the order of their removal
     staying: list[HubObject] = field(default_factory=list)
     error: str = ""  # why the system cannot be reached, or why the first of `going` has not gone
     removed: list[HubObject] = field(default_factory=list)
+    tableless: list[Flow] = field(default_factory=list)  # the flows whose tables the database has dropped
 
     def as_row(self) -> Row:
         return {
@@ -67,6 +74,7 @@ class Undoing:
         self.part, self._store, self._access, self._name = part, store, access, part.system
         self._inventory = Inventory() if store is None else StoredInventory(store, part.system)
         self._leaving = {*leaving, part.system}
+        self.label = part.system  # `Findings.system`
 
     @property
     def is_done(self) -> bool:
@@ -74,9 +82,20 @@ class Undoing:
         is_known = self._store is not None and known.load(self._store, self._name) is not None
         return self.part.usage.is_removed and not (is_known or self._inventory.objects())
 
-    def look(self) -> Findings:
-        """It changes nothing."""
-        return self._with_findings(lambda connection, findings: None)
+    def look(self, flows: Sequence[Flow] = ()) -> Findings:
+        """It changes nothing.  `flows` are those that are to deliver what is pending."""
+        return self._with_findings(partial(self._find_tableless, [flow for flow in flows if flow.system == self.label]))
+
+    def _find_tableless(self, flows: list[Flow], connection: Connection, findings: Findings) -> None:
+        """A table that the hub has yet to create does not count."""
+        if self._store is None or not flows or self.part.usage.type not in (*SERVERS, "sqlite"):
+            return
+        catalogue = connection.connector.catalogue()
+        names = {table.name for table in catalogue.tables()}
+        missing = (flow for flow in flows if flow.resource not in names and catalogue.table(flow.resource) is None)
+        findings.tableless = [
+            flow for flow in missing if not flow.may_create_table or has_had_first_copy(self._store, flow)
+        ]
 
     def give_up_mark(self) -> None:
         """From now on the system is recognised without its mark, which a repeat may no longer find."""
@@ -97,13 +116,16 @@ class Undoing:
     def _with_findings(self, act: Callable[[Connection, Findings], None]) -> Findings:
         findings = self._sorted(self.part.select(self._inventory.objects()), [])
         try:
-            with self._access.connected(self._name, self.part.usage.type) as connection:
+            with self._connected() as connection:
                 if connection is not None:
                     findings = self._find(connection)
                     act(connection, findings)
         except Unavailable as error:
             findings.error = str(error)
         return findings
+
+    def _connected(self) -> AbstractContextManager[Connection | None]:
+        return self._access.connected(self._name, self.part.usage.type)
 
     def _find(self, connection: Connection) -> Findings:
         marks = connection.identity.marks if connection.identity else ()
@@ -121,7 +143,7 @@ class Undoing:
         return any(each is not None and each.hub == mark.hub for each in identities)
 
     def _sorted(self, objects: list[HubObject], others: list[Mark]) -> Findings:
-        findings = Findings(self._name)
+        findings = Findings(self.label)
         for each in objects:
             if others and each.is_shared and not each.stays:
                 findings.staying.append(dataclasses.replace(each, stays=_shared_with(others)))
@@ -169,6 +191,43 @@ class Undoing:
             before = usages.load(self._store, self._name) or self.part.usage
             usages.save(self._store, self._name, replace(before, **changes))
             self._store.node.sync()
+
+
+class FormerUndoing(Undoing):
+    """In a database that the system has moved away from.  What the hub knows of the system itself stays as it is."""
+
+    def __init__(self, place: FormerPlace, store: State, access: Access, leaving: Collection[str]) -> None:
+        super().__init__(Part(place.system, place.usage, [], None), store, access, leaving)
+        self._place, self._state = place, store
+        self._inventory, self.label = place.inventory(store), place.label
+
+    @property
+    def is_done(self) -> bool:
+        """One that was given up is taken up again only if it can be reached."""
+        return self._place.usage.is_removed and bool(self.look().error)
+
+    def give_up_mark(self) -> None:
+        self._replace_place(known=self._place.known | {"left": 0})
+
+    def _connected(self) -> AbstractContextManager[Connection | None]:
+        return self._access.connected_to_former(self._place)
+
+    def _is_mark_of(self, mark: Mark, systems: Collection[str]) -> bool:
+        return mark.hub == self._place.known["hub"] or super()._is_mark_of(mark, systems)
+
+    def _forget(self, findings: Findings) -> None:
+        if any(each.is_shared for each in findings.staying):
+            self._save(is_removed=True)
+        else:
+            former_places.forget(self._state, self._place)
+
+    def _save(self, **changes: bool) -> None:
+        self._replace_place(usage=replace(self._place.usage, **changes))
+
+    def _replace_place(self, **changes: object) -> None:
+        self._place = replace(self._place, **changes)
+        former_places.save(self._state, self._place)
+        self._state.node.sync()
 
 
 def _with_partitions(store: State) -> Iterator[State]:

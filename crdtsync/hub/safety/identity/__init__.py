@@ -8,16 +8,17 @@ The hub stores each system's identifiers and leaves a mark in it, whose counter 
 | is missing or behind  | it has gone back to an earlier state, or is another one     |
 | is ahead of the state | the hub's own state was restored                            |
 
-| module      | job                                                                   |
-|-------------|-------------------------------------------------------------------|
-| `known`     | what the hub stores about a system                                |
-| `judgement` | the rules by which a system is recognised.  It reads nothing      |
-| `checks`    | applies them without changing anything, for any process           |
-| `mix_ups`   | what `hub check` can tell without the hub's state                 |
-| `questions` | the conflict that asks whether a system has moved                 |
-| `guard`     | applies them to each connection of a running hub, and acts        |
-| `witnesses` | the sources whose marks have not been seen since the start        |
-| `restores`  | holds the writes of a restored hub until it has read its sources  |
+| module       | job                                                               |
+|--------------|-------------------------------------------------------------------|
+| `known`      | what the hub stores about a system                                |
+| `judgement`  | the rules by which a system is recognised.  It reads nothing      |
+| `checks`     | applies them without changing anything, for any process           |
+| `mix_ups`    | what `hub check` can tell without the hub's state                 |
+| `questions`  | the conflict that asks whether a system has moved                 |
+| `guard`      | applies them to each connection of a running hub, and acts        |
+| `relocation` | keeps the inventory of a database that a system has left          |
+| `witnesses`  | the sources whose marks have not been seen since the start        |
+| `restores`   | holds the writes of a restored hub until it has read its sources  |
 
 `runtime/identities.py` has the task that looks again, and renews the mark.
 """

@@ -17,6 +17,7 @@ from crdtsync.hub.safety.identity import checks, judgement, known, restores
 from crdtsync.hub.safety.identity.judgement import Verdict
 from crdtsync.hub.safety.identity.known import Known
 from crdtsync.hub.safety.identity.questions import Question
+from crdtsync.hub.safety.identity.relocation import note_relocation
 from crdtsync.hub.safety.identity.witnesses import Witnesses
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
@@ -165,6 +166,7 @@ class Guard:
             restores.note_restore(pipeline, system, self._witnesses.state_time)
         if verdict.kind == "doubt":
             log.warning("%s has moved to %s, as a person has confirmed", system, judgement.describe(found))
+            note_relocation(pipeline.config, self._store, system, before, found)
             for flow in () if counter else self._flows:
                 if flow.outbound and not pipeline.config.two_way(flow):
                     Claims(self._store, flow).survey_again()

@@ -3,13 +3,14 @@
 Before a connector creates or alters anything but records, it notes that in its `stored_inventory`, with the former
 state.  `operations/removal/` has it undo that.  Nothing here holds a secret.
 
-| module       | job                                                                      |
-|--------------|--------------------------------------------------------------------------|
-| `objects`    | the objects in one system                                                |
-| `usage`      | the systems and tables that the hub has used                             |
-| `decisions`  | how each table's ids are kept, and what it has missed or got as a copy   |
-| `leftovers`  | the difference between those and the file, for the status and a plan     |
-| `renames`    | moves the entries of a table that was renamed                            |
-| `draining`   | the entities that a removal is delivering, for the status                |
-| `retirement` | keeps a hub that was removed, or a system without its ids, from starting |
+| module          | job                                                                      |
+|-----------------|--------------------------------------------------------------------------|
+| `objects`       | the objects in one system                                                |
+| `usage`         | the systems and tables that the hub has used                             |
+| `former_places` | the databases that a system has moved away from                          |
+| `decisions`     | how each table's ids are kept, and what it has missed or got as a copy   |
+| `leftovers`     | the difference between those and the file, for the status and a plan     |
+| `renames`       | moves the entries of a table that was renamed                            |
+| `draining`      | the entities that a removal is delivering, for the status                |
+| `retirement`    | keeps a hub that was removed, or a system without its ids, from starting |
 """

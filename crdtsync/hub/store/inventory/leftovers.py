@@ -12,6 +12,7 @@ from crdtsync.hub.kit.hub_objects import SLOT, HubObject
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import former_places
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.inventory.usage import Usage
@@ -58,15 +59,19 @@ class Leftover:
     objects: list[HubObject] = field(default_factory=list)  # that no flow needs
     is_known: bool = True  # false if an earlier release may have left further objects
     database: str = ""  # its name on the server, if so
+    former_address: str = ""  # all this is in the database there, which the system has moved away from
 
     @property
     def needs_removal(self) -> bool:
+        if self.former_address:  # the applications have left it too, so only a slot does harm
+            return any(each.kind == SLOT for each in self.objects)
         return bool(self.objects) or not self.is_known
 
     def as_row(self, file: str, systems: Collection[str]) -> dict[str, Any]:
         """For the status and a plan.  `systems` are those whose settings the file has."""
         words = ["crdtsync", "hub", "remove", file, *(["--system", self.system] if self.has_left else ["--unused"])]
-        command = shlex.join(words) + (" --url URL" if self.type in SERVERS and self.system not in systems else "")
+        needs_url = self.type in SERVERS and (self.former_address or self.system not in systems)
+        command = shlex.join(words) + (" --url URL" if needs_url else "")
         return {
             "system": self.system,
             "tables": self.tables,
@@ -77,7 +82,9 @@ class Leftover:
         }
 
     def _sentences(self, command: str) -> Iterator[str]:
-        if self.has_left:
+        if self.former_address:
+            yield f"The system {self.system} has moved away from {self.former_address}."
+        elif self.has_left:
             yield f"The system {self.system} has left the hub file."
         elif self.tables:
             yield f"These tables of {self.system} have left the hub file: {listed(self.tables)}."
@@ -91,6 +98,10 @@ class Leftover:
             yield f"An earlier release has set it up, so it may still have {slot}the hub's triggers and tables."
         if any(each.kind == SLOT for each in self.objects):
             yield "Nobody reads the slot, so the server keeps its log until the disk is full."
+        if self.former_address:
+            url = " this with the URL of that database" if command.endswith(" URL") else " this"
+            yield f"To remove that, run{url}, or with --force if it no longer exists: {command}"
+            return
         url = ", with the URL of its database" if command.endswith(" URL") else ""
         yield f"{'Undo that edit, or run' if self.needs_removal else 'To confirm that, run'}{url}: {command}"
 
@@ -111,7 +122,12 @@ def leftovers(store: State, flows: Sequence[Flow]) -> list[Leftover]:
         for name, usage in usages.load_all(store).items()
         if not usage.is_removed
     )
-    return [each for each in found if each is not None]
+    moved = (
+        Leftover(each.system, each.usage.type, False, [], each.inventory(store).objects(), former_address=each.address)
+        for each in former_places.load_all(store)
+        if not each.usage.is_removed
+    )
+    return [each for each in (*found, *moved) if each is not None]
 
 
 def leftover(store: State, system: str, usage: Usage, flows: Sequence[Flow]) -> Leftover | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from crdtsync.errors import ConfigError
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
-from crdtsync.hub.store.inventory import usage
+from crdtsync.hub.store.inventory import former_places, usage
 from crdtsync.hub.store.state import State
 
 RETIRED = state.ROOT + "inventory/retired"  # when that began
@@ -23,7 +23,9 @@ def retire(store: State) -> None:
 
 def explanation(store: State) -> str:
     """For the status and for a start that is refused."""
-    if waiting := [name for name, each in usage.load_all(store).items() if not each.is_removed]:
+    waiting = [name for name, each in usage.load_all(store).items() if not each.is_removed]
+    waiting += [each.label for each in former_places.load_all(store) if not each.usage.is_removed]
+    if waiting:
         return (
             f"The hub is being removed, and is still in {', '.join(waiting)}. Repeat `crdtsync hub remove` to finish."
         )
