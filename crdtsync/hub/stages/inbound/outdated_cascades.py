@@ -23,8 +23,6 @@ from crdtsync.hub.stages.inbound.gaps import Gaps
 
 STARTING_SECONDS = 15.0  # after the hub's start, until which such deletions wait for a look at the other databases
 
-Transaction = tuple[str, float]  # SQLite names none, but gives all changes of a statement one time
-
 
 class OutdatedCascades:
     """For the stream of one system."""
@@ -35,7 +33,7 @@ class OutdatedCascades:
         self._entities = {flow.resource: flow.entity for flow in flows}
         self._is_database = pipeline.config.systems[system].type in DATABASES
         self._patient_until = self._clock.monotonic() + STARTING_SECONDS
-        self._last: tuple[Transaction | None, Counter[str]] = None, Counter()  # with its deletions, by entity
+        self._last: tuple[str, Counter[str]] = "", Counter()  # a transaction, with its deletions by entity
 
     def await_looks(self, page: Page, worker: Worker) -> Steps[None]:
         """The others may have been migrated while the hub was stopped.  One that is down must not stop this stream."""
@@ -51,7 +49,7 @@ class OutdatedCascades:
 
     def screen(self, page: Page, tracker: Tracker) -> Page:
         """Return the page without the deletions that wait.  Call it for each page, in order."""
-        outdated = tracker.keys.outdated_cascades(_transaction_of(page.events[0])[1]) if page.events else []
+        outdated = tracker.keys.outdated_cascades(page.events[0].time or 0) if page.events else []
         if not (held := list(self._held(page, outdated)) if outdated else []):
             return page
         for resource, reason in {event.resource: cascade.sentence for event, cascade in held}.items():
@@ -77,5 +75,6 @@ class OutdatedCascades:
         return self._entities[event.resource]
 
 
-def _transaction_of(event: Event) -> Transaction:
-    return event.transaction, event.time or 0
+def _transaction_of(event: Event) -> str:
+    """SQLite names none, but gives all changes of a statement one time."""
+    return f"{event.transaction}@{event.time}"
