@@ -608,7 +608,7 @@ def erp(db, relayed, postgres_server):
 @pytest.mark.long
 def test_the_documented_setup_works_for_a_plain_role(db, hub):
     page = (Path(__file__).parents[3] / "docs/reference/connectors/postgres.md").read_text()
-    setup, outbox, history, _ = re.findall(r"```sql\n(.*?)```", page, re.DOTALL)
+    setup, outbox, history = re.findall(r"```sql\n(.*?)```", page, re.DOTALL)
     db.run("DROP TABLE products;" + re.sub("ALTER SYSTEM.*", "", setup) + outbox + history)
     text = "".join(re.findall(r"```toml\n(.*?)```", page, re.DOTALL))
     text = text.replace("postgresql://crdtsync@127.0.0.1/erp", db.dsn.replace("postgres@", "crdtsync@"))
