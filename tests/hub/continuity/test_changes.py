@@ -120,6 +120,25 @@ def test_an_update_that_overtakes_the_backfill_edits_only_its_own_column(sites):
 
 
 @pytest.mark.long
+def test_an_update_that_overtakes_the_backfill_tells_the_null_of_json_from_that_of_sql(sites):
+    both = sites("sqlite", "sqlite")
+    office, branch = both
+    office.run("ALTER TABLE customer ADD extra JSON", update("customer", "Bo", extra="null"))
+    both.start(branch, two_way=False, tables=ONLY_CUSTOMERS)
+    both.settle(branch, tables=ONLY_CUSTOMERS)
+    text = both.text(branch, tables=ONLY_CUSTOMERS)
+    clock.stall("scan/branch")
+    both.run(text)
+    clock.sleep(1)
+    branch.run(update("customer", "Ada", extra="null"), "UPDATE customer SET extra = NULL WHERE name = 'Bo'")
+    clock.sleep(1)
+    clock.stall()
+    query, expected = "SELECT extra FROM customer ORDER BY name", [("null",), (None,), (None,)]
+    wait_for(lambda: office.run(query) == expected)
+    assert (office.run(query), branch.run(query)) == (expected, expected)
+
+
+@pytest.mark.long
 def test_what_a_copy_has_done_does_not_count_when_it_is_read_again(sites):
     both, office, branch = copied(sites, kinds="mariadb postgres", two_way=True)
     branch.run(customer("Di"), update("customer", "Ada", city="Rome"))

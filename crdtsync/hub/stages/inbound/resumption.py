@@ -14,9 +14,11 @@ import math
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
+from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import chunks, grouped
+from crdtsync.hub.kit.json_null import JSON_NULL
 from crdtsync.hub.schema.ids.former_copies import History, is_alike
 from crdtsync.hub.stages.core.pages import Invalid, Reading
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -134,6 +136,7 @@ class _CopiedRows:
     def __init__(self, pipeline: Pipeline, work: Work, route: Route, copy: Copy) -> None:
         self._config, self._work, self._route, self._copy = pipeline.config, work, route, copy
         self._flow, self._fields = route.flow, route.mapper.fields
+        self._has_json_null = copies_json_null(self._config, self._flow)
 
     def link(self, readings: list[Reading]) -> None:
         work, firsts = self._work, dict[str, Reading]()
@@ -201,9 +204,9 @@ class _CopiedRows:
         for name in values.keys() & merged.values.keys() - self._fields.ledgers:
             found, ours = values[name], merged.values[name]
             # An earlier value can look like a form of the present one, as 2 does of 2.4.
-            if found == ours or (_is_form(found, ours) and not history.may_be_behind_in(name)):
+            if found == ours or (self._is_form(found, ours) and not history.may_be_behind_in(name)):
                 self._assume_written(record, link, name, ours, found)
-            elif has_edits and not any(name in each and _is_form(found, each[name]) for each in states):
+            elif has_edits and not any(name in each and self._is_form(found, each[name]) for each in states):
                 self._assume_written(record, link, name, ours, ours)
             elif ours is not None or merged.time_of(name) > BLANK:  # a value that replaces none counts
                 link.assume(name, found)
@@ -217,7 +220,8 @@ class _CopiedRows:
         else:
             link.assume_form(name, value, stored, time)
 
-
-def _is_form(found: object, written: object) -> bool:
-    """Whether a table can have one value after the hub has written the other."""
-    return same(found, written) or (None not in (found, written) and is_stored_form(found, written))
+    def _is_form(self, found: object, written: object) -> bool:
+        """Whether a table can have one value after the hub has written the other."""
+        if self._has_json_null and (found, written) in ((JSON_NULL, None), (None, JSON_NULL)):
+            return False
+        return same(found, written) or (None not in (found, written) and is_stored_form(found, written))
