@@ -4,7 +4,7 @@
 - A commit succeeds only on the very version that was read, and only in a term that was still current after that read.
   So a hub that wakes from a freeze cannot undo the work of its successor.
 - The hub notes the table's id and version after each commit.  A table that lacks those has lost data.
-- Whoever adds or deletes files holds the table's `lock`.  Or an erasure could delete those of a commit that is to come.
+- Files are added and deleted only under the table's `lock`, so that an erasure cannot delete uncommitted files.
 """
 
 from __future__ import annotations
