@@ -14,6 +14,7 @@ from tests.lengths import long_share
 
 CHANGES = 4
 SEEDS = range(100)
+FOUND_FAULTS = (50, 53, 71, 74, 78, 94)  # these seeds always run
 KINDS = (
     *("sqlite sqlite", "sqlite sqlite sqlite", "postgres postgres sqlite", "postgres postgres", "mariadb mariadb"),
     *("sqlite postgres mariadb", "postgres mariadb postgres"),
@@ -141,6 +142,6 @@ class Schedule:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", long_share(SEEDS, at_least=1))
+@pytest.mark.parametrize("seed", sorted({*long_share(SEEDS, at_least=1), *FOUND_FAULTS}))
 def test_every_row_ends_once_in_each_database(sites, seed):
     Schedule(sites(*KINDS[seed % len(KINDS)].split()), seed).play()
