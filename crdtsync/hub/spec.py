@@ -14,6 +14,7 @@ from msgspec import Meta, Struct
 
 from crdtsync.hub import default_extension
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.catalogue import Column, ColumnKind
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.kit.units import Seconds
 
@@ -412,6 +413,15 @@ class Group(Table):
     known_tables: list[str] | None = None  # names or patterns that are not new.  None: the tables at the first start
 
 
+class Ending(Struct):
+    """An entity's table was dropped from its source; see `schema/new_tables/endings.py`."""
+
+    table: str  # its last name there
+    key: list[str]  # likewise, the columns of the entity's key
+    copies: dict[str, str]  # by system, the tables that the hub has created
+    can_be_replaced: bool
+
+
 class Addition(Struct):
     """What the hub adds to its file for one table of a source; see `config/additions.py`.  It is stored as a dict."""
 
@@ -422,6 +432,17 @@ class Addition(Struct):
     flows: dict[str, dict[str, Any]] = {}  # by target, the keys in which its flow differs from the one with "*"
     without: list[str] = []  # the targets that cannot take the table
     is_entity: bool = False  # otherwise it only completes an entity of the file, if that has one with this name
+    ending: Ending | None = None  # then the entity is left out, even if the file has it
+    replaces: list[str] = []  # the earlier entities of its table, which are left out too
+
+
+class Alteration(Struct):
+    """The last conversion of a column that is read.  Without kinds, the hub has dropped it from a copy."""
+
+    time: float  # when the hub made or noticed it
+    old_kind: ColumnKind | None = None
+    kind: ColumnKind | None = None
+    has_zone: bool = False
 
 
 class Naming(Struct):
@@ -434,6 +455,9 @@ class Naming(Struct):
     is_mapped: bool  # the flow has a `map`, so its fields are not named after its columns
     columns: dict[str, str] = {}  # as in `Flow.renamed`
     later_fields: list[str] = []  # those of the columns that were added beside personal data
+    # By field; see `stages/inbound/renewals.py`.
+    returned: dict[str, int] = {}  # how often its column was dropped from a model, and added again
+    altered: dict[str, Alteration] = {}
 
     @classmethod
     def of(cls, flow: Flow) -> Naming:
@@ -449,6 +473,10 @@ class Naming(Struct):
 
     def with_resource(self, name: str) -> Naming:
         return msgspec.structs.replace(self, resources=[*(each for each in self.resources if each != name), name])
+
+    def with_alteration(self, field: str, time: float, old: Column | None = None, new: Column | None = None) -> Naming:
+        alteration = Alteration(time, old.kind, new.kind, new.has_zone) if old and new else Alteration(time)
+        return msgspec.structs.replace(self, altered=self.altered | {field: alteration})
 
     def with_column(self, first: str, name: str) -> Naming:
         columns = self.columns | {first: name}

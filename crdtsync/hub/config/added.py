@@ -52,6 +52,15 @@ class KnownTables:
     def __contains__(self, name: str) -> bool:
         return name in self._names or any(fnmatchcase(name, pattern) for pattern in self._patterns)
 
+    def lists_successor(self, addition: Addition) -> bool:
+        """Whether a person has removed it.  Its table is known already if the file has the entity that it replaces."""
+        return f"{addition.table}/{addition.entity}" in self._names
+
+    def add_table_of(self, addition: Addition) -> None:
+        self.add(addition.table)
+        if addition.replaces:
+            self.add(f"{addition.table}/{addition.entity}")
+
     def add(self, name: str) -> None:
         """It is stored even if the file lists it, since that entry may be deleted along with the table's entity."""
         if self._store is not None and name not in self._stored:
@@ -71,6 +80,7 @@ def with_additions(config: HubConfig, store: State) -> HubConfig:
             known = KnownTables(config, store, system)
             for each in stored:
                 is_known = each.table in known or present.get((system, each.entity), each.table) in known
+                is_known = known.lists_successor(each) if each.replaces else is_known
                 additions.append(msgspec.structs.replace(each, is_entity=False) if is_known else each)
     return _with_kept_ranges(extended(config, additions, namings), store)
 
@@ -115,7 +125,8 @@ def _beside_the_file(file: HubConfig, addition: Addition) -> Addition:
     """A table has one entity, and that of the file comes first."""
     if not addition.is_entity or addition.entity in file.entities:
         return addition
-    other = next((flow for flow in file.flows_of(addition.system) if flow.resource == addition.table), None)
+    flows = (flow for flow in file.flows_of(addition.system) if flow.entity not in addition.replaces)
+    other = next((flow for flow in flows if flow.resource == addition.table), None)
     if other is None:
         return addition
     if addition.keys.get("ids") == "local":

@@ -13,6 +13,7 @@ from crdtsync.hub.config.flow_groups import EVERY_ENTITY, for_each_system
 from crdtsync.hub.spec import Addition, Group
 
 Document = dict[str, Any]  # of a TOML file, or one of its tables
+OF_THE_TABLE = ("resource", "key", "ids", "match", "ask_above", "foreign_keys")  # the keys that a successor has anew
 
 
 def wildcard_flows(document: Document) -> list[Document]:
@@ -23,17 +24,75 @@ def wildcard_flows(document: Document) -> list[Document]:
 
 def merge(document: Document, additions: Sequence[Addition]) -> None:
     """Change the document of a valid file."""
-    entities, wildcards = document.setdefault("entities", {}), wildcard_flows(document)
-    used = [each for each in additions if each.is_entity or each.entity in entities]
+    entities, successors = document.setdefault("entities", {}), _successors(additions)
+    for name in [name for name in entities if name in successors]:
+        _end(document, name, successors[name])
+    for entity in entities.values() if successors else ():
+        entity.update(_with_successors(entity, successors))
+    wildcards = wildcard_flows(document)
+    used = [each for each in additions if (each.is_entity or each.entity in entities) and each.entity not in successors]
     names = {*entities, *(each.entity for each in used)}
     for addition in used:
-        entities[addition.entity] = _completed(entities.get(addition.entity, {}), addition.keys, names)
+        keys = addition.keys | _with_successors(addition.keys, successors)
+        entities[addition.entity] = _completed(entities.get(addition.entity, {}), keys, names)
         for wildcard in wildcards:
             system = wildcard["system"]
             if system in addition.without:
                 _leave_out(document["flows"], wildcard, addition.entity)
             elif system in addition.flows and not _has_flow(document["flows"], wildcard, addition.entity):
                 document["flows"].append(own_flow(wildcard, addition.entity, addition.flows[system]))
+
+
+def _successors(additions: Sequence[Addition]) -> dict[str, str]:
+    """Return the entities that have ended, each with the one that has its table now, or with an empty name."""
+    found = {each.entity: "" for each in additions if each.ending}
+    for each in additions:
+        found |= dict.fromkeys(each.replaces, each.entity if each.is_entity and not each.ending else "")
+    return found
+
+
+def _end(document: Document, name: str, successor: str) -> None:
+    """Take an entity out of the file.  A successor gets its policies and its flows."""
+    written = document["entities"].pop(name)
+    if successor:
+        policies = {key: value for key, value in written.items() if key not in OF_THE_TABLE}
+        fields = {field: _without_type(spec) for field, spec in written.get("fields", {}).items()}
+        policies["fields"] = {field: spec for field, spec in fields.items() if spec}
+        own = document["entities"].get(successor, {})
+        document["entities"][successor] = policies | own | {"fields": policies["fields"] | own.get("fields", {})}
+    for flow in document.get("flows", ()):
+        if name in flow.get("except", ()):
+            flow["except"] = _replaced(flow["except"], name, successor)
+        if name in (names := flow["entity"] if isinstance(flow["entity"], list) else [flow["entity"]]):
+            flow["entity"] = _replaced(names, name, successor)
+            for key in ("key", "name") if names == [name] else ():
+                flow.pop(key, None)
+    document["flows"] = [flow for flow in document.get("flows", ()) if flow["entity"]]
+
+
+def _without_type(spec: str | Document) -> str | Document:
+    return spec if isinstance(spec, str) else {key: value for key, value in spec.items() if key != "type"}
+
+
+def _replaced(names: list[str], old: str, new: str) -> list[str]:
+    return list(dict.fromkeys(filter(None, (new if name == old else name for name in names))))
+
+
+def _with_successors(entity: Document, successors: dict[str, str]) -> Document:
+    """Return an entity's `foreign_keys`, in which one to an entity without a successor is no reference."""
+
+    def parent(name: str | bool) -> str | bool:
+        return successors.get(name, name) or False if isinstance(name, str) else name
+
+    def reference(old: str | bool | Document) -> str | bool | Document:
+        if not isinstance(old, dict):
+            return parent(old)
+        if "entity" in old:
+            return parent(old["entity"]) and old | {"entity": parent(old["entity"])}
+        return old | {"entities": {kind: parent(name) for kind, name in old.get("entities", {}).items()}}
+
+    references = entity.get("foreign_keys") if successors else None
+    return {"foreign_keys": {field: reference(each) for field, each in references.items()}} if references else {}
 
 
 def _completed(written: Document, added: Document, entities: set[str]) -> Document:
@@ -48,10 +107,10 @@ def _completed(written: Document, added: Document, entities: set[str]) -> Docume
     return keys | written | {"foreign_keys": references | written.get("foreign_keys", {}), "fields": fields}
 
 
-def _within(reference: str | Document, entities: set[str]) -> str | Document:
+def _within(reference: str | bool | Document, entities: set[str]) -> str | Document:
     """An entry of `foreign_keys` without the entities that have gone since.  Empty if nothing is left."""
-    if isinstance(reference, str):
-        return reference if reference in entities else ""
+    if not isinstance(reference, dict):
+        return str(reference) if reference in entities else ""
     if "entity" in reference:
         return reference if reference["entity"] in entities else ""
     by_type = {name: entity in entities and entity for name, entity in reference.get("entities", {}).items()}

@@ -1,7 +1,8 @@
-"""The changes that a copy needs in order to follow a migration of its model.  None of them loses data."""
+"""The changes that a copy needs in order to follow a migration of its model."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Protocol, runtime_checkable
 
 from crdtsync.hub.kit.catalogue import Column, ForeignKey, SchemaObject, SchemaRefused
@@ -13,6 +14,11 @@ def is_rule(each: SchemaObject) -> bool:
     """Whether an object of a table can refuse, change or delete rows."""
     is_unique_index = each.id.kind == "index" and "UNIQUE" in each.definition.upper().split()[:2]
     return bool(each.id.table) and (each.id.kind in RULE_KINDS or is_unique_index)
+
+
+def counting(table: str, column: str) -> str:
+    """Return the query of `Alterations.count_rows`.  Both names are in SQL, and the column may be empty."""
+    return f"SELECT count({column or '*'}) FROM {table}"
 
 
 class Alterations:
@@ -47,6 +53,35 @@ class Alterations:
     def rename_object(self, present: SchemaObject, wanted: SchemaObject) -> None:
         """The two differ only in their names."""
         raise SchemaRefused("the hub does not rename such an object")
+
+    # -- these can lose data, so the caller checks first, or asks a person
+
+    def count_rows(self, table: str, column: str = "") -> int:
+        """Count all rows, or those that have a value in a column."""
+        raise SchemaRefused("the hub counts no rows in this kind of system")
+
+    def digest_rows(self, table: str) -> str:
+        """Return a text that changes with any row."""
+        raise SchemaRefused("the hub counts no rows in this kind of system")
+
+    def convert_column(self, table: str, column: Column) -> None:
+        """Like `widen_column`, for any type.  A column that changes its kind gets this one's default too."""
+        raise SchemaRefused("the hub changes no type in this kind of system")
+
+    def save_columns(self, table: str, columns: Sequence[str], saved_as: str) -> None:
+        """Copy some columns into a new table without keys, unless that exists."""
+        raise SchemaRefused("the hub saves no columns in this kind of system")
+
+    def drop_column(self, table: str, column: str) -> None:
+        """Drop a column with its indexes."""
+        raise SchemaRefused("the hub drops no column in this kind of system")
+
+    def drop_table(self, table: str, saved_as: str = "", unless_digest: str = "") -> None:
+        """Drop a table to which no foreign key refers.
+
+        Its last rows are copied into the new table `saved_as`, unless `digest_rows` still gives `unless_digest`.
+        """
+        raise SchemaRefused("the hub drops no table in this kind of system")
 
 
 @runtime_checkable

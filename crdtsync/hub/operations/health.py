@@ -29,6 +29,7 @@ QUESTIONS = {  # by the kind of a flow's conflict
     "changed": "Its new `resource` or `key` waits for a person.",
     "pairing": "A person has to say whether some rows are the same in both databases.",
     "rename": "A person has to say whether a table or a column was renamed.",
+    "lossy": "A copy would lose values by following a migration.",
 }
 
 

@@ -13,14 +13,15 @@ from crdtsync.hub.store.state import State
 def remembered_answers(store: State) -> list[Row]:
     """Return a row for each flow and kind of event.  One that a partition remembers has that `partition`."""
     hub = describe(store)
+    # An answer about dropped data has the name of the copy's system.
+    systems = {flow.name: flow.system for flow in hub.flows if flow.inbound} | {name: name for name in hub.systems}
     rows: list[Row] = [
         {
-            "flow": flow.name, "kind": each.kind, "effect": each.sentence(flow.system), "by": each.by,
+            "flow": name, "kind": each.kind, "effect": each.sentence(system), "by": each.by,
             "time": instant(each.time or None), "reason": each.reason, "conflict": each.conflict,
         }
-        for flow in hub.flows
-        if flow.inbound
-        for each in allowances.stored(store, flow.name)
+        for name, system in systems.items()
+        for each in allowances.stored(store, name)
     ]  # fmt: skip
     for number in partitions_with(hub, ""):
         rows += [row | {"partition": number} for row in in_partition(store, number, remembered_answers)]

@@ -21,7 +21,7 @@ from crdtsync.hub.runtime.lifecycle.waits import Waiting
 from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.safety.gate.claims import WITHHELD
 from crdtsync.hub.safety.identity.restores import OUTDATED
-from crdtsync.hub.stages.merge import level_conflicts
+from crdtsync.hub.stages.merge import flow_conflicts, level_conflicts
 from crdtsync.hub.stages.merge.undated import UNDATED
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import retirement, usage
@@ -129,7 +129,7 @@ def status(store: State) -> Row:
     conflicts, disputed, undated, doubts = [], 0, 0, []
     asked: dict[str, list[Row]] = defaultdict(list)  # by flow, the conflicts that its verification does not show
     for _, row in store.rows.items(state.OPEN_CONFLICTS):
-        conflicts.append((row["entity"], row["deadline"]))
+        conflicts.append((row["entity"], math.inf if row["kind"] == flow_conflicts.DROPPED else row["deadline"]))
         disputed += row["kind"] == level_conflicts.KIND
         undated += row.get("reason") == UNDATED
         if row["kind"] in health.QUESTIONS:

@@ -232,6 +232,8 @@ def drop_leftovers(pipeline: Pipeline) -> None:
         rows.delete_all([prefix + name for name, _ in rows.items(prefix) if name not in names])
     dependents.drop_leftovers(pipeline.config, store)
     for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):
+        if row["kind"] == flow_conflicts.DROPPED and row["flow"] in pipeline.config.whole.systems:
+            continue
         if flow_conflicts.is_about_flow(row) and row["flow"] not in (*routes, *divided):
             flow_conflicts.lapse(store, id, "The flow was removed.")
         elif row["kind"] == level_conflicts.KIND and not (doubted_counts.is_doubt(row) or _is_judged(pipeline, row)):

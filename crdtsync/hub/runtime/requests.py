@@ -47,7 +47,7 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, al
         row = work.get(state.OPEN_CONFLICTS + id)
         # The main hub also asks about the migrations of its partitions' tables.
         known = pipeline.config.whole.entities if row and flow_conflicts.is_about_flow(row) else pipeline.mergers
-        if row is None or row["entity"] not in known:
+        if row is None or not (row["entity"] in known or row["kind"] == flow_conflicts.DROPPED):
             log.warning("Conflict %s is no longer open, so the resolution by %s is not applied", id, by)
             return
         if flow_conflicts.is_about_flow(row):

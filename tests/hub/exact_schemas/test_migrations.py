@@ -141,7 +141,7 @@ def test_only_rules_are_dropped_and_a_warning_names_what_is_left(copied):
     )
     left = ["view public.initials", "index visit_day_idx of visit"]
     until(lambda: all(f"The {each} is no longer in" in warnings_of(running) for each in left))
-    until(lambda: "The column 'number'" in warnings_of(running))
+    until(lambda: "the column 'number'" in " ".join(status_of(running)["notes"]))
     assert warnings_of(running).count("is no longer in") == 2
     until(lambda: target.run("SELECT count(*) FROM initials") == [(3,)])
     target.run(dropping.replace("DROP CONSTRAINT person_age_check, ", ""))
@@ -149,14 +149,14 @@ def test_only_rules_are_dropped_and_a_warning_names_what_is_left(copied):
 
 
 @long
-def test_a_type_is_not_narrowed_and_what_somebody_else_made_is_not_replaced(copied):
+def test_a_type_is_narrowed_and_what_somebody_else_made_is_not_replaced(copied):
     source, target, running = copied()
     target.run("CREATE FUNCTION own() RETURNS int RETURN 1", "CREATE OR REPLACE FUNCTION answer() RETURNS int RETURN 5")
     source.run("CREATE FUNCTION own() RETURNS int RETURN 2; ALTER TABLE person ALTER age TYPE smallint")
-    until(lambda: "it has gone from integer to smallint" in warnings_of(running))
-    assert "The function public.own() in" in warnings_of(running)
+    has(target, "SELECT DISTINCT pg_typeof(age)::text FROM person", [("smallint",)])
+    until(lambda: "The function public.own() in" in warnings_of(running))
     assert target.run("SELECT own(), answer()") == [(1, 5)]
-    target.run("ALTER TABLE person ALTER age TYPE smallint; DROP FUNCTION own, answer")
+    target.run("DROP FUNCTION own, answer")
     in_step(source, target, running)
 
 

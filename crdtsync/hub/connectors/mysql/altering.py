@@ -1,10 +1,13 @@
-"""Renames, widens and loosens the tables of a copy."""
+"""Alters and drops the tables of a copy."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
+
+from xxhash import xxh3_64_hexdigest
 
 from crdtsync.hub.connectors.mysql import details
 from crdtsync.hub.connectors.mysql.alterations import alter
@@ -14,7 +17,7 @@ from crdtsync.hub.connectors.mysql.references import foreign_key_lines, modify_c
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import Relation
 from crdtsync.hub.connectors.sql import ddl
-from crdtsync.hub.kit.alterations import Alterations
+from crdtsync.hub.kit.alterations import Alterations, counting
 from crdtsync.hub.kit.catalogue import Column, ForeignKey, SchemaObject, SchemaRefused, TableDefinition
 
 
@@ -43,6 +46,10 @@ class MySQLAlterations(Alterations):
         self._alter(table, *clauses)
 
     def widen_column(self, table: str, column: Column) -> None:
+        self._modify(table, column, lambda rest: rest)
+
+    def _modify(self, table: str, column: Column, adapt: Callable[[str], str]) -> None:
+        """`adapt` changes what follows the type in the column's definition."""
         found = self._table(table)
         if (present := found.columns.get(column.name)) is None:
             return
@@ -55,7 +62,7 @@ class MySQLAlterations(Alterations):
             raise SchemaRefused("the hub cannot read its definition")
         if wider.startswith("LONG"):  # which takes a default only as an expression
             rest = re.sub(r" DEFAULT ('(?:[^']|'')*')", r" DEFAULT (\1)", rest)
-        modify_column(self._db, found, column.name, wider, f"{quote(column.name)} {wider}{rest}")
+        modify_column(self._db, found, column.name, wider, f"{quote(column.name)} {wider}{adapt(rest)}")
 
     def add_foreign_key(self, table: str, key: ForeignKey) -> None:
         adding = f"ALTER TABLE {table_name(table)} ADD {self._dialect.later_foreign_key(table, key)}"
@@ -97,6 +104,55 @@ class MySQLAlterations(Alterations):
         if present.id.kind != "index":
             super().rename_object(present, wanted)
         self._alter(present.id.table, f"RENAME INDEX {quote(present.id.name)} TO {quote(wanted.id.name)}")
+
+    def count_rows(self, table: str, column: str = "") -> int:
+        with unavailable_on_error():
+            return int(self._db.one(counting(table_name(table), column and quote(column))))
+
+    def digest_rows(self, table: str) -> str:
+        with unavailable_on_error():
+            return str(self._db.query(f"CHECKSUM TABLE {table_name(table)}")[0][1])
+
+    def convert_column(self, table: str, column: Column) -> None:
+        """The strict server refuses a value that does not fit."""
+        definition = self._describe(self._table(table))
+        if (present := definition.column(column.name)) is None or present.kind == column.kind:
+            self.widen_column(table, column)
+            return
+        numbering = " AUTO_INCREMENT" if present.generated and column.kind == "integer" else ""
+        self._modify(table, column, lambda _: (" NULL" if present.nullable else " NOT NULL") + numbering)
+        with suppress(SchemaRefused):  # the type matters more
+            alter(self._db, self._dialect.set_default(definition, column))
+
+    def save_columns(self, table: str, columns: Sequence[str], saved_as: str) -> None:
+        alter(self._db, [_saving(table, ", ".join(map(quote, columns)), saved_as)])
+
+    def drop_column(self, table: str, column: str) -> None:
+        """An index of several columns would stay without this one, and a unique one would get stricter."""
+        if column in (found := self._table(table)).columns:
+            keys = [f"DROP FOREIGN KEY {name}" for name, _, key in foreign_key_lines(found) if column in key.columns]
+            indexes = [each.sql for each in found.indexes if column in each.columns and each.unique]
+            self._alter(table, *keys)
+            self._alter(table, *(f"DROP INDEX {name}" for name in indexes), f"DROP COLUMN {quote(column)}")
+
+    def drop_table(self, table: str, saved_as: str = "", unless_digest: str = "") -> None:
+        """No lock lasts from one of these statements to the next, so the table first leaves its name."""
+        if saved_as:
+            schema, dot, _ = table.rpartition(".")
+            former, table = table, f"{schema}{dot}crdtsync_ending_{xxh3_64_hexdigest(saved_as.encode())}"
+            if self._exists(former) and not self._exists(table):
+                self.rename_table(former, table)
+            if self._exists(table) and self.digest_rows(table) != unless_digest:
+                alter(self._db, [_saving(table, "*", saved_as)])
+        alter(self._db, [f"DROP TABLE IF EXISTS {table_name(table)}"])
+
+    def _exists(self, table: str) -> bool:
+        with unavailable_on_error():
+            return self._tables.get(table) is not None
+
+
+def _saving(table: str, columns: str, saved_as: str) -> str:
+    return f"CREATE TABLE IF NOT EXISTS {table_name(saved_as)} AS SELECT {columns} FROM {table_name(table)}"
 
 
 def _dropping_index(table: Relation, name: str) -> Iterator[str]:

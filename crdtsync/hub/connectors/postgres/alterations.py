@@ -1,17 +1,17 @@
-"""Renames, widens and loosens the tables of a copy.  Each change is one transaction."""
+"""Alters and drops the tables of a copy.  Each change is one transaction."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from crdtsync.hub.connectors.postgres import rules
 from crdtsync.hub.connectors.postgres.database import Database, column_names_sql, table_name, unavailable_on_error
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter
-from crdtsync.hub.connectors.sql import ddl, quote
-from crdtsync.hub.kit.alterations import Alterations
+from crdtsync.hub.connectors.sql import ddl, quote, quoted
+from crdtsync.hub.kit.alterations import Alterations, counting
 from crdtsync.hub.kit.catalogue import Column, ForeignKey, ObjectId, SchemaObject, SchemaRefused, TableDefinition
 
 FOREIGN_KEYS = f"""
@@ -22,6 +22,8 @@ UNIQUE_KEYS = f"""
         (SELECT conname FROM pg_constraint WHERE conindid = indexrelid AND contype = 'u')
     FROM pg_index WHERE indrelid = to_regclass(%s) AND indisunique AND NOT indisprimary
         AND indpred IS NULL AND indexprs IS NULL"""
+DIGEST = "SELECT concat(count(*), ':', sum(hashtextextended(ROW(t.*)::text, 0))) FROM {} t"
+NUMBERS, TIMES = ("integer", "float", "decimal"), ("date", "datetime")
 LAST_NAME = re.compile(r'(?:"(?:[^"]|"")*"|[^." ]+)$')
 
 
@@ -97,6 +99,54 @@ class PostgresAlterations(Alterations):
             self._run(f"{present.drop.replace(' DROP ', ' RENAME ', 1)} TO {_last_name(wanted.drop)}")
         else:
             super().rename_object(present, wanted)
+
+    def count_rows(self, table: str, column: str = "") -> int:
+        with self._writer.changing() as transaction:
+            return int(transaction.query(counting(table_name(table), column and quote(column)))[0][0])
+
+    def digest_rows(self, table: str) -> str:
+        with self._writer.changing() as transaction:
+            return str(transaction.query(DIGEST.format(table_name(table)))[0][0])
+
+    def convert_column(self, table: str, column: Column) -> None:
+        if (found := self._table(table)) is None or (present := found.column(column.name)) is None:
+            return
+        new = self._dialect.type_of(replace(column, labels=(), ignores_case=False), found)
+        altering = f"ALTER TABLE {table_name(table)} ALTER COLUMN {quote(column.name)}"
+        statements = [f"{altering} TYPE {new} USING {_cast(present, column, new)}"]
+        if present.kind != column.kind or not present.dialect or column.kind == "other":
+            statements = [f"{altering} DROP DEFAULT", *statements, *self._dialect.set_default(found, column)]
+        self._writer.change_around_views(ObjectId("column", column.name, found.name), statements)
+
+    def save_columns(self, table: str, columns: Sequence[str], saved_as: str) -> None:
+        self._run(_saving(table, quoted(columns), saved_as))
+
+    def drop_column(self, table: str, column: str) -> None:
+        self._run(f"ALTER TABLE {table_name(table)} DROP COLUMN IF EXISTS {quote(column)}")
+
+    def drop_table(self, table: str, saved_as: str = "", unless_digest: str = "") -> None:
+        if self._table(table) is None:
+            return
+        with self._writer.changing() as transaction:
+            transaction.add(f"LOCK TABLE {table_name(table)}")
+            if saved_as and transaction.query(DIGEST.format(table_name(table)))[0][0] != unless_digest:
+                transaction.add(_saving(table, "*", saved_as))
+            transaction.query(f"DROP TABLE {table_name(table)}")
+
+
+def _saving(table: str, columns: str, saved_as: str) -> str:
+    return f"CREATE TABLE IF NOT EXISTS {table_name(saved_as)} AS SELECT {columns} FROM {table_name(table)}"
+
+
+def _cast(old: Column, new: Column, declared: str) -> str:
+    """An explicit cast would cut a text short without a word.  Any type can be read from text."""
+    name = quote(old.name)
+    if declared.startswith(("character", "varchar", "text")) and not declared.endswith("[]"):
+        return f"{name}::text"
+    if old.kind == "boolean" and new.kind in NUMBERS:
+        return f"{name}::integer"
+    is_direct = any(old.kind in kinds and new.kind in kinds for kinds in (NUMBERS, TIMES))
+    return name if is_direct else f"{name}::text::{declared}"
 
 
 def _last_name(text: str) -> str:

@@ -1,4 +1,4 @@
-"""Renames, widens and loosens the tables of a copy.  Each change is one transaction, and no table is rebuilt."""
+"""Alters and drops the tables of a copy.  Each change is one transaction, and no table is rebuilt."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 
+from xxhash import xxh3_64
+
 from crdtsync.hub.connectors.sql import ddl, quote, quoted
+from crdtsync.hub.connectors.sql.definitions import default_span
 from crdtsync.hub.connectors.sql.tokens import Token, find, listed, tokens
 from crdtsync.hub.connectors.sqlite import object_writer
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
@@ -15,7 +18,7 @@ from crdtsync.hub.connectors.sqlite.details import lines_of
 from crdtsync.hub.connectors.sqlite.guards import LEXICON
 from crdtsync.hub.connectors.sqlite.layout import foreign_keys_of, layout_of
 from crdtsync.hub.connectors.sqlite.objects import SQLiteObject
-from crdtsync.hub.kit.alterations import Alterations
+from crdtsync.hub.kit.alterations import Alterations, counting
 from crdtsync.hub.kit.catalogue import Column, ForeignKey, SchemaObject, SchemaRefused, TableDefinition
 
 # The words that begin a constraint in a column's definition.
@@ -115,6 +118,66 @@ class SQLiteAlterations(Alterations):
         with self._changing() as db:
             db.execute(f"DROP INDEX {quote(present.id.name)}")
             object_writer.create(db, wanted)
+
+    def count_rows(self, table: str, column: str = "") -> int:
+        with self._database.reading() as db:
+            return int(db.one(counting(quote(table), column and quote(column))))
+
+    def digest_rows(self, table: str) -> str:
+        with self._database.reading() as db:
+            return _digest(db, table)
+
+    def convert_column(self, table: str, column: Column) -> None:
+        """The values are stored again, so that they get the affinity of the new type."""
+        if (found := self._table(table)) is None or (present := found.column(column.name)) is None:
+            return
+        new = self._dialect.type_of(replace(column, labels=(), ignores_case=False), found)
+        if new == present.declared:
+            return
+        if found.primary_key == (column.name,) and "INTEGER" in (new.upper(), present.declared.upper()):
+            raise SchemaRefused(object_writer.NEEDS_REBUILDING)  # only such a key is the row's id
+        with self._changing() as db:
+            line = column_line(db, table, column.name)
+            replace_line(db, table, line, _with_type(line, new, keeps_default=present.kind == column.kind))
+            object_writer.store_values(db, table, column.name)
+            db.execute(f"REINDEX {quote(table)}")
+
+    def save_columns(self, table: str, columns: Sequence[str], saved_as: str) -> None:
+        with self._changing() as db:
+            db.execute(f"CREATE TABLE IF NOT EXISTS {quote(saved_as)} AS SELECT {quoted(columns)} FROM {quote(table)}")
+
+    def drop_column(self, table: str, column: str) -> None:
+        query = (
+            "SELECT name, sql FROM sqlite_master WHERE type = 'index' AND sql NOT NULL AND tbl_name = ? COLLATE NOCASE"
+        )
+        with self._changing() as db:
+            if column in layout_of(db, table).columns:
+                for index, statement in db.rows(query, table):
+                    if column.lower() in (each.name for each in tokens(statement.partition("(")[2], LEXICON)):
+                        db.execute(f"DROP INDEX {quote(index)}")
+                db.execute(f"ALTER TABLE {quote(table)} DROP COLUMN {quote(column)}")
+
+    def drop_table(self, table: str, saved_as: str = "", unless_digest: str = "") -> None:
+        with self._changing() as db:
+            if saved_as and db.has(table) and _digest(db, table) != unless_digest:
+                db.execute(f"CREATE TABLE {quote(saved_as)} AS SELECT * FROM {quote(table)}")
+            db.execute(f"DROP TABLE IF EXISTS {quote(table)}")
+
+
+def _digest(db: Transaction, table: str) -> str:
+    digest = xxh3_64()
+    for row in db.execute(f"SELECT * FROM {quote(table)}"):
+        digest.update(ascii(row).encode())
+    return digest.hexdigest()
+
+
+def _with_type(line: str, declared: str, *, keeps_default: bool) -> str:
+    """Return a column's definition with another type."""
+    if not keeps_default and (span := default_span(line, LEXICON)):
+        line = f"{line[: span[0]]}NULL{line[span[1] :]}"
+    found = tokens(line, LEXICON)
+    end = find(found, *CONSTRAINTS, "AS", start=1)
+    return f"{line[: found[0].end]} {declared} {'' if end is None else line[found[end].start :]}".rstrip()
 
 
 def _lower(names: Sequence[str]) -> set[str]:

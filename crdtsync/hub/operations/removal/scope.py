@@ -214,7 +214,7 @@ class Scope:
             self._editor.save()
             for each in self.config.additions:
                 if each.entity in self.entities:
-                    added.KnownTables(self.config, self._store, each.system).add(each.table)
+                    added.KnownTables(self.config, self._store, each.system).add_table_of(each)
 
     def edit_systems(self) -> bool:
         """Returns whether the file has changed."""

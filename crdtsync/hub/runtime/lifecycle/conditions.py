@@ -174,13 +174,19 @@ SCHEDULED_POLL = _define("scheduled_poll", "The run reads {subject} before it wr
 MIGRATION = _define("migration", "The hub is adapting its flows to a migration in {subject}.", Awaited.HUB, 15 * MINUTE)
 COPY_SCHEMA = _define(
     "copy_schema",
-    "Its table has yet to follow a dropped rule or a wider type in {subject}.",
+    "Its table has yet to follow a migration in {subject}.",
     Awaited.SYSTEM,
     15 * MINUTE,
 )
 CASCADE = _define(
     "cascade",
     "Its deletions would cascade to {subject} by a foreign key that another database has dropped. Drop it here too.",
+    Awaited.SYSTEM,
+    15 * MINUTE,
+)
+CONVERSION = _define(
+    "conversion",
+    "A copy of the table {subject} has yet to follow the new type of a column.",
     Awaited.SYSTEM,
     15 * MINUTE,
 )

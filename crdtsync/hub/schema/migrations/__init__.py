@@ -11,6 +11,7 @@ database: `schema/tables/` repeats the changes in the copies.
 | `changes`       | which table is which, and the changes between two models                     |
 | `helper_tables` | knows the tables that tools make while they alter another                    |
 | `outcomes`      | what the changes of a table mean for one of its flows                        |
+| `values`        | what becomes of a value when its column gets another type                    |
 | `questions`     | asks a person whether a table or a column was renamed                        |
 | `holds`         | the tables that wait, and the copies that have yet to follow                 |
 | `lost_keys`     | the foreign keys that one database has given up, and another still has       |

@@ -28,6 +28,7 @@ class Kind(Enum):
     COLUMN_RENAMED = auto()
     COLUMN_ADDED = auto()
     COLUMN_DROPPED = auto()
+    COLUMN_RETURNED = auto()  # it was added under the name of one that had been dropped
     WIDENED = auto()  # the column holds all values that it could hold before
     CONVERTED = auto()  # any other change of its type, a narrower one too
     LOOSENED = auto()  # a rule is gone or has changed
@@ -152,11 +153,13 @@ def changes_between(
             continue
         if new.name != old.name:
             yield Change(Kind.COLUMN_RENAMED, new.name, old.name)
-        if new.declared != old.declared:
+        if (new.declared, new.kind) != (old.declared, old.kind):
             yield Change(Kind.WIDENED if holds_all_of(new, old) else Kind.CONVERTED, new.name)
         if new.nullable and not old.nullable:
             yield Change(Kind.LOOSENED)
-    yield from (Change(Kind.COLUMN_ADDED, name) for name in now.columns if name not in columns.values())
+    added = [name for name in now.columns if name not in columns.values()]
+    yield from (Change(Kind.COLUMN_ADDED, name) for name in added)
+    yield from (Change(Kind.COLUMN_RETURNED, name) for name in added if name in before.dropped_columns)
     if {columns.get(name) for name in before.table.primary_key} != set(now.table.primary_key):
         yield Change(Kind.KEY_CHANGED)
     present = {_effect(key, key.columns, key.table) for key in now.table.foreign_keys}

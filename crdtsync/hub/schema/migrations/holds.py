@@ -2,7 +2,7 @@
 
 - A *held* table is neither read nor written, nor are its copies written.  Its events are dropped, and it is verified
   once the hold has ended.
-- Each loosened rule and each wider type raises the *revision* of its table.  A copy is not written until it has
+- Each loosened rule and each other type raises the *revision* of its table.  A copy is not written until it has
   followed that revision.  The revision is stored before the rows that came after the migration.
 - A *lost key* is a foreign key or a cascade that the system has given up.  Another system may have it until its own
   migration; see `lost_keys.py`.
@@ -58,6 +58,7 @@ class Holds(Struct):
 
     held: dict[str, Hold] = {}
     revisions: dict[str, int] = {}
+    converted: dict[str, int] = {}  # the last revisions that have changed a type without widening it
     followed: dict[str, int] = {}  # the revisions of their models that this system's copies have followed
     questions: list[Question] = []  # also those that are answered, until their tables have no open one
     lost_keys: list[LostKey] = []

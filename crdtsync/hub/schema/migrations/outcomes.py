@@ -14,8 +14,8 @@ from crdtsync.hub.schema.migrations.holds import Hold
 from crdtsync.hub.schema.migrations.models import TableModel
 from crdtsync.hub.spec import Flow, Naming
 
-# After these, a copy could refuse or delete rows that its model keeps.
-FOLLOWED_FIRST = (Kind.LOOSENED, Kind.WIDENED, Kind.COLUMN_DROPPED)
+# After these, a copy could refuse or delete rows that its model keeps, or later rows could replace what only it has.
+FOLLOWED_FIRST = (Kind.LOOSENED, Kind.WIDENED, Kind.CONVERTED, Kind.COLUMN_DROPPED, Kind.COLUMN_RETURNED)
 
 
 def naming_after(naming: Naming, changes: Sequence[Change], flow: Flow, vetted: Collection[str]) -> Naming:
@@ -57,6 +57,24 @@ def with_replacements(naming: Naming, now: TableModel, flow: Flow, others: Seque
     return replace(naming, columns=columns)
 
 
+def with_returns(naming: Naming, changes: Sequence[Change], flow: Flow) -> Naming:
+    """For a table that has copies.  A column that returns is a new one, so the records lose its former values."""
+    names = (naming.first_name(each.name) for each in changes if each.kind is Kind.COLUMN_RETURNED and not flow.map)
+    return replace(naming, returned=naming.returned | {name: naming.returned.get(name, 0) + 1 for name in names})
+
+
+def with_conversions(
+    naming: Naming, changes: Sequence[Change], before: TableModel, now: TableModel, flow: Flow, time: float
+) -> Naming:
+    """For a table that has copies.  A value that only has another form, such as 7 for '7', is no edit."""
+    formers = {each.name: each.former for each in changes if each.kind is Kind.COLUMN_RENAMED}
+    for name in (each.name for each in changes if each.kind is Kind.CONVERTED and not flow.map):
+        old, new = before.table.column(formers.get(name, name)), now.table.column(name)
+        if old and new and (old.kind, old.has_zone) != (new.kind, new.has_zone):
+            naming = naming.with_alteration(naming.first_name(name), time, old, new)
+    return naming
+
+
 def repeated_renames(flow: Flow, readers: Sequence[Flow], columns: Collection[str]) -> dict[str, str]:
     """By first name, the new names of the `readers` that a table which is only written has got too.
 
@@ -88,7 +106,7 @@ def hold_after(hold: Hold | None, before: TableModel, now: TableModel, flow: Flo
     if is_chosen or any(set(each) <= key for each in now.table.keys):
         return None
     advice = (  # the records cannot move to other keys, so it takes a new entity
-        f"Make {', '.join(sorted(key))} unique again. Or migrate the copies, give [entities.{flow.entity}] another "
-        "name and the table's new `key`, and reload."
+        f"Unless the hub follows or asks within a minute, make {', '.join(sorted(key))} unique again. Or migrate the "
+        f"copies, give [entities.{flow.entity}] another name and the table's new `key`, and reload."
     )
     return Hold(conditions.KEY.name, now.name, advice)

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config import renames
 from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
@@ -33,7 +34,8 @@ from crdtsync.hub.schema.migrations.models import (
     store_models,
 )
 from crdtsync.hub.schema.migrations.reading import Reading
-from crdtsync.hub.spec import Flow, HubConfig, Naming
+from crdtsync.hub.schema.migrations.values import as_altered
+from crdtsync.hub.spec import Alteration, Flow, HubConfig, Naming
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 
@@ -55,6 +57,7 @@ class _Look:
     doubts: dict[Doubt, Flow] = field(default_factory=dict)
     held: dict[str, Hold] = field(default_factory=dict)  # by entity
     revised: set[str] = field(default_factory=set)  # entities
+    converted: set[str] = field(default_factory=set)  # likewise
     replaced: list[Flow] = field(default_factory=list)  # that read a field from another column than before
     changes: dict[str, list[Change]] = field(default_factory=dict)  # of the tables with flows, by their earlier names
 
@@ -83,6 +86,8 @@ class Tracker:
         self.held: dict[str, Hold] = {}  # by flow that reads
         self._questions: list[Question] = []  # those that were open at the last look
         self._columns: dict[str, frozenset[str]] = {}  # by resource
+        self._dropped: dict[str, frozenset[str]] = {}  # likewise
+        self._conversions = _conversions(self._flows, config.namings)
         self._screened: dict[str, frozenset[str]] = {}  # by resource, the columns that its events may have
         self.findings: dict[str, Any] | None = None  # the last look's `Findings`, if partitions read the system
         self.has_looked = False  # and has stored what it has found
@@ -114,12 +119,17 @@ class Tracker:
             known = self._screened.get(event.resource)
             if known is not None and not known.issuperset(event.data):
                 event.data = {name: value for name, value in event.data.items() if name in known}
+        for event in events if self._conversions else ():
+            for column, alteration in self._conversions.get(event.resource, {}).items():
+                if (event.time or 0) < alteration.time and column in event.data:  # it may have the old type
+                    event.data = event.data | {column: as_altered(event.data[column], alteration)}
         return events
 
     def require_noted(self, flow: Flow, events: Sequence[Event]) -> None:
         """Raises Unavailable if rows that were read from a table show a rename that the stream has yet to report."""
         known, row = self._columns.get(flow.resource), next((each for each in events if not each.deleted), None)
         is_unnoted = self.stops_stream and flow.entity in self._changing
+        is_unnoted |= row is not None and not self._dropped.get(flow.resource, frozenset()).isdisjoint(row.data)
         if known is not None and row is not None and row.data.keys() - known - set(sql.KEYLESS_COLUMNS):
             is_unnoted |= bool(known - row.data.keys()) or _has_personal_fields(flow)
         if is_unnoted:
@@ -151,7 +161,20 @@ class Tracker:
             return conditions.MIGRATION.about(flow.system)
         if not connector_can(self._config, self._system, "catalogue"):
             return None
+        if self.awaits_conversion(flow):
+            return conditions.CONVERSION.about(flow.resource)
         return self._reader.reason_to_wait(flow) or self.keys.reason_to_wait(flow)
+
+    def awaits_conversion(self, flow: Flow) -> bool:
+        """Whether a copy has yet to follow another type of the flow's table; see `schema/tables/conversions.py`."""
+        if not (self._flows and (revision := self._reader.of(self._system).converted.get(flow.entity))):
+            return False
+        copies = (each for each in self._copies_of(flow) if not self._store.is_paused(each.name))
+        return any(self._reader.of(each.system).followed.get(flow.entity, 0) < revision for each in copies)
+
+    def _copies_of(self, flow: Flow) -> list[Flow]:
+        others = (each for each in self._config.flows_about(flow.entity) if each.outbound and not each.dry_run)
+        return [each for each in others if each.table_like == self._system and is_database(self._config, each.system)]
 
     @contextmanager
     def renaming(self, flow: Flow) -> Iterator[None]:
@@ -253,6 +276,8 @@ class Tracker:
             elif flows:
                 look.now[name] = replace(old, is_missing=True)
                 look.changes[name] = [] if old.is_missing else [Change(Kind.TABLE_DROPPED, name)]
+                parents = () if old.is_missing else (key.table for key in old.table.foreign_keys)
+                look.revised.update(flow.entity for parent in parents for flow in look.flows.get(parent, ()))
         if is_followed:
             self._note_origins(look)
         else:
@@ -283,7 +308,12 @@ class Tracker:
             vetted = self._fields_of_model(flow) if changes else ()
             naming = outcomes.naming_after(_naming(flow, look.namings), changes, flow, vetted)
             others = [e for e in self._config.namings if e.entity == flow.entity and e.system != flow.system]
-            if changes and (continued := outcomes.with_replacements(naming, new, flow, others)) != naming:
+            continued = outcomes.with_replacements(naming, new, flow, others) if changes else naming
+            if changes and self._copies_of(flow):
+                continued = outcomes.with_returns(continued, changes, flow)
+                continued = outcomes.with_conversions(continued, changes, old, new, flow, self._store.clock.time())
+                look.converted.update(flow.entity for each in changes if each.kind is Kind.CONVERTED)
+            if continued != naming:
                 naming = continued
                 look.replaced.append(flow)
             _replace_naming(look.namings, flow, naming)
@@ -318,6 +348,7 @@ class Tracker:
         now = replace(holds, held=look.held, revisions=revisions, questions=asked, looks=looks, mark=mark)
         migration = Migration(look.before, look.now, look.flows, look.changes)
         now.lost_keys = lost_after(holds.lost_keys, migration, self.keys.copies, store.clock.time())
+        now.converted = holds.converted | {entity: revisions[entity] for entity in look.converted}
         if (now, look.now) != (holds, look.before) or has_new_names:
             with store.bucket.batch():
                 store_models(store, self._system, look.before, look.now)
@@ -343,6 +374,7 @@ class Tracker:
                 continue
             for flow in flows:
                 columns[flow.resource] = frozenset(model.columns)
+                self._dropped[flow.resource] = frozenset(model.dropped_columns)
                 self.keys.note(flow, None if model.is_missing else model.table)
                 if flow.renamed or _has_personal_fields(flow):
                     dropped = (each for each in model.dropped_columns if flow.column_for(flow.first_name(each)) == each)
@@ -353,6 +385,13 @@ class Tracker:
             own = {flow.resource for flow in self._flows if flow not in divided}  # it decodes no other events
             screened = {resource: known for resource, known in screened.items() if resource in own}
         self.held, self._columns, self._screened = held, columns, screened
+
+
+def _conversions(flows: Sequence[Flow], namings: Sequence[Naming]) -> dict[str, dict[str, Alteration]]:
+    """By resource and column."""
+    altered = ((flow, naming.altered) for flow in flows if (naming := renames.naming_of(flow, namings)))
+    found = {flow.resource: {flow.column_for(n): e for n, e in some.items() if e.kind} for flow, some in altered}
+    return {resource: columns for resource, columns in found.items() if columns}
 
 
 def _has_personal_fields(flow: Flow) -> bool:

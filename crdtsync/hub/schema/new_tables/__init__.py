@@ -6,7 +6,8 @@ gives the file with them, and every hub starts its tasks again when they change.
 | module          | job                                                                    |
 |-----------------|------------------------------------------------------------------------|
 | `watcher`       | the task that notices changes, and waits until they have ended         |
-| `review`        | decides about dropped tables, and stores the additions                 |
+| `review`        | stores the additions                                                   |
+| `endings`       | ends the entities of dropped tables, and gives some a successor        |
 | `proposal`      | makes entities of the new tables, and completes the others             |
 | `placing`       | finds the targets' tables for them, or says why a target is not ready  |
 | `findings`      | `crdtsync hub check`                                                   |

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 
 from crdtsync.hub.config.additions import Document
 from crdtsync.hub.config.ids import is_database
@@ -29,9 +29,11 @@ class Placer:
         source: str,
         connect: Callable[[str], Connector],
         is_quiet: IsQuiet,
+        leaving: Collection[tuple[str, str]] = (),
     ) -> None:
+        """The tables that are `leaving`, as (system, table), count as gone."""
         self._config, self._store, self._source = config, store, source
-        self._connect, self._is_quiet = connect, is_quiet
+        self._connect, self._is_quiet, self._leaving = connect, is_quiet, leaving
 
     def place(self, subjects: list[Subject], wildcards: list[Document]) -> tuple[list[Target], dict[str, str]]:
         """The databases that the flows with "*" write to, and by table, why one of them is not ready."""
@@ -41,10 +43,11 @@ class Placer:
             if system == self._source or not is_database(self._config, system):
                 continue
             try:
-                tables = self._connect(system).catalogue().tables()
+                found = self._connect(system).catalogue().tables()
             except Unavailable as error:
                 reason = f"The tables of {system} cannot be looked at. {error}"
                 return [], {each.table.name: reason for each in subjects}
+            tables = [table for table in found if (system, table.name) not in self._leaving]
             targets.append(target := target_of(self._address(system), tables, self._address(self._source), subjects))
             if any(each.exists for each in target.placements) and not self._is_quiet(system, tables):
                 return [], {
@@ -68,7 +71,8 @@ class Placer:
 
     def _unplaced(self, target: Target, *, may_create: bool) -> Iterator[tuple[str, str]]:
         system = target.address.name
-        used = {flow.resource.casefold(): flow for flow in self._config.flows_of(system)}
+        flows = (flow for flow in self._config.flows_of(system) if (system, flow.resource) not in self._leaving)
+        used = {flow.resource.casefold(): flow for flow in flows}
         for placement in target.placements:
             table = placement.subject.table.name
             if flow := used.get(placement.resource.casefold()):

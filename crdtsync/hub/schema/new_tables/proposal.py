@@ -48,12 +48,27 @@ class Proposal:
     warnings: list[str]  # about what does not follow
 
 
+@dataclass
+class Replaced:
+    """The entities that get successors; see `endings.py`."""
+
+    entities: dict[str, str]  # by their tables
+    copies: set[tuple[str, str]]  # (system, table)
+
+
 class LaterTables:
     """For one look at a system with `new_tables`.  `config` has the additions of `store`, if there is one."""
 
     def __init__(
-        self, config: HubConfig, store: State | None, system: str, connect: Callable[[str], Connector], tables: Tables
+        self,
+        config: HubConfig,
+        store: State | None,
+        system: str,
+        connect: Callable[[str], Connector],
+        tables: Tables,
+        replaced: Replaced | None = None,
     ) -> None:
+        self._replaced = replaced or Replaced({}, set())
         self._config, self._store, self._system, self._connect, self._tables = config, store, system, connect, tables
         self._earlier = {each.entity: each for each in (store and stored_additions(store, system)) or ()}
         self._group = config.followed[system]
@@ -70,7 +85,10 @@ class LaterTables:
     @cached_property
     def flows(self) -> dict[str, Flow]:
         """Those of the system, by their tables."""
-        return {self._table_name(flow): flow for flow in self._config.flows_of(self._system)}
+        flows = (
+            each for each in self._config.flows_of(self._system) if each.entity not in self._replaced.entities.values()
+        )
+        return {self._table_name(flow): flow for flow in flows}
 
     def _table_name(self, flow: Flow) -> str:
         """A file may spell it in another way, such as with its schema."""
@@ -105,7 +123,7 @@ class LaterTables:
             table.name: f"{reason[0].upper()}{reason[1:]}." for table in new if (reason := entities.obstacle(table))
         }
         usable, waiting = [self._catalogue.fitted(table) for table in new if table.name not in unfit], dict(held)
-        placer = Placer(self._config, self._store, self._system, self._connect, is_quiet)
+        placer = Placer(self._config, self._store, self._system, self._connect, is_quiet, self._replaced.copies)
         while True:
             waiting |= _dependents(usable, waiting)
             usable = [table for table in usable if table.name not in waiting]
@@ -140,12 +158,13 @@ class LaterTables:
         old = [table for table in old if not entities.obstacle(table)]
         has_ranges = all(config.systems[flow["system"]].type == "postgres" for flow in self._of_databases)
         subjects = entities.subjects([*old, *new], two_way=self._is_two_way, has_ranges=has_ranges)
-        names = Names(NAME_LENGTH_MAX, (*config.entities, *self._earlier, *self._former_entities()))
+        taken = (*config.entities, *config.without_additions.entities, *self._earlier, *self._former_entities())
+        names = Names(NAME_LENGTH_MAX, taken)
         for subject in subjects:
             if flow := self.flows.get(subject.table.name):
                 subject.name, subject.ids = flow.entity, config.entities[flow.entity].ids
                 subject.key = tuple(sql.key_columns(flow))
-            elif earlier := self._returning(subject):
+            elif subject.table.name not in self._replaced.entities and (earlier := self._returning(subject)):
                 subject.name, subject.ids = earlier.entity, earlier.keys.get("ids", "shared")
             else:
                 subject.name = names.take(subject.name)
@@ -157,7 +176,7 @@ class LaterTables:
         return [key.removeprefix(state.LINKS) for key in self._store.bucket.keys(state.LINKS)] if self._store else []
 
     def _returning(self, subject: Subject) -> Addition | None:
-        """A table that was dropped keeps its entity, so that the targets' rows do not count as new ones."""
+        """A table that was dropped under release 0.4 keeps its entity, so that the targets' rows count as known."""
         key = text.entity_keys(subject)["key"]
         same = (
             each for each in self._earlier.values() if (each.table, each.keys.get("key")) == (subject.table.name, key)
@@ -167,6 +186,8 @@ class LaterTables:
 
     def _addition(self, subject: Subject, targets: list[Target]) -> Addition:
         addition = Addition(self._system, subject.table.name, subject.name, text.entity_keys(subject), is_entity=True)
+        if former := self._replaced.entities.get(subject.table.name):
+            addition.replaces = [*(self._earlier[former].replaces if former in self._earlier else ()), former]
         parents = [name for name in subject.foreign_keys.values() if is_local(self._config, name)]
         for target in targets:
             system = target.address.name

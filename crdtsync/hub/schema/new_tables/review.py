@@ -1,8 +1,7 @@
 """Decides what the present tables of a source add to the hub file, and stores that.
 
 - A table that was left out stays out under a new name.  One that may be a renamed one waits for the answer.
-- The entity of a followed table that was dropped stops.  Its records and the targets' tables stay.  If the table
-  returns, a person decides about the rows that it lacks.
+- `endings` has the tables that are dropped, return, or get another key.
 """
 
 from __future__ import annotations
@@ -12,25 +11,21 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from crdtsync.hub.config import added
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.safety.identity.checks import known_connector
 from crdtsync.hub.schema.migrations.holds import load_holds
 from crdtsync.hub.schema.migrations.models import load_models
+from crdtsync.hub.schema.new_tables.endings import QUIET_SECONDS, Endings
 from crdtsync.hub.schema.new_tables.placing import IsQuiet
-from crdtsync.hub.schema.new_tables.proposal import LaterTables, Tables
+from crdtsync.hub.schema.new_tables.proposal import LaterTables, Proposal, Replaced, Tables
 from crdtsync.hub.spec import Addition, HubConfig
 from crdtsync.hub.store.inventory.leftovers import note_dropped
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
-
-QUIET_SECONDS = 3.0  # for which a new table must not change
-VANISHED_SECONDS = 10.0  # for which a followed table may be missing
 
 
 class Outcome(NamedTuple):
@@ -72,17 +67,36 @@ class Review:
         new_columns = {(name, column) for name, model in models.items() for column in model.new_columns}
         doubtful = {each.name for each in holds.questions if not each.column}
         new = [table for table in later.new_tables() if age(table.name) >= QUIET_SECONDS and table.name not in doubtful]
+        endings = Endings(self._config, self._store, self._system, self._tables, later.flows, holds, age)
+        new = [table for table in new if table.name not in endings.returned]
         renamed = {table.name: why for table in new if (why := self._renaming(formers.get(table.name, "")))}
         held = self._while_paused(new) | renamed
-        proposal = later.propose([table for table in new if table.name not in held], held, new_columns, is_quiet)
-        present = {*self._tables, *(hold.table for hold in holds.held.values())}
-        missing = [name for name in later.flows if name not in present and self._is_added(name)]
-        dropped = {later.flows[name].entity for name in missing if age(name) >= VANISHED_SECONDS}
-        additions = [replace(each, is_entity=False) if each.entity in dropped else each for each in proposal.additions]
+        held |= dict.fromkeys(endings.returned, "It has been dropped before, and follows once its copies are ready.")
+        proposal, is_succession = self._successors(endings)
+        additions = proposal.additions
+        if not is_succession:
+            refusals = proposal.warnings
+            proposal = later.propose([table for table in new if table.name not in held], held, new_columns, is_quiet)
+            additions = endings.applied_to(proposal.additions)
+            proposal.warnings += [*refusals, *endings.warnings]
         if additions != before:
             self._replace({each.entity: each for each in before}, additions)
         warnings = [self._config.redact(text) for text in proposal.warnings]
-        return Outcome(warnings, additions != before, bool(missing or warnings or doubtful))
+        return Outcome(warnings, additions != before, bool(endings.is_open or warnings or doubtful))
+
+    def _successors(self, endings: Endings) -> tuple[Proposal, bool]:
+        """Return the additions with the successors that are possible, and whether those can begin now."""
+        proposal, wanting = Proposal([], []), endings.wanting_successors()
+        while wanting:
+            replaced = Replaced(wanting, endings.copies_of(list(wanting.values())))
+            later = LaterTables(self._config, self._store, self._system, self._connect, self._tables, replaced)
+            found = later.propose([self._tables[name] for name in wanting], {})
+            proposal = Proposal(found.additions, [*proposal.warnings, *found.warnings])
+            possible = {name for each in found.additions for name in each.replaces}
+            if possible.issuperset(wanting.values()):
+                break
+            wanting = {name: entity for name, entity in wanting.items() if entity in possible}
+        return proposal, endings.announce(sorted(wanting.values()))
 
     def _is_added(self, table: str) -> bool:
         return self._later.flows[table].entity not in self._config.without_additions.entities
@@ -103,16 +117,15 @@ class Review:
         return {}
 
     def _replace(self, before: dict[str, Addition], additions: list[Addition]) -> None:
-        returning = {
-            each.entity for each in additions if each.is_entity and not before.get(each.entity, each).is_entity
-        }
+        old = [(before[each.entity], each) for each in additions if each.entity in before]
+        returning = {now.entity for was, now in old if (was.ending and not now.ending) or now.is_entity > was.is_entity}
+        ended = {name for each in additions for name in (*each.replaces, *[each.entity] * bool(each.ending))}
         flows = added.with_these(self._config, additions).flows_of(self._system) if returning else []
         # After a gap of this kind, only a person can have the missing rows deleted elsewhere.
         with self._store.bucket.batch():
             added.store_additions(self._store, self._system, additions)
-            for each in additions:
-                if each.is_entity != before.get(each.entity, each).is_entity:
-                    note_dropped(self._store, each.entity, is_dropped=not each.is_entity)
+            for name in ended | returning:
+                note_dropped(self._store, name, is_dropped=name in ended)
             for flow in flows:
                 if flow.entity in returning and flow.inbound and flow.verify:
                     reason = f"The table {flow.resource} was dropped from {self._system}, and has been created again."
@@ -123,9 +136,10 @@ class Review:
 
     def _log(self, old: Addition | None, new: Addition) -> None:
         was_entity = old is not None and old.is_entity
-        if new.is_entity and not was_entity:
+        has_ended = old is not None and old.ending is not None
+        if new.ending and not has_ended:
+            log.warning("%s: the table %s is gone, so the entity %s ends", self._system, new.ending.table, new.entity)
+        elif (new.is_entity and not was_entity) or (has_ended and not new.ending):
             log.info("%s: following the new table %s as the entity %s", self._system, new.table, new.entity)
-        elif was_entity and not new.is_entity:
-            log.warning("%s: the table %s is gone. Its copies stay until you drop them.", self._system, new.table)
         elif new != old:
             log.info("%s: following the new columns of %s", self._system, new.table)

@@ -13,7 +13,8 @@ from contextlib import closing
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.schema.new_tables.review import QUIET_SECONDS, Review
+from crdtsync.hub.schema.new_tables.endings import QUIET_SECONDS
+from crdtsync.hub.schema.new_tables.review import Review
 
 LOOK_SECONDS = 1.0  # between two looks, or longer if they are slow or there are many tables
 LOOK_SECONDS_MAX = 60.0

@@ -116,10 +116,11 @@ class Rules:
     def _drop(
         self, catalogue: Catalogue, likeness: Likeness, name: str, rule: Rule | None, wanted: Iterable[Rule], now: _Pass
     ) -> bool:
-        """Returns whether it is gone.  An ordinary index refuses no row, and stays unless it only has a new name."""
+        """Returns whether it is gone.  An ordinary index stays, unless it was renamed or its column dropped."""
         flow = likeness.flow
         leftover = f"The table {flow.resource} in {flow.system} still has {rule or name}, which it no longer gets from"
-        if rule is not None and rule.kind == "index" and not _is_among(rule, wanted):
+        is_needless = rule is not None and any(likeness.is_dropped(flow.first_name(each)) for each in rule.columns())
+        if rule is not None and rule.kind == "index" and not (is_needless or _is_among(rule, wanted)):
             now.warnings.append(f"{leftover} {flow.table_like}. Drop it yourself once nothing needs it.")
             return False
         try:

@@ -105,8 +105,13 @@ class Copier:
         self._held: dict[ObjectId, ObjectId] = {}
         self._settled: tuple[Scope, set[str]] | None = None  # of the last pass, unless a schema has changed since
         self._undropped: dict[ObjectId, SchemaRefused] = {}  # the rules that the model has given up
-        self.warnings: list[str] = []
+        self.converted: set[ObjectId] = set()  # the columns that `conversions` sees to, whose refusals are expected
+        self._warnings: list[str] = []
         self.notes: list[str] = []  # for the status, about what needs nobody's attention
+
+    @property
+    def warnings(self) -> list[str]:
+        return [*self._about_refusals(), *self._warnings]
 
     @property
     def is_retry_due(self) -> bool:
@@ -116,7 +121,8 @@ class Copier:
     def is_blocked(self) -> bool:
         """Whether the copy may refuse or delete rows that its model keeps, while the hub tries to correct that."""
         refused = (id for id, each in self._refusals.items() if each.error.is_passing and id in self._target.objects)
-        return bool(self._undropped) or any(id.kind == "column" or is_rule(self._target.objects[id]) for id in refused)
+        unexpected = (self._target.objects[id] for id in refused if id not in self.converted)
+        return bool(self._undropped) or any(each.id.kind == "column" or is_rule(each) for each in unexpected)
 
     def note_rename(self, table: str, column: str, name: str) -> None:
         self._copied.note_rename(table, column, name)
@@ -201,8 +207,8 @@ class Copier:
         absent |= {id: STAND_IN for id in new if id.kind == "column" and id in work.held}
         self._copied.note(absent | {id: _digest(self._model.objects[id]) for id in work.made})
         self._held, self._settled = work.held, (replace(scope), unfilled)
-        self.warnings = [*self._about_refusals(), *self._about_namesakes(choice)]
-        self.warnings += [*self._about_triggers(choice, scope), *self._about_leftovers(scope)]
+        self._warnings = list(self._about_namesakes(choice))
+        self._warnings += [*self._about_triggers(choice, scope), *self._about_leftovers(scope)]
         self.notes = list(self._about_omissions(choice))
         if work.made:
             log.info("%s: copied from %s: %s", self._system, self._model_system, summary(work.made))
@@ -299,7 +305,7 @@ class Copier:
 
     def _about_refusals(self) -> Iterator[str]:
         for id, refusal in self._refusals.items():
-            if not refusal.error.is_passing or refusal.attempts > SILENT_ATTEMPTS:
+            if id not in self.converted and (not refusal.error.is_passing or refusal.attempts > SILENT_ATTEMPTS):
                 verb = "changed" if id in self._target.objects else "created"
                 yield (
                     f"The {id} cannot be {verb} in {self._system} as it is in {self._model_system}: {refusal.error}. "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
@@ -44,7 +44,8 @@ class Differences:
         optional -= {*self._table.primary_key, *(column.name for column in self._table.columns if column.generated)}
         return [column for column in self._table.columns if column.name in optional and not column.nullable]
 
-    def warnings(self) -> Iterator[str]:
+    def warnings(self, converted: Collection[str] = ()) -> Iterator[str]:
+        """`conversions` sees to the `converted` columns, and `dropped_columns` to those that the model has dropped."""
         flow, reader = self._likeness.flow, self._likeness.model_flow
         place = f"{flow.resource} in {flow.system}"
         for name, parent in () if self._gets_references else self._untranslated.items():
@@ -55,18 +56,15 @@ class Differences:
         for name in self.lacking:
             yield f"The table {place} has no column {name!r}, so it is not copied. Add it, or give the flow a `map`."
         for name in self._dropped:
-            if (flow.map or reader.map) and self._likeness.model.column(name):  # the file leaves it out on purpose
-                continue
-            yield (
-                f"The column {name!r} of {place} is no longer copied from {reader.system}, where it may have been "
-                "dropped. The hub drops no column. Drop it yourself once nothing needs it."
-            )
+            is_left_out = (flow.map or reader.map) and self._likeness.model.column(name)  # by the file, on purpose
+            if not (is_left_out or self._likeness.is_dropped(flow.first_name(name))):
+                yield f"The column {name!r} of {place} is no longer copied. Drop it yourself once nothing needs it."
         if numeric := self._unfit_for_hub_keys():
             yield (
                 f"The table {place} has numbers in {', '.join(numeric)}, but local ids can be texts such as till-7. "
                 "Move its folder away, and the hub creates and fills it again. Or give its flow a new `resource`."
             )
-        for column, model in self.too_narrow():
+        for column, model in (each for each in self.too_narrow() if each[0].name not in converted):
             yield (
                 f"The column {column.name!r} of {place} is {column.declared}, but has become {model.declared} in "
                 f"{reader.system}. The hub does not make this change. Alter the column, so that all values fit."

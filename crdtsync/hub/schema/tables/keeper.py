@@ -30,15 +30,19 @@ from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.checks import require_known
 from crdtsync.hub.schema.migrations.changes import holds_all_of
 from crdtsync.hub.schema.migrations.holds import HOLDS, HoldReader
-from crdtsync.hub.schema.tables import declared
+from crdtsync.hub.schema.tables import declared, dropped_columns, dropped_tables
 from crdtsync.hub.schema.tables.choice import Scope
 from crdtsync.hub.schema.tables.closest import Rules, detailed, without_triggers
+from crdtsync.hub.schema.tables.conversions import Conversions
 from crdtsync.hub.schema.tables.copier import Copier
+from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.differences import Differences
 from crdtsync.hub.schema.tables.keys import Keys, note_keys_at_risk, with_keys_of_model
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
-from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted
+from crdtsync.hub.schema.tables.new_keys import NewKeys
+from crdtsync.hub.schema.tables.questions import Cases
+from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted, returning_columns
 from crdtsync.hub.schema.tables.sequences import set_new_sequences
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -105,6 +109,8 @@ class TableKeeper:
         self._unfilled = [flow for flow in flows if flow.schema == "whole"]  # before their first copy
         self._tracker, self._holds, self._migrated = context.tracker(system), HoldReader(self._store), Signal()
         self._models = sorted({flow.table_like for flow in flows} - {""})
+        self._cases, self._conversions = Cases(self._store, system), Conversions(self._fitted)
+        self._new_keys = NewKeys(lambda flow: (self._likeness(flow), self._model_catalogue(flow)))
         self._is_blocked = False  # a copy may refuse or delete rows that its model keeps
         self._is_unfinished = False  # a migration is under way, or a table has yet to follow one
 
@@ -180,8 +186,10 @@ class TableKeeper:
         return Glance(self._versions(catalogue), len(self._unfilled), list(self._store.bucket.keys(state.PAUSED)))
 
     def _looks_of_trackers(self) -> list[object]:
-        """It changes when a migration has been noted in the system or in one of its models."""
-        return [(each.looks, each.held) for each in map(self._holds.of, (self._system, *self._models))]
+        """It changes when a migration has been noted in the system or in one of its models, or a person answers."""
+        holds = [(each.looks, each.held) for each in map(self._holds.of, (self._system, *self._models))]
+        replaced = [successions(self._store, name) for name in self._models if name in self._pipeline.config.followed]
+        return [holds, replaced, self._cases.closed_conflicts()]
 
     def _versions(self, catalogue: Catalogue) -> list[str]:
         return [
@@ -190,6 +198,9 @@ class TableKeeper:
         ]
 
     def _look(self, catalogue: Catalogue) -> None:
+        self._cases.take_answers()
+        copies = Copies(self._pipeline, self.worker, self._system, catalogue, self._cases, self._note_keys_at_risk)
+        dropped_tables.follow(copies)
         if not self.has_begun:
             self._tracker.release_if_unread()
             declared.create_tables(self._pipeline.config, self._store, self._system, catalogue)
@@ -199,9 +210,9 @@ class TableKeeper:
             self._begin()
         wanted = [flow for flow in self._flows if flow.table_like and not self._store.is_paused(flow.name)]
         revisions = self._due_revisions(catalogue, wanted)
-        likenesses, unsettled, warnings = self._settled(catalogue, wanted, tables)
+        likenesses, unsettled, warnings = self._settled(copies, wanted, tables)
         self._is_unfinished = bool(unsettled)
-        if self._has_outdated_names():
+        if self._has_outdated_names() or self._make_room(copies, wanted, likenesses, tables):
             return
         likenesses = [each for each in likenesses if each.flow.resource in tables or self._is_due(each.flow)]
         keys = self._loosen_keys(catalogue, [each for each in likenesses if each.flow.resource in tables], tables)
@@ -209,19 +220,49 @@ class TableKeeper:
         present = [each for each in likenesses if each.flow.resource in tables]
         if missing := [each for each in likenesses if each.flow.resource not in tables and each.flow.name not in exact]:
             tables |= self._create(catalogue, missing, present, tables)
-        warnings += [text for copier in self._copiers.values() for text in copier.warnings]
-        self._is_blocked = keys.is_blocked or any(each.is_blocked for each in self._copiers.values())
+        self._is_blocked = keys.is_blocked
         for each in present:
             keys.restore(each, [] if each.flow.name in exact else present, tables)
-            warnings += self._follow(catalogue, each, tables[each.flow.resource], is_exact=each.flow.name in exact)
+            warnings += self._follow(copies, each, tables[each.flow.resource], is_exact=each.flow.name in exact)
+        for copier in self._copiers.values():
+            copier.converted = copies.converted
+            warnings += copier.warnings
+            self._is_blocked |= copier.is_blocked
         closest = [each for each in likenesses if each.flow.schema == "whole" and each.flow.name not in exact]
         warnings += self._follow_rules(catalogue, closest, tables)
-        self.worker.warn([*keys.warnings, *warnings][:WARNINGS_MAX])
+        for each in present:
+            dropped_columns.follow(copies, each, tables[each.flow.resource])
+        self._take_alterations(copies, tables)
+        self.worker.warn([*keys.warnings, *warnings, *copies.warnings][:WARNINGS_MAX])
         self._retry_after_migration(catalogue, exact)
-        self._is_unfinished |= self._is_blocked
+        self._finish(copies, {each: revisions[each] for each in revisions.keys() - unsettled - copies.waiting})
+
+    def _finish(self, copies: Copies, revisions: dict[str, int]) -> None:
+        self._is_unfinished |= self._is_blocked or copies.is_unfinished
         if not self._is_blocked:
-            self._tracker.note_followed({each: revisions[each] for each in revisions.keys() - unsettled})
-        self.worker.details["notes"] = [text for copier in self._copiers.values() for text in copier.notes]
+            self._tracker.note_followed(revisions)
+        notes = [text for copier in self._copiers.values() for text in copier.notes]
+        self.worker.details["notes"] = [*notes, *copies.notes[:WARNINGS_MAX]]
+
+    def _make_room(
+        self, copies: Copies, flows: list[Flow], likenesses: list[Likeness], tables: dict[str, TableDefinition]
+    ) -> bool:
+        """Take away what a model's new columns and keys replace.  Returns whether that has altered a table."""
+        self._new_keys.follow(copies, flows)
+        for each in (each for each in likenesses if each.flow.resource in tables):
+            dropped_columns.make_room(copies, each, tables[each.flow.resource])
+        return self._take_alterations(copies, tables)
+
+    def _take_alterations(self, copies: Copies, tables: dict[str, TableDefinition]) -> bool:
+        """Returns whether there were any.  Another look is due at once then."""
+        changed, copies.changed = copies.changed, []
+        if changed:
+            copies.catalogue.forget()
+            tables |= self._read_tables(copies.catalogue, changed)
+            self.worker.context.schema_changes[self._system] += 1
+            self._retry_refused(changed)
+            self._is_unfinished = True
+        return bool(changed)
 
     def _read_tables(self, catalogue: Catalogue, flows: Sequence[Flow]) -> dict[str, TableDefinition]:
         """Those that exist, by their resource."""
@@ -258,11 +299,11 @@ class TableKeeper:
         return any(stored_namings(self._store, name) != [e for e in running if e.system == name] for name in systems)
 
     def _settled(
-        self, catalogue: Catalogue, flows: Sequence[Flow], tables: dict[str, TableDefinition]
+        self, copies: Copies, flows: Sequence[Flow], tables: dict[str, TableDefinition]
     ) -> tuple[list[Likeness], set[str], list[str]]:
         """Follow renames.  Returns the tables that may be altered now, the entities of the others, and warnings."""
         config, likenesses, unsettled = self._pipeline.config, [], set()
-        renames = Renames(config, self._store, self._tracker, catalogue, self._before_rename)
+        renames = Renames(config, self._store, self._tracker, copies.catalogue, self._before_rename)
         is_outdated = self._has_outdated_names()
         for flow in flows:
             likeness, reader, table = self._likeness(flow), config.model_of(flow), tables.get(flow.resource)
@@ -274,6 +315,8 @@ class TableKeeper:
                 unsettled.add(flow.entity)
             elif likeness:
                 likenesses.append(likeness)
+            elif table is not None:
+                dropped_tables.detach(copies, flow, table)
         renames.finish()
         # A foreign key names its parent, in the model perhaps by another name than in the copy.
         parents = {flow.resource for flow in flows if flow.entity in unsettled}
@@ -305,7 +348,8 @@ class TableKeeper:
         for column, model in list(differences.too_narrow()):
             try:
                 if holds_all_of(model, column):
-                    self._note_keys_at_risk(column)
+                    if column.dialect == "mysql":
+                        self._note_keys_at_risk()
                     alterations_of(catalogue).widen_column(flow.resource, model)
                     differences.note_widened(model)
                     log.info("%s: widened the column %s of %s", self._system, column.name, flow.resource)
@@ -313,10 +357,9 @@ class TableKeeper:
             except SchemaRefused as error:
                 self._is_blocked |= error.is_passing
 
-    def _note_keys_at_risk(self, column: Column) -> None:
-        if column.dialect == "mysql":
-            tables = {name: table for name, table in self._last_read[1].items() if table is not None}
-            note_keys_at_risk(self._store, self._system, self._flows, tables)
+    def _note_keys_at_risk(self) -> None:
+        tables = {name: table for name, table in self._last_read[1].items() if table is not None}
+        note_keys_at_risk(self._store, self._system, self._flows, tables)
 
     # -- what is stored
 
@@ -346,6 +389,7 @@ class TableKeeper:
         columns = list(map(flow.first_name, names))
         if is_in_doubt := self._is_unnoted(flow, table) or self._is_renaming(flow, known, columns):
             names += map(flow.column_for, known.columns)  # a write fails, rather than lose the value of a renamed one
+            names = list(set(names) - returning_columns(self._store, flow, table))
         if not (flow.map or sql.transforms_out(flow)):
             mapper.table_columns = frozenset(names)
         if is_in_doubt:
@@ -426,7 +470,8 @@ class TableKeeper:
         """Rows with a model's new column may come back to it before its own keeper has noticed that column."""
         route = self._pipeline.routes.get(model_flow.name)
         if route is not None and (columns := route.mapper.table_columns) is not None:
-            route.mapper.table_columns = columns.union(column.name for column in model.columns)
+            new = {column.name for column in model.columns} - columns
+            route.mapper.table_columns = columns | (new and new - returning_columns(self._store, model_flow, model))
 
     def _fitted(self, likeness: Likeness) -> Likeness:
         model = self._model_catalogue(likeness.flow)
@@ -535,9 +580,10 @@ class TableKeeper:
 
     # -- new and dropped columns
 
-    def _follow(self, catalogue: Catalogue, likeness: Likeness, table: TableDefinition, *, is_exact: bool) -> list[str]:
+    def _follow(self, copies: Copies, likeness: Likeness, table: TableDefinition, *, is_exact: bool) -> list[str]:
         """Alter the table if it is the hub's.  Returns the warnings about what is left to a person."""
-        flow, known = likeness.flow, self._known(likeness.flow)
+        self._conversions.follow(copies, likeness, table, is_exact=is_exact)
+        flow, known, catalogue = likeness.flow, self._known(likeness.flow), copies.catalogue
         copied = {flow.column_for(name): declared for name, declared in known.copied.items()}
         differences = Differences(self._pipeline.config, likeness, table, copied, is_exact=is_exact)
         if known.is_ours:
@@ -551,7 +597,7 @@ class TableKeeper:
             differences.lacking = self._add_columns(catalogue, likeness, differences.lacking)
             for column in differences.needlessly_required():
                 self._allow_null(catalogue, flow, column)
-        warnings = list(differences.warnings())
+        warnings = list(differences.warnings([id.name for id in copies.converted if id.table == flow.resource]))
         if known.refusal and flow.schema == "whole":
             warnings.append(
                 f"The table {flow.resource} in {flow.system} is not an exact copy, since "

@@ -53,6 +53,12 @@ def note_keys_at_risk(store: State, system: str, flows: Sequence[Flow], tables: 
         store.node.sync()
 
 
+def note_all_dropped(store: State, flow: Flow) -> None:
+    """The table is about to lose its foreign keys.  `Keys` adds those again that its model has."""
+    known = Known.load(store, flow)
+    replace(known, foreign_keys=dict.fromkeys(known.foreign_keys, DROPPED)).save(store, flow)
+
+
 class Keys:
     """For one look at the tables of a system."""
 

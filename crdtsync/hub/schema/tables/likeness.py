@@ -53,6 +53,11 @@ class Likeness:
         names = self.names()
         return {names[column.name]: column.declared for column in self.model.columns if column.name in names}
 
+    def is_dropped(self, field: str) -> bool:
+        """Whether the model lacks the column of a field.  With a `map`, the file says which columns the copy has."""
+        reader = self.model_flow
+        return not (self.flow.map or reader.map or self.model.column(reader.column_for(field)))
+
     def table(self) -> TableDefinition:
         """Without its foreign keys."""
         names, key = self.names(), tuple(sql.key_columns(self.flow))

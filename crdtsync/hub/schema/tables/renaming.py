@@ -38,7 +38,14 @@ def is_unnoted(store: State, flow: Flow, table: TableDefinition | None) -> bool:
     names = [column.name for column in table.columns]
     has_moved = [name for name in names if name in model.columns] != [name for name in model.columns if name in names]
     has_new, has_lost = not set(names) <= set(model.columns), not set(model.columns) <= set(names)
-    return has_moved or (has_new and (has_lost or any(field.pii for field in flow.fields.values())))
+    has_returned = not set(names).isdisjoint(model.dropped_columns)
+    return has_moved or has_returned or (has_new and (has_lost or any(field.pii for field in flow.fields.values())))
+
+
+def returning_columns(store: State, flow: Flow, table: TableDefinition) -> set[str]:
+    """Return those that were dropped and added again, while the records still have their former values."""
+    model = load_model(store, flow.system, table.name)
+    return {name for name in model.dropped_columns if table.column(name)} if model else set()
 
 
 class Renames:

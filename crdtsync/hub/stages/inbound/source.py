@@ -25,6 +25,7 @@ from crdtsync.hub.stages.inbound.inbox import InboxReader
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.partitioned import ParcelReader
 from crdtsync.hub.stages.inbound.remapping import remap_links
+from crdtsync.hub.stages.inbound.renewals import renew_links
 from crdtsync.hub.stages.inbound.streams import PageReader, Poller
 from crdtsync.hub.stages.partitions.collector import collected_pages
 from crdtsync.hub.stages.partitions.dispatcher import Dispatcher
@@ -181,6 +182,8 @@ class Source:
         """Whether the hub has read all of a flow's records, and now only follows their changes."""
         if flow.name in self._backfills.blocked or self._backfills.is_running(self._reader_of(flow)):
             return False
+        if self.tracker.awaits_conversion(flow):
+            return False
         return self._lack_of_baseline(self._reader_of(flow)) is None and not self._pages.unstarted
 
     def has_read_until(self, moment: float) -> bool:
@@ -232,7 +235,11 @@ class Source:
         while self._pipeline.merging and worker.context.progress.unfollowed and not worker.stopping:
             yield PREPARE_LOOK
         for route in self._intake.routes:
-            slices = chain(self._intake.resumption.prepare(route), remap_links(self._pipeline, route))
+            slices = chain(
+                self._intake.resumption.prepare(route),
+                remap_links(self._pipeline, route),
+                renew_links(self._pipeline, route),
+            )
             for _ in () if route.flow.movements else slices:
                 if worker.stopping:
                     return

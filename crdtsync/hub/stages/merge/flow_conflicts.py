@@ -11,6 +11,8 @@
 | `identity`   | another system answers at the address              | it has moved         | none                  |
 | `pairing`    | rows of two databases may or may not be the same   | keep both            | merge them            |
 | `rename`     | a name has gone, and a similar one has appeared    | it was renamed       | it was dropped        |
+| `dropped`    | a copy has what its model has dropped              | drop it too          | keep it               |
+| `lossy`      | a copy would lose values by another type or key    | follow               | save them, and follow |
 
 The node that runs the system opens one, and carries out the decision.  The node that merges closes it.
 """
@@ -30,7 +32,12 @@ from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
-Kind = Literal["deletions", "restore", "gap", "existing", "removals", "changed", "identity", "pairing", "rename"]
+Kind = Literal[
+    "deletions", "restore", "gap", "existing", "removals", "changed", "identity", "pairing", "rename",
+    "dropped", "lossy",
+]  # fmt: skip
+DROPPED: Kind = "dropped"  # nothing waits for its answer.  Its `flow` is the copy's system, and its entity may be gone
+LOSSY: Kind = "lossy"
 Row = dict[str, Any]
 
 

@@ -6,7 +6,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-Kind = Literal["event", "repair", "reload", "swap", "truncate", "empty-swap"]
+Kind = Literal["event", "repair", "reload", "swap", "truncate", "empty-swap", "dropped-column", "dropped-table"]
 LOADS: frozenset[Kind] = frozenset(("reload", "swap"))  # after which the table has rows again
 EMPTYINGS: frozenset[Kind] = frozenset(("truncate", "empty-swap"))
 
@@ -17,6 +17,8 @@ PASSES: dict[Kind, str] = {
     "swap": "when a new table takes this one's place, {rows} records that it lacks are deleted",
     "truncate": "when this table is emptied, its records are deleted",
     "empty-swap": "when an empty table takes this one's place, its records are deleted",
+    "dropped-column": "the columns that its source drops are dropped in {system}",
+    "dropped-table": "the tables that its source drops are dropped in {system}",
 }
 
 

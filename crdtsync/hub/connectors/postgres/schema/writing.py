@@ -18,7 +18,7 @@ from crdtsync.hub.connectors.postgres.schema import reading
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, PostgresObject
 from crdtsync.hub.connectors.postgres.schema.relations import default_change
 from crdtsync.hub.connectors.sql import quote
-from crdtsync.hub.kit.catalogue import NOT_NULL, SchemaObject, SchemaRefused, in_order
+from crdtsync.hub.kit.catalogue import NOT_NULL, ObjectId, SchemaObject, SchemaRefused, in_order
 
 # The table's users queue behind a statement that waits for its lock.  It gives up before the server looks for a
 # deadlock, which might end one of their transactions.  An index takes as long as it takes.
@@ -111,6 +111,21 @@ class SchemaWriter:
                     self._run(transaction, in_place or self._keeping_grants([present], recreation))
             except IN_THE_WAY:
                 self._rebuild_around(present, recreation or in_place)
+
+    def change_around_views(self, id: ObjectId, statements: list[str]) -> None:
+        """Change an object, although views or triggers use it."""
+        with self._attempt(PASSING):
+            try:
+                with self._transaction() as transaction:
+                    self._run(transaction, statements)
+            except IN_THE_WAY:
+                self._rebuild_around(PostgresObject(id, ()), statements)
+
+    @contextmanager
+    def changing(self) -> Iterator[Transaction]:
+        """One transaction, for a change that depends on what it reads."""
+        with self._attempt(PASSING), self._transaction() as transaction:
+            yield transaction
 
     @contextmanager
     def _attempt(self, passing: tuple[str, ...]) -> Iterator[None]:

@@ -1,0 +1,178 @@
+"""Ends the entities whose tables a source has dropped or given another key, and finds those that can go on.
+
+| the table                                         | its entity                                                     |
+|---------------------------------------------------|----------------------------------------------------------------|
+| is missing for a while                            | ends.  Its records and its copies stay                         |
+| returns, and nobody has answered about its copies | goes on.  A person decides about the rows that the table lacks |
+| returns after an answer, or without the key       | gets a successor                                               |
+| is held, since its key is no longer unique        | gets a successor                                               |
+
+A *successor* is a new entity for the same table, with the policies of the old one and none of its records.  It begins
+once `schema/tables/` has taken the old copies away.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from msgspec.structs import replace
+
+from crdtsync.errors import ConfigError
+from crdtsync.hub.config import added
+from crdtsync.hub.config.ids import is_local
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.schema.migrations.holds import Holds
+from crdtsync.hub.schema.new_tables.proposal import Tables
+from crdtsync.hub.schema.tables.copies import SUCCESSIONS, is_own_table, successions
+from crdtsync.hub.schema.tables.questions import load_cases
+from crdtsync.hub.spec import Addition, Ending, Field, Flow, HubConfig
+from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.store.state import State
+
+QUIET_SECONDS = 3.0  # for which a new or returning table must not change
+VANISHED_SECONDS = 10.0  # for which a table may be missing or without its key, as in the middle of a migration
+
+
+class Endings:
+    """For one look at the `tables` of a source.  `flows` are the source's, by their tables."""
+
+    def __init__(
+        self,
+        config: HubConfig,
+        store: State,
+        system: str,
+        tables: Tables,
+        flows: Mapping[str, Flow],
+        holds: Holds,
+        age: Callable[[str], float],
+    ) -> None:
+        self._config, self._store, self._system = config, store, system
+        self._tables, self._flows, self._age = tables, flows, age
+        stored = added.stored_additions(store, system) or []
+        replaced = {name for each in stored for name in each.replaces}
+        self._ended = {each.entity: each.ending for each in stored if each.ending and each.entity not in replaced}
+        self._keyless = {
+            hold.table: entity for entity, hold in holds.held.items() if hold.condition == conditions.KEY.name
+        }
+        present = {*tables, *(hold.table for hold in holds.held.values())}
+        self._missing = {name: flow for name, flow in flows.items() if name not in present and flow.inbound}
+        self.returned = {each.table: entity for entity, each in self._ended.items() if each.table in tables}
+        self.returned = {name: entity for name, entity in self.returned.items() if name not in flows}
+        self.warnings: list[str] = []
+
+    @property
+    def is_open(self) -> bool:
+        """Whether more may become possible without another change of the tables."""
+        return bool(self._missing or self._keyless or self.returned)
+
+    # -- dropped and returning tables
+
+    def applied_to(self, additions: list[Addition]) -> list[Addition]:
+        """Return the additions with the entities that end now, and with those that go on."""
+        found = {each.entity: each for each in additions}
+        for name, entity in self.returned.items():
+            if self._age(name) >= QUIET_SECONDS and not self._needs_successor(entity):
+                found[entity] = replace(found[entity], ending=None)
+        for name, flow in self._missing.items() if len(self._missing) < len(self._flows) else ():
+            if self._age(name) >= VANISHED_SECONDS and not self._has_other_source(flow):
+                earlier = found.get(flow.entity) or Addition(self._system, name, flow.entity, {})
+                ended = replace(earlier, ending=self._ending(name, flow))
+                if obstacle := self._reference_to(flow.entity) or self._mistake([*found.values(), ended]):
+                    self.warnings.append(f"The hub cannot stop following the dropped table {name}. {obstacle}")
+                else:
+                    found[flow.entity] = ended
+        return list(found.values())
+
+    def _ending(self, name: str, flow: Flow) -> Ending:
+        copies = {each.system: each.resource for each in self._others(flow.entity) if self._is_own(each)}
+        return Ending(name, sql.key_columns(flow), copies, can_be_replaced=self._policies_have_names(flow))
+
+    def _others(self, entity: str) -> list[Flow]:
+        return [flow for flow in self._config.flows_about(entity) if flow.system != self._system]
+
+    def _is_own(self, flow: Flow) -> bool:
+        return flow.table_like == self._system and is_own_table(self._config, self._store, flow)
+
+    def _has_other_source(self, flow: Flow) -> bool:
+        is_copy = bool(flow.table_like)
+        return is_copy or any(each.inbound and each.table_like != self._system for each in self._others(flow.entity))
+
+    def _reference_to(self, entity: str) -> str:
+        """Untranslated, a local id would name another row in each database."""
+        for name, flow in self._flows.items() if is_local(self._config, entity) else ():
+            fields = (field for field, parent in flow.foreign_keys.items() if parent == entity != flow.entity)
+            for column in map(flow.column_for, fields):
+                if name in self._tables and self._tables[name].column(column):
+                    return f"The column {column!r} of {name} still holds its ids. Drop that too, or restore the table."
+        return ""
+
+    def _mistake(self, additions: list[Addition]) -> str:
+        try:
+            added.with_these(self._config, list({each.entity: each for each in additions if each.ending}.values()))
+        except ConfigError as error:
+            return error.message.splitlines()[0]
+        return ""
+
+    # -- successors
+
+    def wanting_successors(self) -> dict[str, str]:
+        """Return the entities, by their tables."""
+        returned = {name: entity for name, entity in self.returned.items() if self._needs_successor(entity)}
+        found = {name: entity for name, entity in returned.items() if self._age(name) >= QUIET_SECONDS}
+        for name, entity in self._keyless.items():
+            if name in self._flows and name in self._tables and self._age(name) >= VANISHED_SECONDS:
+                found |= {name: entity} if self._can_take_new_key(name) else {}
+        return found
+
+    def _needs_successor(self, entity: str) -> bool:
+        ending = self._ended[entity]
+        cases = (case for system in ending.copies for case in load_cases(self._store, system))
+        is_answered = any(
+            case.answer or case.is_done or flow_conflicts.winner_of(self._store, case.conflict)
+            for case in cases
+            if (case.topic, case.entity) == ("table", entity)
+        )
+        has_key = all(map(self._tables[ending.table].column, ending.key))
+        return ending.can_be_replaced and (is_answered or not has_key)
+
+    def _can_take_new_key(self, name: str) -> bool:
+        """Any other target would keep the records under their old keys."""
+        flow, others = self._flows[name], self._others(self._flows[name].entity)
+        is_copied = all(map(self._is_own, others)) and len(self._config.flows_about(flow.entity)) == len(others) + 1
+        is_free = not (flow.table_like or self._reference_to(flow.entity)) and self._policies_have_names(flow)
+        return bool(self._tables[name].keys) and is_copied and is_free
+
+    def _policies_have_names(self, flow: Flow) -> bool:
+        """Whether the file's policies would apply to a successor, which knows no renames or withheld columns."""
+        has_policies = any(replace(spec, type="") != Field() for spec in flow.fields.values())
+        namings = (each for each in self._config.namings if each.entity == flow.entity)
+        return not (has_policies and any(each.columns or each.later_fields for each in namings))
+
+    def announce(self, entities: list[str]) -> bool:
+        """Have the copies of these entities taken away.  Returns whether all are gone."""
+        if entities != successions(self._store, self._system):
+            if entities:
+                self._store.rows.put(SUCCESSIONS + self._system, entities)
+            else:
+                self._store.rows.delete(SUCCESSIONS + self._system)
+        return bool(entities) and all(map(self._are_copies_gone, entities))
+
+    def _are_copies_gone(self, entity: str) -> bool:
+        ending = self._ended.get(entity)
+        topic = "table" if ending else "key"
+        systems = ending.copies if ending else [flow.system for flow in self._others(entity)]
+        return all(
+            any(
+                (case.topic, case.entity, case.is_done) == (topic, entity, True)
+                for case in load_cases(self._store, name)
+            )
+            for name in systems
+            if self._config.flows_of(name)
+        )
+
+    def copies_of(self, entities: list[str]) -> set[tuple[str, str]]:
+        """Return (system, table) for each."""
+        ended = (self._ended[name].copies.items() for name in entities if name in self._ended)
+        running = {(flow.system, flow.resource) for name in entities for flow in self._others(name)}
+        return running.union(*ended)

@@ -1,0 +1,101 @@
+"""What the parts that follow a drop, a conversion or another key share during one look of the keeper."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from crdtsync.hub.config.added import KnownTables
+from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.alterations import Alterations, alterations_of
+from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, SchemaRefused, TableDefinition
+from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.questions import Case, Cases
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+SUCCESSIONS = (
+    state.ROOT + "successions/"
+)  # + system: the entities that new ones will replace once their copies are gone
+
+
+def successions(store: State, system: str) -> list[str]:
+    return list(store.rows.get(SUCCESSIONS + system, ()))
+
+
+def is_own_table(config: HubConfig, store: State, flow: Flow) -> bool:
+    """Whether the hub has created a flow's table in a database."""
+    return bool(flow.table_like) and is_database(config, flow.system) and Known.load(store, flow).is_ours
+
+
+@dataclass
+class Copies:
+    """The tables of one system."""
+
+    pipeline: Pipeline
+    worker: Worker
+    system: str
+    catalogue: Catalogue
+    cases: Cases
+    note_keys_at_risk: Callable[[], None]  # before a type is changed in MySQL
+    warnings: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    waiting: set[str] = field(default_factory=set)  # the entities whose rows wait, since their tables have to follow
+    changed: list[Flow] = field(default_factory=list)  # whose tables were altered
+    converted: set[ObjectId] = field(default_factory=set)  # the columns that get another type, or will
+    is_unfinished: bool = False  # another look may get further
+
+    @cached_property
+    def alterations(self) -> Alterations:
+        return alterations_of(self.catalogue)
+
+    def is_own(self, flow: Flow) -> bool:
+        return is_own_table(self.pipeline.config, self.pipeline.state, flow)
+
+    @contextmanager
+    def attempt(self, what: str) -> Iterator[None]:
+        """A refusal is a warning, and is tried again.  `what` follows "The hub cannot"."""
+        try:
+            yield
+        except SchemaRefused as error:
+            self.is_unfinished = True
+            if not error.is_passing:
+                self.warnings.append(f"The hub cannot {what} in {self.system}: {error}. Remove the cause.")
+
+    def rows(self, flow: Flow) -> Iterator[list[Event]]:
+        """Read a table in pages."""
+        for page in self.worker.connector.scan(flow, None):
+            if self.worker.stopping:
+                raise Unavailable("The hub is stopping.")
+            yield page.events
+
+    def saved_name(self, case: Case, table: str) -> str:
+        """Return the name for a table of saved data, and keep that from following as a new table."""
+        name = case.saved_name(table)
+        if self.system in self.pipeline.config.followed:
+            KnownTables(self.pipeline.config, self.pipeline.state, self.system).add(name)
+        return name
+
+    def save_column(self, case: Case, flow: Flow, table: TableDefinition, column: str) -> None:
+        """Copy a column with the rows' keys into a table of its own."""
+        keys: Sequence[str] = sql.key_columns(flow) or [each.name for each in table.columns]
+        name = self.saved_name(case, flow.resource)
+        self.alterations.save_columns(flow.resource, list(dict.fromkeys([*keys, column])), name)
+        log.warning("%s: saved the column %s of %s in the table %s", self.system, column, flow.resource, name)
+
+    def note_altered(self, flow: Flow, field: str, types: tuple[Column, Column] | None = None) -> None:
+        """A column was dropped, or converted between the `types`.  What is read from it next is no edit."""
+        self.changed.append(flow)
+        if self.pipeline.routes[flow.name].two_way and not flow.map:
+            tracker, now = self.worker.context.tracker(self.system), self.pipeline.clock.time()
+            tracker.note_names(flow, lambda naming: naming.with_alteration(field, now, *(types or ())))

@@ -1,0 +1,91 @@
+"""The columns that a model has dropped.  The copy keeps each until a person has answered, and its rows go on arriving.
+
+A column that the model gets under the name of a kept one is another column.  The kept values move to a table of their
+own, so that they are neither lost nor taken for new ones.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.safety.gate.effects import Effect
+from crdtsync.hub.schema.migrations.models import load_model
+from crdtsync.hub.schema.tables.copies import Copies
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.likeness import Likeness
+from crdtsync.hub.schema.tables.questions import Case
+from crdtsync.hub.spec import Flow
+
+log = logging.getLogger("crdtsync.hub")
+
+
+def make_room(copies: Copies, likeness: Likeness, table: TableDefinition) -> None:
+    """Deal with the kept columns that are gone, or whose names the model uses again.  Call it before any is added."""
+    flow = likeness.flow
+    for case in (each for each in copies.cases.about("column") if each.entity == flow.entity):
+        name = flow.column_for(case.field)
+        if not table.column(name):
+            _note_gone(copies, flow, case, "The column is gone.")
+        elif name in likeness.names().values():
+            copies.waiting.add(flow.entity)
+            with copies.attempt(f"make room for the new column {name!r} of {flow.resource}"):
+                if case.answer != "follow" and copies.alterations.count_rows(flow.resource, name):
+                    copies.save_column(case, flow, table, name)
+                copies.alterations.drop_column(flow.resource, name)
+                _note_gone(copies, flow, case, f"{flow.table_like} has a new column of that name.")
+
+
+def follow(copies: Copies, likeness: Likeness, table: TableDefinition) -> None:
+    """Ask about the dropped columns, and carry out the answers.  Call it once the copy has lost their rules."""
+    flow = likeness.flow
+    for field in _dropped_fields(copies, likeness, table):
+        name = flow.column_for(field)
+        place = f"the column {name!r} of {flow.resource}"
+        if not copies.is_own(flow):
+            copies.notes.append(f"{flow.system} keeps {place}, which {flow.table_like} has dropped.")
+            continue
+        case = copies.cases.find("column", flow.entity, field)
+        case = copies.cases.put(case or copies.cases.new("column", flow.entity, field, flow.table_like))
+        with copies.attempt(f"drop {place}"):
+            if case.answer == "follow":
+                copies.alterations.drop_column(flow.resource, name)
+                log.info("%s: dropped %s, as %s has", flow.system, place, flow.table_like)
+                _note_gone(copies, flow, case, "")
+            elif not case.answer:
+                case = case if case.conflict else _ask(copies, flow, case)
+                copies.notes.append(
+                    f"{flow.system} keeps {place}, which {flow.table_like} has dropped. To decide about it, see: "
+                    f"crdtsync hub conflicts show {case.conflict}"
+                )
+
+
+def _dropped_fields(copies: Copies, likeness: Likeness, table: TableDefinition) -> list[str]:
+    """Return the first names of the columns that were copied, and that both the model and its stored model lack."""
+    flow, reader, store = likeness.flow, likeness.model_flow, copies.pipeline.state
+    wanted = {column.name for column in likeness.table().columns}
+    left = (field for field in Known.load(store, flow).copied if flow.column_for(field) not in wanted)
+    found = [field for field in left if table.column(flow.column_for(field)) and likeness.is_dropped(field)]
+    if found and (model := load_model(store, reader.system, likeness.model.name)):
+        is_noted = [reader.column_for(field) not in model.columns for field in found]
+        copies.is_unfinished |= not all(is_noted)
+        return found if all(is_noted) else []
+    return found
+
+
+def _ask(copies: Copies, flow: Flow, case: Case) -> Case:
+    name = flow.column_for(case.field)
+    values = copies.alterations.count_rows(flow.resource, name)
+    return copies.cases.ask(
+        case,
+        f"{flow.table_like} has dropped a column that {flow.system} still has: {name} of {flow.resource}. Rows with a "
+        f"value in it: {values:,}. The table's rows go on arriving.",
+        [Effect(flow.system, flow.resource, "change", values)] if values else [],
+        follow=f"Drop the column in {flow.system} too. That cannot be undone.",
+        keep="Keep the column for good.",
+    )
+
+
+def _note_gone(copies: Copies, flow: Flow, case: Case, reason: str) -> None:
+    copies.note_altered(flow, case.field)
+    copies.cases.close(case, reason)

@@ -1,0 +1,108 @@
+"""The copies of the tables that a model has dropped.  Their flows have ended; see `schema/new_tables/endings.py`.
+
+The copy keeps each until a person has answered.  It loses its foreign keys at once, since those would refuse the
+deletions in other tables, or lose rows to them.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from msgspec.structs import replace
+
+from crdtsync.hub.kit.catalogue import SchemaRefused, TableDefinition
+from crdtsync.hub.safety.gate.effects import Effect
+from crdtsync.hub.schema.tables import keys
+from crdtsync.hub.schema.tables.copies import Copies, successions
+from crdtsync.hub.schema.tables.questions import Case
+from crdtsync.hub.spec import Flow
+
+log = logging.getLogger("crdtsync.hub")
+
+
+def follow(copies: Copies) -> None:
+    """Call it before any row is written."""
+    config, cases = copies.pipeline.config, copies.cases
+    replaced = {name for each in config.additions for name in each.replaces}
+    ended = {
+        each.entity: (each.system, each.ending.copies[copies.system])
+        for each in config.additions
+        if each.ending and copies.system in each.ending.copies and each.entity not in replaced
+    }
+    for case in (each for each in cases.about("table") if each.entity not in ended):
+        cases.close(case, f"{case.model} has the table again.")
+    for entity, (model, name) in ended.items():
+        case = cases.find("table", entity) or cases.put(cases.new("table", entity, "", model))
+        if not case.is_done:
+            with copies.attempt(f"follow the drop of the table {name}"):
+                _follow(copies, case, name)
+
+
+def detach(copies: Copies, flow: Flow, table: TableDefinition) -> None:
+    """For a table whose model has just gone, before its flow ends.  It gets its foreign keys back if that returns."""
+    if table.foreign_keys and copies.is_own(flow):
+        with copies.attempt(f"drop the foreign keys of {flow.resource}, whose model is gone,"):
+            keys.note_all_dropped(copies.pipeline.state, flow)
+            for key in table.foreign_keys:
+                copies.alterations.drop_foreign_key(flow.resource, key)
+            copies.changed.append(flow)
+
+
+def _follow(copies: Copies, case: Case, name: str) -> None:
+    is_in_use = any(flow.resource == name for flow in copies.pipeline.config.flows_of(copies.system))
+    table = None if is_in_use else copies.catalogue.table(name)
+    for key in table.foreign_keys if table and not case.answer else ():  # as when its system was down until now
+        copies.alterations.drop_foreign_key(name, key)
+    if case.answer == "follow" and not is_in_use:
+        drop(copies, case, name)
+    elif case.entity in successions(copies.pipeline.state, case.model) and not is_in_use:
+        drop(copies, case, name, saves_rows=True)
+    elif table is None:
+        copies.cases.lapse(case, "The table is gone, or has a flow again.")
+        copies.cases.put(replace(case, conflict="", is_done=True))
+    elif not case.answer:
+        case = case if case.conflict else _ask(copies, case, table)
+        copies.notes.append(
+            f"{copies.system} keeps the table {name}, which {case.model} has dropped. To decide about it, see: "
+            f"crdtsync hub conflicts show {case.conflict}"
+        )
+
+
+def _ask(copies: Copies, case: Case, table: TableDefinition) -> Case:
+    rows = copies.alterations.count_rows(table.name)
+    return copies.cases.ask(
+        case,
+        f"{case.model} has dropped a table that {copies.system} still has: {table.name}. Its rows: {rows:,}. The hub "
+        "no longer reads or writes it.",
+        [Effect(copies.system, table.name, "delete", rows)] if rows else [],
+        follow=f"Drop the table in {copies.system} too. That cannot be undone.",
+        keep="Keep the table for good.",
+    )
+
+
+def drop(copies: Copies, case: Case, name: str, *, saves_rows: bool = False) -> None:
+    """Drop a table of the hub's.  Rows that still have the case's digest need no saving.  Raises SchemaRefused."""
+    _drop_references_to(copies, name)
+    saved_as = copies.saved_name(case, name) if saves_rows else ""
+    copies.alterations.drop_table(name, saved_as, case.detail)
+    copies.catalogue.forget()
+    is_saved = bool(saved_as and copies.catalogue.table(saved_as))
+    outcome = f"The hub has dropped the table {name}" + (f", and saved its rows in {saved_as}." if is_saved else ".")
+    log.log(logging.WARNING if is_saved else logging.INFO, "%s: %s", copies.system, outcome)
+    copies.cases.lapse(case, outcome)
+    copies.cases.put(replace(case, conflict="", is_done=True))
+
+
+def _drop_references_to(copies: Copies, name: str) -> None:
+    """The hub's other tables get theirs back if their models have them."""
+    config, store = copies.pipeline.config, copies.pipeline.state
+    own = {flow.resource: flow for flow in config.flows_of(copies.system) if copies.is_own(flow)}
+    kept = {each.ending.copies.get(copies.system) for each in config.additions if each.ending}
+    others = (table for table in copies.catalogue.tables() if table.name != name)
+    references = [(table, key) for table in others for key in table.foreign_keys if key.table == name]
+    if foreign := sorted({table.name for table, _ in references} - own.keys() - kept):
+        raise SchemaRefused(f"the table {foreign[0]}, which the hub has not created, refers to it")
+    children = {table.name: table for table, _ in references}
+    keys.note_keys_at_risk(store, copies.system, list(own.values()), children)
+    for table, key in references:
+        copies.alterations.drop_foreign_key(table.name, key)
