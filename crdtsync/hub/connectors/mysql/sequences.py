@@ -1,4 +1,4 @@
-"""Reads and sets MariaDB's SEQUENCE objects, which can keep to a range although AUTO_INCREMENT cannot."""
+"""Reads the server's series of ids.  Reads and sets MariaDB's SEQUENCE objects, which can keep to a range."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from collections.abc import Collection
 from typing import Any
 
 from crdtsync.hub.connectors.mysql.database import Database, quote, table_name, unavailable_on_error
+from crdtsync.hub.connectors.mysql.services import how_to_set
 from crdtsync.hub.connectors.sequences import Limit, Place, Position, Sequence, Sequences, highest_row_sql
+from crdtsync.hub.connectors.series import Series, ServerSeries
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES
 
 NAMES = """
@@ -22,7 +24,7 @@ NEXTVAL = r"nextval\((?:`(?:[^`]|``)+`\.)?{name}\)"
 STATE = "next_not_cached_value, start_value, increment, minimum_value, maximum_value"
 
 
-class MySQLSequences(Sequences):
+class MySQLSequences(Sequences, ServerSeries):
     """MySQL itself has none.  A position counts the numbers in the server's cache as used."""
 
     def __init__(self, db: Database) -> None:
@@ -79,6 +81,19 @@ class MySQLSequences(Sequences):
             self._query(f"ALTER SEQUENCE {name} RESTART WITH {following}")
         else:
             self._query(f"SELECT SETVAL({name}, {following}, 0)")
+
+    def series(self) -> Series:
+        ((step, offset),) = self._query("SELECT @@global.auto_increment_increment, @@global.auto_increment_offset")
+        return Series(int(step), int(offset))
+
+    def process(self) -> str:
+        with unavailable_on_error():
+            return self._db.running_process()
+
+    def how_to_set(self, series: Series) -> str:
+        with unavailable_on_error():
+            settings = ("auto_increment_increment", series.step), ("auto_increment_offset", series.offset)
+            return how_to_set(self._db, *settings, is_ordered=False)
 
     def _query(self, statement: str) -> list[Any]:
         with unavailable_on_error():

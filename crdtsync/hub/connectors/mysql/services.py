@@ -37,9 +37,9 @@ def service_of(db: Database) -> Service | None:
     return AZURE if is_azure else None
 
 
-def how_to_set(db: Database, *settings: tuple[str, str | int]) -> str:
-    """Advice that ends with the SQL, unless the server is known to refuse that.  The settings are taken in order."""
-    listed = ", then ".join(f"{name} = {value}" for name, value in settings)
+def how_to_set(db: Database, *settings: tuple[str, str | int], is_ordered: bool = True) -> str:
+    """Advice that ends with the SQL, unless the server is known to refuse that."""
+    listed = (", then " if is_ordered else " and ").join(f"{name} = {value}" for name, value in settings)
     if (service := service_of(db)) is not None:
         return f"In {service.place}, set {listed}."
     scope = "GLOBAL" if db.server.is_mariadb else "PERSIST"
