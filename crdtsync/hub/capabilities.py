@@ -211,6 +211,9 @@ class CanIdentify(Capability, Protocol):
         Returns False if the connector may not, as with a role that can only read.
         """
 
+    def postpones_mark(self, *, is_stopping: bool) -> bool:
+        """Whether renewing the mark now would disturb the system's users.  Unless the hub stops, it soon asks again."""
+
 
 class CanLookUp(Capability, Protocol):
     """The system can read the rows that writes would destroy, so that the hub can count, save and restore them."""

@@ -106,6 +106,9 @@ class Defaults:
     def leave_mark(self, mark: Mark) -> bool:
         raise NotImplementedError
 
+    def postpones_mark(self, *, is_stopping: bool) -> bool:
+        return False
+
     # -- CanLookUp
 
     def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:

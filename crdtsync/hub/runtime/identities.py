@@ -114,7 +114,7 @@ class Watcher:
     def _is_quiet(self, updates: int) -> bool:
         """Whether only the next look is left to do.  Beside standbys, any task's connection can call for a mark."""
         pipeline, guard = self._pipeline, self._guard
-        is_troubled = self._has_failed or (guard is not None and bool(guard.doubt or guard.awaits_standbys))
+        is_troubled = self._has_failed or (guard is not None and bool(guard.doubt or guard.has_waiting_mark))
         if self._busy or is_troubled or pipeline.stats.updates != updates or not pipeline.layouts.standing.alone:
             return False
         return next(iter(pipeline.state.bucket.keys(restores.OUTDATED)), None) is None
@@ -137,11 +137,11 @@ class Watcher:
         now = self._pipeline.clock.monotonic()
         is_troubled = bool(guard.doubt) or self._has_failed
         if is_last:
-            if self._busy and not is_troubled:
+            if (self._busy or guard.is_mark_postponed) and not is_troubled:
                 self._look(guard, leaves_mark=True)
             return
         wants_mark = bool(self._busy) and now >= self._marked_at + self._mark_every
-        wants_mark |= guard.awaits_standbys and now >= self._looked_at + self._retry_after
+        wants_mark |= guard.has_waiting_mark and now >= self._looked_at + self._retry_after
         is_due = now >= self._looked_at + (self._retry_after if is_troubled else self._look_every)
         paused = (self._pipeline.state.is_paused(flow.name) for flow in self._flows)
         if (is_due or (wants_mark and not is_troubled)) and not all(paused):
@@ -160,7 +160,7 @@ class Watcher:
         connector.term = self.worker.term
         with suppress(Unavailable), closing(connector):
             if leaves_mark:
-                guard.renew_mark(connector, busy=self._busy)
+                guard.renew_mark(connector, busy=self._busy, is_stopping=self.worker.stopping)
                 self._busy, self._marked_at = 0, self._pipeline.clock.monotonic()
             else:
                 guard.check(connector)

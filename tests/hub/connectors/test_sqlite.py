@@ -10,7 +10,7 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Unavailable, Write
-from crdtsync.hub.connectors.sqlite import database, follower
+from crdtsync.hub.connectors.sqlite import database, follower, housekeeping
 from crdtsync.hub.spec import Field
 from tests.hub.connectors.sql_contract import Items, SqlContract
 from tests.hub.connectors.sqlite_support import put, read_on, sqlite_file  # noqa: F401
@@ -43,8 +43,13 @@ def test_a_change_made_by_another_trigger_is_not_undone(db):
     assert next(stream).events[-1].data["name"] == "Hat"
 
 
-def test_changes_are_pruned_only_after_they_were_consumed(db, monkeypatch):
+def prune_at_once(monkeypatch):
     monkeypatch.setattr(follower, "PRUNE_SECONDS", 0)
+    monkeypatch.setattr(housekeeping, "WAIT_SECONDS_MAX", 0)
+
+
+def test_changes_are_pruned_only_after_they_were_consumed(db, monkeypatch):
+    prune_at_once(monkeypatch)
     stream = db.connector().stream(None)
     start = next(stream).position
     db.run("INSERT INTO products (sku) VALUES ('A')")
@@ -301,7 +306,7 @@ def test_a_conflict_that_removes_no_key_is_no_deletion(db):
 
 
 def test_a_change_survives_a_statement_that_fails_after_it(db, monkeypatch):
-    monkeypatch.setattr(follower, "PRUNE_SECONDS", 0)
+    prune_at_once(monkeypatch)
     stream = db.stream()
     with pytest.raises(sqlite3.IntegrityError):
         db.run("INSERT OR FAIL INTO products (sku) VALUES ('A'), ('A')")

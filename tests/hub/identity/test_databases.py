@@ -200,7 +200,7 @@ def test_an_older_dump_in_a_running_source_is_a_restore(site, hub):
     dump, before = site.dump(erp), known.load(running.pipeline.state, "erp").counter
     erp.add("Ben")
     until_names([copy], "Ada", "Ben")
-    until(lambda: erp.add("Eve") and known.load(running.pipeline.state, "erp").left > before)
+    until(lambda: known.load(running.pipeline.state, "erp").left > before, 90)  # in SQLite, at a quiet moment
     site.load(erp, dump)
     until(lambda: [row["kind"] for row in conflicts(running)] == ["restore"])
     # MariaDB loads no dump in one transaction.  A hub that looks while its mark is missing asks until it is back.

@@ -18,6 +18,7 @@
 | `user_triggers.py`, `guards.py` | read the application's triggers, and guard them       |
 | `follower.py`     | the stream                                                          |
 | `file_watch.py`   | whether the file may have changed, for the stream                   |
+| `housekeeping.py` | the moments for pruning, and for renewing the mark                  |
 | `scanning.py`     | scans, and checksums of ranges                                      |
 | `writer.py`       | upserts                                                             |
 | `new_rows.py`     | inserts in bulk                                                     |
@@ -52,6 +53,7 @@ from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.follower import LOG_REMOVED, Follower
+from crdtsync.hub.connectors.sqlite.housekeeping import Housekeeping
 from crdtsync.hub.connectors.sqlite.identity import FileIdentity
 from crdtsync.hub.connectors.sqlite.ids import SQLiteNumbering
 from crdtsync.hub.connectors.sqlite.multisets import MultisetWriter
@@ -87,6 +89,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
         super().__init__(system, flows, folder)
         fence = Fence(system.name, flows, lambda: self.term)
         self._database = Database(folder, self.settings.path, self.settings.timeout, fence)
+        self._database.around_write = lambda: self._housekeeping.activity.own_write()
         self._identity = FileIdentity(self._database, system.name, flows)
         self._inbound = [flow for flow in flows if flow.inbound]
         self._stamp = 0  # the last that was written
@@ -94,6 +97,10 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
     @property
     def _stamps(self) -> WriteStamps:
         return WriteStamps(self.stored_notes, self.system.name)
+
+    @property
+    def _housekeeping(self) -> Housekeeping:
+        return self.stored_notes.shared("housekeeping", lambda: Housekeeping(self._database.path, self.clock))
 
     @classmethod
     def renames_in_place(cls, flow: Flow) -> bool:
@@ -125,7 +132,12 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
 
     def leave_mark(self, mark: Mark) -> bool:
         self.stored_inventory.note(*needed_tables(self.system.name, self.flows, self.term))
-        return self._identity.leave_mark(mark)
+        is_left = self._identity.leave_mark(mark)
+        self._housekeeping.marking.note_done()
+        return is_left
+
+    def postpones_mark(self, *, is_stopping: bool) -> bool:
+        return self._housekeeping.marking.must_wait(is_last_chance=is_stopping)
 
     def hub_objects(self, use: Use) -> list[HubObject]:
         if not self._database.path.exists() and not use.read:  # the hub has not come to create it
@@ -147,7 +159,8 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
     def stream(self, position: Any) -> Iterator[Page]:
         triggers = (removal.triggers_on(self.system.name, flow.resource) for flow in self._inbound)
         self.stored_inventory.note(*triggers, *removal.change_log(self.system.name))
-        follower = Follower(self._database, self.system.name, self._inbound, self.settings.check_interval, self.clock)
+        interval, pruning = self.settings.check_interval, self._housekeeping.pruning
+        follower = Follower(self._database, self.system.name, self._inbound, interval, self.clock, pruning)
         pages = follower.pages(position, Acknowledgements(self.replicated_until, self.clock), self.stored_notes)
         for page in self._counted(pages, lambda _: None):  # a change that was read is committed
             if page.position is not None and self.may_roll_back():
@@ -178,6 +191,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         if not self._is_read(flow):
             self.stored_inventory.note(removal.write_stamps(self.system.name))
+        self._housekeeping.marking.is_urgent = True  # a hub that is restored must learn that it has forgotten writes
         results = results_of(len(writes), partial(self._attempt, flow, writes), {})
         self._parse_json(result.event for result in results if result.event is not None)
         return results

@@ -122,7 +122,8 @@ class ChangeTable:
 
     # -- history
 
-    def _pruned(self) -> Position | None:
+    def pruned(self) -> Position | None:
+        """The position up to which the changes have been deleted."""
         if not self.db.has(self._epoch_name):
             return None
         rows = self.db.rows(f"SELECT seq, epoch, milliseconds FROM {quote(self._epoch_name)}")
@@ -142,7 +143,7 @@ class ChangeTable:
             if position.seq > self.latest():
                 return "restored"
             return "continues" if self._before_first() <= position.seq else "lost"
-        pruned = self._pruned()
+        pruned = self.pruned()
         if pruned is None or pruned.epoch != position.epoch or self._has_replayed_dump():
             return "restored"
         if not self.exists or pruned.seq > position.seq:  # the latter if the hub's own state is from a backup
@@ -169,7 +170,7 @@ class ChangeTable:
     def begin_at(self, seq: int | None, *, new_epoch: bool = False) -> Position:
         """Make a position of a number.  None stands for the one before the oldest change."""
         seq = self._before_first() if seq is None else seq
-        pruned, following = self._pruned(), self.time_after(seq)
+        pruned, following = self.pruned(), self.time_after(seq)
         epoch = secrets.token_hex(8) if pruned is None or new_epoch else pruned.epoch
         position = Position(seq, epoch, _milliseconds(following or self.db.one(f"SELECT {NOW}")) - 1)
         self.prune(position)

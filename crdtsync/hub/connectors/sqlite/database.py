@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sql import quote
@@ -23,10 +23,15 @@ PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
 
 Row = tuple[Any, ...]
+T = TypeVar("T")
 
 
 class Busy(Unavailable):
     """Another connection held its lock for longer than the hub would wait."""
+
+
+class ReadOnly(Unavailable):
+    """A statement has to write, and its connection may not."""
 
 
 class Entry(NamedTuple):
@@ -102,6 +107,7 @@ class Database:
         self._fence = fence
         self.joined: Transaction | None = None  # while it is set, `reading` and `writing` take part in it
         self.on_begin: Callable[[Transaction], None] | None = None  # it can refuse the file that was opened
+        self.around_write: Callable[[], AbstractContextManager[None]] = nullcontext
 
     @contextmanager
     def reading(self) -> Iterator[Transaction]:
@@ -136,7 +142,7 @@ class Database:
             with self._unavailable_on_error(), self.joined.savepoint():
                 yield self.joined
             return
-        with self._connection("rw", self._timeout if wait else 0) as connection:
+        with self.around_write(), self._connection("rw", self._timeout if wait else 0) as connection:
             connection.execute("PRAGMA foreign_keys = ON")
             with connection:
                 connection.execute("BEGIN IMMEDIATE")
@@ -147,6 +153,17 @@ class Database:
             # The last connection to close would do this while it locks readers out.
             with suppress(sqlite3.OperationalError):
                 connection.execute("PRAGMA wal_checkpoint(PASSIVE)")
+
+    def writing_if_needed(self, steps: Callable[[Transaction], T]) -> T:
+        """Run steps that seldom have anything to write.  The write lock alone can fail the application's transaction.
+
+        If they do write, they are run again from their beginning.
+        """
+        with suppress(ReadOnly), self.reading() as db:
+            enter(db.connection, self._fence)  # a new term has to store its token
+            return steps(db)
+        with self.writing() as db:
+            return steps(db)
 
     def _admitted(self, transaction: Transaction) -> Transaction:
         if self.on_begin is not None:
@@ -170,5 +187,6 @@ class Database:
         try:
             yield
         except sqlite3.Error as error:
-            is_busy = getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
-            raise (Busy if is_busy else Unavailable)(f"SQLite cannot use {self.file_name}: {error}.") from None
+            kinds = {sqlite3.SQLITE_BUSY: Busy, sqlite3.SQLITE_READONLY: ReadOnly}
+            kind = kinds.get(getattr(error, "sqlite_errorcode", 0) & 0xFF, Unavailable)
+            raise kind(f"SQLite cannot use {self.file_name}: {error}.") from None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -29,12 +30,27 @@ def settled_state(path: Path) -> str:
     return str(found) if is_settled else ""
 
 
+def names_of(path: Path) -> list[str]:
+    """Return the names of the file and of its write-ahead log, which is beside the file that a link points to."""
+    return [str(path), f"{os.path.realpath(path)}-wal"]
+
+
+def file_state(names: Sequence[str]) -> list[tuple[int, int, int]]:
+    """Return a value that changes when one of the files is written or replaced.  It takes no lock."""
+    found = []
+    for name in names:
+        with suppress(OSError):
+            if (status := os.stat(name)).st_size:
+                found.append((status.st_ino, status.st_size, status.st_mtime_ns))
+    return found
+
+
 class FileWatch:
     """Serves one reader.  The times are those of a monotonic clock.  Close it."""
 
     def __init__(self, path: Path) -> None:
-        self._path = str(path)
-        self._files = [self._path]
+        self._path = path
+        self._files = [str(path)]
         self._state: list[tuple[int, int, int]] = []
         self._changed_at = self._read_at = 0.0
         self._events: FolderEvents | None = None
@@ -42,13 +58,13 @@ class FileWatch:
 
     def may_have_changed(self, now: float) -> bool:
         """A commit becomes visible some time after its last write, so reads go on at growing intervals."""
-        if (state := self._file_state()) != self._state:
+        if (state := file_state(self._files)) != self._state:
             self._state, self._changed_at = state, now
         return now - self._read_at >= min(self._read_at - self._changed_at, READ_SECONDS_MAX)
 
     def note_read(self, now: float) -> None:
-        """The log is beside the file that a link points to.  Finding that costs too much for every look."""
-        self._read_at, self._files = now, [self._path, os.path.realpath(self._path) + "-wal"]
+        """Finding the log costs too much for every look."""
+        self._read_at, self._files = now, names_of(self._path)
 
     def stays_unchanged(self, seconds: float, interval: float, clock: Clock) -> bool:
         """Wait for so long while the file is quiet.  After False, the caller has to poll it every `interval`."""
@@ -59,12 +75,12 @@ class FileWatch:
             return False
         deadline = clock.monotonic() + seconds
         while events.wait(deadline - clock.monotonic()):
-            if self._file_state() != self._state:
+            if file_state(self._files) != self._state:
                 return False
             if clock.monotonic() >= deadline:
                 return True
             clock.sleep(interval)  # another file of the folder may be written all the time
-        if self._file_state() == self._state:
+        if file_state(self._files) == self._state:
             return True
         self._must_poll = not events.wait(interval)  # as in a folder that a virtual machine shares
         return False
@@ -79,12 +95,3 @@ class FileWatch:
             self._events = FolderEvents({os.path.dirname(name) for name in self._files})
         except OSError:
             self._must_poll = True
-
-    def _file_state(self) -> list[tuple[int, int, int]]:
-        """Changes when the file or its write-ahead log is written or replaced.  It takes no lock."""
-        found = []
-        for name in self._files:
-            with suppress(OSError):
-                if (status := os.stat(name)).st_size:
-                    found.append((status.st_ino, status.st_size, status.st_mtime_ns))
-        return found

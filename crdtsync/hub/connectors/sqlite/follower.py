@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
+from functools import partial
 from typing import Any
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Notes, Page
@@ -12,21 +13,25 @@ from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.change_table import GAP, NO_GAP, ROW_OPS, ChangeTable, Position, event_of, gap_of
 from crdtsync.hub.connectors.sqlite.database import Busy, Database, Row, Transaction
 from crdtsync.hub.connectors.sqlite.file_watch import FileWatch
+from crdtsync.hub.connectors.sqlite.housekeeping import Chore
 from crdtsync.hub.connectors.sqlite.installation import Installation
 from crdtsync.hub.kit.migrations import report_migration
 from crdtsync.hub.spec import Flow
 from crdtsync.support.clock import Clock
 
-PRUNE_SECONDS = 1.0
+PRUNE_SECONDS = 1.0  # between two looks at whether the table can be pruned
+URGENT_CHANGES = 100_000  # from so many on, pruning is urgent
 LOG_REMOVED = "change table removed"  # a note: `hub remove` has done that, so the file has not been restored
 
 
 class Follower:
-    def __init__(self, database: Database, system: str, flows: Sequence[Flow], interval: float, clock: Clock) -> None:
+    def __init__(
+        self, database: Database, system: str, flows: Sequence[Flow], interval: float, clock: Clock, pruning: Chore
+    ) -> None:
         self._database, self._system, self._flows, self._clock = database, system, flows, clock
         self._interval = min(max(interval, 0.001), IDLE_SECONDS)
-        self._position = self._pruned = Position(0)
-        self._pruned_at = 0.0
+        self._position = self._acknowledged = self._pruned = Position(0)
+        self._pruning, self._considered_at = pruning, 0.0
         self._schema = 0  # the version of the catalogue for which the triggers are right
         self._columns: dict[str, set[str]] = {}
         self._with_unique_keys: set[str] = set()
@@ -46,51 +51,50 @@ class Follower:
 
     def _start(self, position: Position | None, *, was_removed: bool = False) -> Page:
         """Bring the triggers up to date, and find out where to read on."""
-        is_first = position is None
-        with self._after_report() as db:
-            changes = ChangeTable(db, self._system)
-            installation = Installation(changes, self._flows)
-            relation = "continues" if position is None else changes.relation_to(position)
-            if position is not None and relation == "continues" and changes.ends_early(position):
-                relation = "lost"
-            if was_removed and relation == "restored":
-                relation = "lost"
-            changes.create(0)
-            if position is not None and relation == "lost" and not position.epoch:
-                # Release 0.2 prunes without waiting for a standby, and may have read the rest too.  With higher
-                # versions, those changes would pass for new edits.
-                position = changes.begin_at(None)
-            elif position is not None and relation != "continues":
-                position = changes.begin_again(position, new_epoch=relation == "restored")
-            elif position is None or not position.epoch:
-                position = changes.begin_at(position and position.seq)
-            if relation == "lost":  # kept in the file, so that it survives a crash before this page is stored
-                changes.add_gap(self._removed())
-            installation.renew(note_gaps=relation == "continues" and not is_first)
-            self._schema, self._last_gap = db.one("PRAGMA schema_version"), changes.last_gap()
-            backlog = self._backlog(changes, position)
+        page = None
+        while page is None:
+            with self._database.reading() as db:
+                version = db.one("PRAGMA schema_version")
+            report_migration(SQLiteCatalogue(self._database, self._system))
+            page = self._database.writing_if_needed(partial(self._install, version, position, was_removed))
         report_migration(SQLiteCatalogue(self._database, self._system))  # the new triggers give new identities
-        self._position, self._is_behind = position, True
+        self._position, self._is_behind = Position.of(page.position), True
+        return page
+
+    def _install(self, version: int, position: Position | None, was_removed: bool, db: Transaction) -> Page | None:
+        """None unless the schema has the `version` that the hub has looked at.  New triggers hide earlier renames."""
+        if db.one("PRAGMA schema_version") != version:
+            return None
+        is_first, changes = position is None, ChangeTable(db, self._system)
+        installation = Installation(changes, self._flows)
+        relation = "continues" if position is None else changes.relation_to(position)
+        if position is not None and relation == "continues" and changes.ends_early(position):
+            relation = "lost"
+        if was_removed and relation == "restored":
+            relation = "lost"
+        changes.create(0)
+        if position is not None and relation == "lost" and not position.epoch:
+            # Release 0.2 prunes without waiting for a standby, and may have read the rest too.  With higher
+            # versions, those changes would pass for new edits.
+            position = changes.begin_at(None)
+        elif position is not None and relation != "continues":
+            position = changes.begin_again(position, new_epoch=relation == "restored")
+        elif position is None or not position.epoch:
+            position = changes.begin_at(position and position.seq)
+        if relation == "lost":  # kept in the file, so that it survives a crash before this page is stored
+            changes.add_gap(self._removed())
+        installation.renew(note_gaps=relation == "continues" and not is_first)
+        self._schema, self._last_gap = db.one("PRAGMA schema_version"), changes.last_gap()
+        self._pruned = self._acknowledged = changes.pruned() or Position(0)
         self._columns = {table: set(triggers.layout.columns) for table, triggers in installation.needed.items()}
         self._with_unique_keys = installation.with_unique_keys
+        backlog = self._backlog(changes, position)
         page = Page(position=list(position), backlog=backlog, blocked=installation.blocked)
         page.unfinished = backlog.size > 0
         if relation == "restored":
             reason = f"{self._database.file_name} was restored from a backup, or replaced by another file."
             page.gaps = [Gap(reason, "restored")]
         return page
-
-    @contextmanager
-    def _after_report(self) -> Iterator[Transaction]:
-        """A transaction on the schema that the hub has just looked at.  New triggers erase the traces of renames."""
-        while True:
-            with self._database.reading() as db:
-                version = db.one("PRAGMA schema_version")
-            report_migration(SQLiteCatalogue(self._database, self._system))
-            with self._database.writing() as db:
-                if db.one("PRAGMA schema_version") == version:
-                    yield db
-                    return
 
     def _start_again(self) -> Page:
         """After a migration or a restore.  The page has the changes that wait, and with them any gap."""
@@ -162,11 +166,13 @@ class Follower:
         return Backlog(size, seconds=None if at is None else max(self._clock.time() - at, 0))
 
     def _prune(self, acknowledgements: Acknowledgements[Position]) -> None:
-        """Delete the changes that the hub and its standbys have, unless that means waiting for another writer."""
-        if self._pruned == self._position or self._clock.monotonic() < self._pruned_at + PRUNE_SECONDS:
+        """Delete the changes that the hub and its standbys have, at a moment when that disturbs nobody."""
+        if self._pruned == self._position or self._clock.monotonic() < self._considered_at + PRUNE_SECONDS:
             return
-        self._pruned_at = self._clock.monotonic()
-        if (position := acknowledgements.due(self._position)) is None:
+        self._considered_at = self._clock.monotonic()
+        position = self._acknowledged = acknowledgements.due(self._position) or self._acknowledged
+        self._pruning.is_urgent = position.seq - self._pruned.seq >= URGENT_CHANGES
+        if position == self._pruned or self._pruning.must_wait():
             return
         with suppress(Busy):
             with self._database.writing(wait=False) as db:
@@ -174,3 +180,4 @@ class Follower:
                 if changes.exists and changes.relation_to(position) == "continues":
                     changes.prune(position)
             self._pruned = position
+            self._pruning.note_done()

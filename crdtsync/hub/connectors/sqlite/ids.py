@@ -70,17 +70,20 @@ class SQLiteNumbering(Numbering):
             return db.rows(f"{select} IN ({','.join(map(str, ids))})", flow.first_resource)
 
     def watch(self, flow: Flow) -> None:
-        with self._database.writing() as db:
-            if not db.has(flow.resource) or _counted(db, flow.resource) is not None:
-                return
-            db.execute(f"CREATE TABLE IF NOT EXISTS {quote(self._freed)} (resource PRIMARY KEY, highest, version)")
-            columns = "resource, id, since"
-            db.execute(f"CREATE TABLE IF NOT EXISTS {quote(self._reused)} ({columns}, PRIMARY KEY ({columns}))")
-            db.execute(f"INSERT OR IGNORE INTO {quote(self._freed)} VALUES (?, 0, 0)", (flow.first_resource,))
-            for name, statement in self._triggers(flow, ChangeTable(db, self._system)).items():
-                if db.one("SELECT sql FROM sqlite_master WHERE name = ?", name) != statement:
-                    db.execute(f"DROP TRIGGER IF EXISTS {quote(name)}")
-                    db.execute(statement)
+        self._database.writing_if_needed(lambda db: self._install(db, flow))
+
+    def _install(self, db: Transaction, flow: Flow) -> None:
+        if not db.has(flow.resource) or _counted(db, flow.resource) is not None:
+            return
+        db.execute(f"CREATE TABLE IF NOT EXISTS {quote(self._freed)} (resource PRIMARY KEY, highest, version)")
+        columns = "resource, id, since"
+        db.execute(f"CREATE TABLE IF NOT EXISTS {quote(self._reused)} ({columns}, PRIMARY KEY ({columns}))")
+        if not db.rows(f"SELECT 1 FROM {quote(self._freed)} WHERE resource = ?", flow.first_resource):
+            db.execute(f"INSERT INTO {quote(self._freed)} VALUES (?, 0, 0)", (flow.first_resource,))
+        for name, statement in self._triggers(flow, ChangeTable(db, self._system)).items():
+            if db.one("SELECT sql FROM sqlite_master WHERE name = ?", name) != statement:
+                db.execute(f"DROP TRIGGER IF EXISTS {quote(name)}")
+                db.execute(statement)
 
     def _triggers(self, flow: Flow, changes: ChangeTable) -> dict[str, str]:
         """CREATE TRIGGER, by the trigger's name."""

@@ -60,6 +60,7 @@ class Guard:
         self._passed_at: float | None = None  # by the monotonic clock; None before the first time
         self._reserved_at: float | None = None  # when the counter of the next mark was stored
         self._is_mark_due = True
+        self.is_mark_postponed = False  # by the connector
         self._no_mark_before = 0.0  # by the monotonic clock
         self.doubt = ""  # while there is one, no task may use the system
 
@@ -133,7 +134,8 @@ class Guard:
         if may_be_loading and found.ids and found.are_ids_unique:
             self._no_mark_before = self._pipeline.clock.monotonic() + RELOAD_SECONDS
         if self._is_mark_due and not (may_be_loading and found.is_empty):
-            self._leave_mark(connector)
+            is_routine = verdict.kind == "same" and after == before
+            self._leave_mark(connector, may_wait=is_routine)
         self._is_mark_due = False
         self._set_doubt("")
 
@@ -184,11 +186,11 @@ class Guard:
     # -- the mark
 
     @property
-    def awaits_standbys(self) -> bool:
-        """Whether a mark waits until its counter has reached the nodes that could take over."""
-        return self._reserved_at is not None
+    def has_waiting_mark(self) -> bool:
+        """Whether a mark is postponed, or waits until its counter has reached the nodes that could take over."""
+        return self.is_mark_postponed or self._reserved_at is not None
 
-    def renew_mark(self, connector: Connector, *, busy: float = 0) -> None:
+    def renew_mark(self, connector: Connector, *, busy: float = 0, is_stopping: bool = False) -> None:
         """`check`, and leave a higher mark.  The system has had changes after the time `busy`."""
         self.check(connector)
         with self._lock:
@@ -196,16 +198,19 @@ class Guard:
                 return
             if busy > before.busy:
                 known.save(self._store, self.system, replace(before, busy=busy))
-            self._leave_mark(connector)
+            self._leave_mark(connector, may_wait=True, is_stopping=is_stopping)
 
-    def _leave_mark(self, connector: Connector) -> None:
+    def _leave_mark(self, connector: Connector, *, may_wait: bool, is_stopping: bool = False) -> None:
         """A counter is on disk, and with the standbys, before it is used.  Otherwise a crash would be a restore."""
-        current = known.load(self._store, self.system)
+        current, self.is_mark_postponed = known.load(self._store, self.system), False
         if (
             current is None
             or not connector.can("leave_mark")
             or self._pipeline.clock.monotonic() < self._no_mark_before
         ):
+            return
+        if may_wait and current.left and connector.postpones_mark(is_stopping=is_stopping):
+            self.is_mark_postponed = True
             return
         if self._reserved_at is None or current.counter <= current.left:
             known.save(self._store, self.system, current := replace(current, counter=current.counter + 1))
