@@ -27,6 +27,17 @@ TRACES = {
         WHERE trigger_schema = database() AND concat(trigger_name, action_statement) LIKE '%crdtsync%'""",
     SQLITE: "SELECT name FROM sqlite_schema WHERE sql LIKE '%crdtsync%'",
 }
+CASCADES = {  # child and parent
+    POSTGRES: """
+        SELECT child.relname, parent.relname FROM pg_constraint, pg_class child, pg_class parent
+        WHERE confdeltype = 'c' AND child.oid = conrelid AND parent.oid = confrelid""",
+    MARIADB: """
+        SELECT table_name, referenced_table_name FROM information_schema.referential_constraints
+        WHERE constraint_schema = database() AND delete_rule = 'CASCADE'""",
+    SQLITE: """
+        SELECT t.name, f."table" FROM sqlite_schema t, pragma_foreign_key_list(t.name) f
+        WHERE t.type = 'table' AND f.on_delete = 'CASCADE'""",
+}
 
 
 def traces(site):
@@ -57,6 +68,12 @@ def outline_differences(schema, site):
         for each in table.references:
             if not each.is_late and any((table.name, name) not in references for name in each.columns):
                 yield f"{table.name} lacks its foreign key to {each.parent}"
+    declared = [(table.name, each) for table in schema.values() for each in table.references]
+    for table, column in sorted(references.keys() - {(name, one) for name, each in declared for one in each.columns}):
+        yield f"{table} should not have a foreign key on {column}"
+    cascades = {(name, each.parent) for name, each in declared if each.on_delete == "CASCADE"}
+    for child, parent in sorted(set(site.run(CASCADES[site.kind])) - cascades):
+        yield f"{child} should not have a cascade from {parent}"
 
 
 def _postgres(site):

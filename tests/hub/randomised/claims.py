@@ -20,9 +20,10 @@ class Claims:
     def __init__(self):
         self._by_site = defaultdict(Claim)
         self.unsynced = set()  # the names of the tables that are out of the hub's file
+        self._reserved = {}  # by thing, the only site that may use it from now on
 
     def allow(self, site, claim):
-        return all(
+        return all(self._reserved.get(thing, site) is site for thing in claim.needs) and all(
             other.changes.isdisjoint(claim.changes)
             and other.changes.isdisjoint(claim.needs)
             and other.needs.isdisjoint(claim.changes)
@@ -40,8 +41,26 @@ class Claims:
             # The other sites do not get this change, so the deletion of a parent would have another effect there.
             self._by_site[None].needs |= {thing for thing in claim.needs if thing[0] == "value"}
 
+    def reserve(self, site, things):
+        """Keep the other sites from any further use.  What they have done with the things may still be under way."""
+        self._reserved |= dict.fromkeys(things, site)
+
+    def is_changed(self, thing):
+        return any(thing in claim.changes for claim in self._by_site.values())
+
+    def rename(self, old, new):
+        """Follow the rename of a table or a column.  No two of those share a name that can change."""
+
+        def renamed(thing):
+            return tuple(map(renamed, thing)) if isinstance(thing, tuple) else new if thing == old else thing
+
+        self._reserved = {renamed(thing): site for thing, site in self._reserved.items()}
+        for claim in self._by_site.values():
+            claim.changes, claim.needs = set(map(renamed, claim.changes)), set(map(renamed, claim.needs))
+
     def release(self):
         self._by_site.clear()
+        self._reserved.clear()
 
 
 def claim_of(statement, changes, schema):

@@ -61,14 +61,14 @@ def _document(shown):
     return json.dumps(json.loads(str(shown)), sort_keys=True)
 
 
-def _integers(bits, *declarations, **options):
+def integers(bits, *declarations, **options):
     low, high = -(2 ** (bits - 1)), 2 ** (bits - 1) - 1
     edges = (0, 1, -1, 127, 128, -129, 255, 256, low, high, high // 256 + 1, low // 256 - 1)
     samples = tuple(each for each in edges if low <= each <= high)
     return Type(declarations, samples, int, lambda dice: dice.randint(low, high), **options)
 
 
-def _decimals(digits, places, *declarations):
+def decimals(digits, places, *declarations):
     def scaled(number):
         return Decimal(f"{number}e-{places}")
 
@@ -142,18 +142,25 @@ KEY_TYPES = (
     Type(("bytea", "varbinary(40)", "BLOB"), BYTES[1:], _bytes, lambda dice: dice.randbytes(16)),
 )
 
+SMALL = integers(16, "smallint", "smallint", "SMALLINT", wider=("integer", "int", None))
+INTEGER = integers(32, "integer", "int", "INT", wider=("bigint", "bigint", None))
+DECIMAL = decimals(12, 2, "numeric(12, 2)", "decimal(12, 2)", "DECIMAL(12, 2)")
+VARCHAR = Type(("varchar(60)",) * 3, TEXTS, draw=_words, wider=("text", "varchar(200)", None))
+DATE = Type(("date", "date", "DATE"), *_times(dt.date.fromisoformat, *DATES), lambda dice: _moment(dice).date())
+DATETIME = Type(("timestamp", "datetime(6)", "DATETIME"), *_times(dt.datetime.fromisoformat, *DATETIMES), _moment)
+
 VALUE_TYPES = (
-    _integers(16, "smallint", "smallint", "SMALLINT", wider=("integer", "int", None)),
-    _integers(32, "integer", "int", "INT", wider=("bigint", "bigint", None)),
-    _integers(64, "bigint", "bigint", "BIGINT"),
-    _integers(8, None, "tinyint", None),
-    _integers(24, None, "mediumint", None),
+    SMALL,
+    INTEGER,
+    integers(64, "bigint", "bigint", "BIGINT"),
+    integers(8, None, "tinyint", None),
+    integers(24, None, "mediumint", None),
     Type((None, "int unsigned", None), (0, 2**31, 2**32 - 1), int),
     Type((None, "bigint unsigned", None), (0, 1, 2**63 - 1, 2**63, 2**64 - 1), int, needs_one_kind=True),
     Type((None, "year", None), (1901, 2024, 2155), int),
     Type(("quantity", None, None), (0, 5, 2**31 - 1), int),
-    _decimals(12, 2, "numeric(12, 2)", "decimal(12, 2)", "DECIMAL(12, 2)"),
-    _decimals(38, 11, "numeric(38, 11)", "decimal(38, 11)", None),
+    DECIMAL,
+    decimals(38, 11, "numeric(38, 11)", "decimal(38, 11)", None),
     Type(
         ("double precision", "double", "REAL"),
         (0.0, 1.0, -1.5, 0.1, 0.1 + 0.2, 1e-7, 1e22, -1e100, 123456789.12345679),
@@ -162,7 +169,7 @@ VALUE_TYPES = (
     ),
     Type(("real", "float", None), (0.0, 0.5, -1.25, 1024.0, 65536.0), _single),
     Type(("boolean", "boolean", "BOOLEAN"), (True, False), _boolean),
-    Type(("varchar(60)",) * 3, TEXTS, draw=_words, wider=("text", "varchar(200)", None)),
+    VARCHAR,
     Type(("text", "text", "TEXT"), TEXTS, draw=_words),
     Type(("char(8)", "char(8)", None), ("", "a", " b", "12345678", "é漢"), lambda shown: shown.rstrip(" ")),
     Type((None, "varchar(20) CHARACTER SET latin1", None), ("", "plain", "größe", "€ é")),
@@ -174,9 +181,9 @@ VALUE_TYPES = (
     Type(("bytea", "varbinary(40)", "BLOB"), BYTES, _bytes, lambda dice: dice.randbytes(dice.randint(1, 40))),
     Type(("bytea", "longblob", "BLOB"), BYTES, _bytes, _long_bytes),
     Type((None, "binary(4)", None), (b"\0\0\0\0", b"ab\0\0", b"a   ", b"\xff\0\0\1"), _bytes),
-    Type(("date", "date", "DATE"), *_times(dt.date.fromisoformat, *DATES), lambda dice: _moment(dice).date()),
+    DATE,
     Type(("time", "time(6)", "TIME"), *_times(dt.time.fromisoformat, *TIMES), lambda dice: _moment(dice).time()),
-    Type(("timestamp", "datetime(6)", "DATETIME"), *_times(dt.datetime.fromisoformat, *DATETIMES), _moment),
+    DATETIME,
     Type(
         ("timestamp(3)", "datetime(3)", None),
         *_times(dt.datetime.fromisoformat, "2001-02-03 04:05:06.007", "2020-12-31 23:59:59.99"),

@@ -8,7 +8,7 @@ class Ids:
 
     def __init__(self, sites, writers):
         self._source, self.equal, self._are_local = sites[0], set(sites), False
-        self._first_seen = {}  # by site, table and tag
+        self._first_seen = {}  # by site, first name of the table, and tag
         self.note_writers(writers)
 
     def note_writers(self, writers):
@@ -25,6 +25,6 @@ class Ids:
         """Yield a sentence for each row whose id differs from an earlier call.  `found` is a result of `rows.read`."""
         for table in schema.values():
             for row in found[table.name] if table.has_generated_key else ():
-                first = self._first_seen.setdefault((site, table.name, row["tag"]), row["id"])
+                first = self._first_seen.setdefault((site, [*table.former_names, table.name][0], row["tag"]), row["id"])
                 if first != row["id"]:
                     yield f"in {table.name}, the id of {row['tag']} has changed from {first} to {row['id']}"

@@ -4,10 +4,13 @@ from typing import NamedTuple
 
 import tests.hub.randomised.events  # noqa: F401
 from tests.hub.randomised.dice import Dice
+from tests.hub.randomised.events.preparation import MIGRATIONS
 from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.setups import POSTGRES, Setup
 
 DISTURBED_ROUNDS = 2
+MIGRATIONS_IN_A_ROUND = 3
+DROPS = ("drop_column", "drop_table")
 FLOODED_AFTERMATH = 3  # s.  A longer one is the hub's restart of its tasks, which a flood may meet instead
 
 
@@ -24,7 +27,8 @@ class Plan(NamedTuple):
     @classmethod
     def of(cls, seed):
         setup = Setup.of(seed)
-        events = _events(setup, Dice(seed, "plan"), Dice(seed, "floods"))
+        dice = Dice(seed, "plan")
+        events = _migrating_events(setup, dice) if setup.migrates else _events(setup, dice, Dice(seed, "floods"))
         return cls(seed, setup, tuple(Step(number, event) for number, event in enumerate(events, 1)))
 
     def only(self, numbers):
@@ -74,3 +78,39 @@ def _file_changes(setup, dice):
     order = [each for each in series for _ in each]
     dice.shuffle(order)
     return [each.pop(0) for each in order]
+
+
+def _migrating_events(setup, dice):
+    """Yield a short plan with two rounds of migrations.  The hub is down during at most one of them."""
+    possible = sorted(name for name in MIGRATIONS if EVENTS[name].when(setup))
+    chosen = dice.sample(possible, 2 * MIGRATIONS_IN_A_ROUND)
+    rounds = chosen[:MIGRATIONS_IN_A_ROUND], chosen[MIGRATIONS_IN_A_ROUND:]
+    failures = dice.sample([dice.choice(("stop_hub", "kill_hub")), dice.choice(("kill_and_start_hub", ""))], 2)
+    answers = [dice.choice(("answer_to_follow", "answer_to_keep")) for _ in rounds]
+    if (drops := [name for name in rounds[0] if name in DROPS]) and dice.chance(0.5):
+        answers[0] = "answer_for_always"
+        rounds[1].append(drops[0])
+    yield from ["create_tables_for_migrations", "fill", "write", "start_hub", "agree"]
+    for migrations, failure, answer in zip(rounds, failures, answers, strict=True):
+        if dice.chance(0.3):
+            migrations.append("add_column")
+        dice.shuffle(migrations)
+        yield from _round(migrations, failure, dice)
+        yield from [answer, "agree"]
+    yield from ["write"] * 3
+
+
+def _round(migrations, failure, dice):
+    """The copies write only after the last exclusive migration, which would otherwise need an agreement."""
+    exclusive = [at for at, name in enumerate(migrations) if name in MIGRATIONS and MIGRATIONS[name].is_exclusive]
+    is_down = failure in ("stop_hub", "kill_hub")
+    failure_at = dice.randrange(len(migrations))
+    yield from [failure] * is_down
+    for at, name in enumerate(migrations):
+        yield "write_in_source" if at <= max(exclusive, default=-1) else "write"
+        yield name
+        if not is_down and dice.chance(0.5):  # the hub gets the time to see it alone
+            yield "write_steadily_in_source" if at < max(exclusive, default=-1) else "write_steadily"
+        if failure and not is_down and at == failure_at:
+            yield failure
+    yield from ["write", *["start_hub"] * is_down, "write_steadily", "write"]

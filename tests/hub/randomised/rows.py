@@ -56,7 +56,7 @@ def _reader(column, tables, is_exact):
     if not column.ids_of:
         return _plain_reader(column, tables, is_exact)
     tags = {row["id"]: row["tag"] for row in tables[column.ids_of]}
-    return lambda id: tags.get(id, f"the unknown id {id}")
+    return lambda id: tags.get(id, "an id without a row")
 
 
 def _plain_reader(column, tables, is_exact):

@@ -1,6 +1,6 @@
 """What the test knows of its tables."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from tests.hub.randomised.column_types import Type
 
@@ -15,6 +15,7 @@ class Column:
     ids_of: str = ""  # the table whose generated ids it holds, as that table's key or as a reference
     is_filled: bool = False  # by the database, so the application never names it
     is_predictable: bool = True  # otherwise the oracle has other values, and the copies are compared with the source
+    former_names: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True)
@@ -38,10 +39,23 @@ class Table:
     uniques: list[tuple[str, ...]] = field(default_factory=list)
     references: list[Reference] = field(default_factory=list)
     is_open: bool = True  # to the generator's writes, references and migrations
+    checks: list[str] = field(default_factory=list)  # names.  Only the tables that are made for migrations list them
+    triggers: list[str] = field(default_factory=list)  # names
+    former_names: list[str] = field(default_factory=list)
 
     def add(self, column):
         self.columns[column.name] = column
         return column
+
+    def rename_column(self, column, name):
+        def renamed(names):
+            return tuple(name if each == column.name else each for each in names)
+
+        self.key, self.uniques = renamed(self.key), list(map(renamed, self.uniques))
+        self.references = [replace(each, columns=renamed(each.columns)) for each in self.references]
+        column.former_names.append(column.name)
+        column.name = name
+        self.columns = {each.name: each for each in self.columns.values()}
 
     @property
     def has_generated_key(self):
@@ -70,6 +84,21 @@ class Schema(dict):
     @property
     def open_tables(self):
         return [table for table in self.values() if table.is_open]
+
+    def is_leaf(self, table):
+        """Whether no foreign key leads to the table, not even one of its own."""
+        return not any(to.parent == table.name for each in self.values() for to in each.references)
+
+    def rename(self, table, name):
+        tables, old = list(self.values()), table.name
+        for each in tables:
+            each.references = [replace(to, parent=name) if to.parent == old else to for to in each.references]
+            for column in (column for column in each.columns.values() if column.ids_of == old):
+                column.ids_of = name
+        table.former_names.append(old)
+        table.name = name
+        self.clear()
+        self.update((each.name, each) for each in tables)
 
     def with_descendants(self, table):
         """Return the table, and all that a cascade from it can reach."""

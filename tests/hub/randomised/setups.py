@@ -8,7 +8,8 @@ from tests.hub.randomised.dice import Dice
 KINDS = POSTGRES, MARIADB, SQLITE = "postgres", "mariadb", "sqlite"
 # Two databases of one kind come twice, since they alone can have some types, triggers and migrations.
 PAIRS = [*itertools.product(KINDS, KINDS), *zip(KINDS, KINDS, strict=True)]
-FIRST_CHANGING_SEED = 100  # from here on, a seed changes its hub file
+CHANGING_SEEDS = range(100, 200)  # they change their hub files
+MIGRATING_SEEDS = range(200, 300)  # they rename, drop and convert
 
 
 class Setup(NamedTuple):
@@ -19,15 +20,17 @@ class Setup(NamedTuple):
     starts_two_way: bool
     changes_file: bool = False
     adds_database: bool = False  # the last one is not in the first file
+    migrates: bool = False
 
     @classmethod
     def of(cls, seed):
         """Any 36 seeds in a row have each pair of kinds, one-way and two-way."""
         dice, (lap, pair) = Dice(seed, "setup"), divmod(seed, len(PAIRS))
-        changes_file, is_two_way = seed >= FIRST_CHANGING_SEED, (lap + pair) % 3 != 0
+        changes_file, is_two_way = seed in CHANGING_SEEDS, (lap + pair) % 3 != 0
         third = [dice.choice(KINDS)] if dice.chance(0.6 if changes_file else 0.2) else []
         adds_database = changes_file and bool(third) and dice.chance(0.7)
-        return cls((*PAIRS[pair], *third), is_two_way or changes_file, is_two_way, changes_file, adds_database)
+        kinds, migrates = (*PAIRS[pair], *third), seed in MIGRATING_SEEDS
+        return cls(kinds, is_two_way or changes_file, is_two_way, changes_file, adds_database, migrates)
 
     def __str__(self):
         targets = (" and later " if self.adds_database else ", ").join(self.kinds[1:])

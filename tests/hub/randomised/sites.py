@@ -11,13 +11,13 @@ from tests.hub.randomised.dialects import literal, quoted
 from tests.hub.randomised.setups import MARIADB, POSTGRES, SQLITE
 from tests.hub.whole_databases.databases import ERRORS, MariaDB, Postgres, SQLite
 
-MARIADB_DEADLOCK, MARIADB_CASCADED_DUPLICATE, MARIADB_TABLE_CHANGED = 1213, 1761, 1412
+MARIADB_DEADLOCK, MARIADB_CASCADED_DUPLICATE, MARIADB_TABLE_CHANGED, MARIADB_NO_VALUE = 1213, 1761, 1412, 1364
 
 
 def is_refusal(error):
-    """Whether a key, a unique rule or a foreign key has refused a statement."""
+    """Whether a key, a unique rule, a foreign key or NOT NULL has refused a statement."""
     is_integrity = isinstance(error, sqlite3.IntegrityError | psycopg2.IntegrityError | pymysql.IntegrityError)
-    return is_integrity or error.args[0] == MARIADB_CASCADED_DUPLICATE
+    return is_integrity or error.args[0] in (MARIADB_CASCADED_DUPLICATE, MARIADB_NO_VALUE)
 
 
 def is_transient(error):

@@ -11,8 +11,8 @@ from tests.hub.randomised.shrinking import shrunk
 from tests.hub.randomised.trial import trial_of
 from tests.lengths import long_share
 
-STEADY_FILE, CHANGING_FILE = range(60), range(100, 130)
-SEEDS = [*STEADY_FILE, *CHANGING_FILE]
+STEADY_FILE, CHANGING_FILE, MIGRATING = range(60), range(100, 130), range(200, 260)
+SEEDS = [*STEADY_FILE, *CHANGING_FILE, *MIGRATING]
 QUICK = (7, 33)
 PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))
 SHRINK_SECONDS = float(os.environ.get("RANDOMISED_SHRINK", "0"))

@@ -14,6 +14,7 @@ from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.ids import Ids
 from tests.hub.randomised.journal import Journal, shortened
+from tests.hub.randomised.questions import Questions
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE
 from tests.hub.randomised.sites import empty_site
@@ -56,7 +57,8 @@ class Trial:
         self.hub.file.unlink()  # `hub init` writes it
         self.application = Application(oracle, self.journal)
         self.schema = self.application.schema
-        self._plan, self._folder, self._patience = plan, folder, patience
+        self.plan, self.questions = plan, Questions(self)
+        self._folder, self._patience = folder, patience
         self._markers, self._agreed_at, self.migrated_at = 0, 0.0, 0.0
         self._is_finished = False
         self._definitions = None  # the oracle's, until the next migration
@@ -71,10 +73,10 @@ class Trial:
         return self._agreed_at > self.migrated_at
 
     def run(self):
-        self._prepare(Dice(self._plan.seed))
-        for step in self._plan.steps:
+        self._prepare(Dice(self.plan.seed))
+        for step in self.plan.steps:
             self.journal.note("", f"-- step {step.number}: {step.event}")
-            EVENTS[step.event].run(self, Dice(self._plan.seed, step.number))
+            EVENTS[step.event].run(self, Dice(self.plan.seed, step.number))
         if not self._is_finished:
             self.finish()
         assert not (bug := BUG.search(self.hub.log.read_text())), f"The hub has logged a bug of its own: {bug[0]}"
@@ -90,10 +92,17 @@ class Trial:
 
     def claim(self, *things):
         """Keep the other sites from using these until the next agreement.  If one has used any, agree first."""
-        claim = Claim(changes=set(things))
-        if not self.application.claims.allow(self.source, claim):
+        self.await_others(*things)
+        self.application.claims.take(self.source, Claim(changes=set(things)))
+
+    def await_others(self, *things):
+        """Agree if a site other than the source has used any of these."""
+        if not self.application.claims.allow(self.source, Claim(changes=set(things))):
             self.agree()
-        self.application.claims.take(self.source, claim)
+
+    def reserve(self, *things):
+        """Like `claim`, but what the other sites have done with these may still be under way."""
+        self.application.claims.reserve(self.source, things)
 
     def migrate(self, statements):
         """Change the source's schema, as `schema` already reflects."""
@@ -116,8 +125,9 @@ class Trial:
             self._await_nothing_wrong()
             self.application.claims.release()
         self._write_markers()
-        self._await_nothing_wrong()
+        self._await_nothing_wrong(remedy=self.questions.attend)
         self.application.claims.release()
+        self.questions.note_agreement()
         self._agreed_at = time.monotonic()
 
     def await_markers(self):
@@ -143,7 +153,7 @@ class Trial:
 
     def report(self, error):
         """Return what has happened.  The trial's folder gets the error, and the statements at their full length."""
-        (self._folder / "error.log").write_text(f"Seed {self._plan.seed}: {self.setup}\n{error!r:.100}\n{error}\n")
+        (self._folder / "error.log").write_text(f"Seed {self.plan.seed}: {self.setup}\n{error!r:.100}\n{error}\n")
         path = self._folder / "statements.log"
         path.write_text("\n".join(self.journal.lines(is_whole=True)))
         log = self.hub.log.read_text().splitlines()[-LOG_LINES:]
@@ -188,6 +198,7 @@ class Trial:
         """Return what is wrong, from the cheapest check that finds anything."""
         return (
             list(self._wrong_markers())
+            or list(self.questions.outstanding())
             or list(self._wrong_rows(expected))
             or list(self._wrong_schemas())
             or list(self.wrong_status())

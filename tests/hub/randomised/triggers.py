@@ -56,6 +56,7 @@ def _assignment(table, kind, dice, change, column, value):
 
 def _trigger(table, kind, dice, when, body):
     name = dice.name("trigger")
+    table.triggers.append(name)
     head = f"CREATE TRIGGER {name} {when} ON {quoted(table.name)} FOR EACH ROW"
     if kind != POSTGRES:
         return [f"{head} BEGIN {body}; END"]

@@ -132,7 +132,7 @@ def _own_keys(table):
     """Return the columns of the key and the unique rules whose values the application invents."""
     referring = {name for reference in table.references for name in reference.columns}
     names = (name for rule in table.rules for name in rule)
-    return [name for name in names if name not in referring and not table.columns[name].is_filled]
+    return [name for name in names if name not in {"tag", *referring} and not table.columns[name].is_filled]
 
 
 def _key_value(column, dice, *, is_new=False):

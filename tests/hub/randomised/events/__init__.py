@@ -1,5 +1,5 @@
 """The kinds of event.  Importing this package registers them in `registry.EVENTS`."""
 
-from tests.hub.randomised.events import failures, file_changes, migrations, traffic
+from tests.hub.randomised.events import drops, failures, file_changes, migrations, new_types, renames, rules, traffic
 
-__all__ = ["failures", "file_changes", "migrations", "traffic"]
+__all__ = ["drops", "failures", "file_changes", "migrations", "new_types", "renames", "rules", "traffic"]

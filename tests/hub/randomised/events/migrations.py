@@ -1,4 +1,4 @@
-"""Changes of the source's schema that the hub follows by itself."""
+"""Additions to the source's schema, which any seed can have."""
 
 from dataclasses import replace
 
@@ -74,7 +74,7 @@ def add_index(trial, dice):
 @event(weight=1, aftermath=2, when=lambda setup: setup.source != SQLITE)
 def add_check(trial, dice):
     if table := dice.one(trial.schema.open_tables):
-        trial.migrate([f'ALTER TABLE {quoted(table.name)} ADD CONSTRAINT {dice.name("check")} CHECK ("order" < 9999)'])
+        trial.migrate([f"ALTER TABLE {quoted(table.name)} ADD {dialects.check(dice.name('check'))}"])
 
 
 @event(weight=1)

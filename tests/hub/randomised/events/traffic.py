@@ -33,10 +33,10 @@ def load(trial, dice):
 
 
 @event()
-def write(trial, dice):
+def write(trial, dice, sites=None):
     """Run a few transactions of any kind, without a pause."""
     for _ in range(4):
-        with trial.application.transaction(dice.choice(trial.writers)) as transaction:
+        with trial.application.transaction(dice.choice(sites or trial.writers)) as transaction:
             for _ in range(dice.weighted({1: 5, 2: 2, 6: 2})):
                 if table := dice.one(writes.usable_tables(transaction)):
                     dice.weighted(writes.WRITES)(transaction, table, dice)
@@ -45,16 +45,26 @@ def write(trial, dice):
 
 
 @event()
-def write_steadily(trial, dice):
+def write_in_source(trial, dice):
+    write(trial, dice, [trial.source])
+
+
+@event()
+def write_steadily(trial, dice, sites=None):
     """Keep the hub busy for a second with small transactions, so that whatever it does meets a change under way."""
     for _ in range(STEADY_RATE):
         due = time.monotonic() + 1 / STEADY_RATE
-        write_one_row(trial, dice)
+        write_one_row(trial, dice, sites)
         time.sleep(max(0, due - time.monotonic()))
 
 
-def write_one_row(trial, dice):
-    with trial.application.transaction(dice.choice(trial.writers)) as transaction:
+@event()
+def write_steadily_in_source(trial, dice):
+    write_steadily(trial, dice, [trial.source])
+
+
+def write_one_row(trial, dice, sites=None):
+    with trial.application.transaction(dice.choice(sites or trial.writers)) as transaction:
         if table := dice.one(writes.usable_tables(transaction)):
             dice.choice((writes.insert, writes.update))(transaction, table, dice, 1)
 

@@ -1,0 +1,211 @@
+"""The questions that the hub must or may ask about a migration, and what an operator does about them.
+
+The operator answers only those, and each once.  Any other stays open, so that the databases do not come to agree.
+Until the answer, the copy must still have the values that are at stake.
+"""
+
+import re
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import product
+
+from tests.hub.randomised import commands
+from tests.hub.randomised.dialects import quoted
+from tests.hub.randomised.schema import Column, Table
+from tests.hub.randomised.setups import SQLITE
+from tests.hub.randomised.sites import Site
+from tests.hub.whole_databases.comparison import columns_of
+from tests.hub.whole_databases.databases import ERRORS
+
+SAVED = re.compile(r"_saved_[0-9a-f]{6}")
+WORDS = {  # by topic, those of its question
+    "column": "has dropped a column",
+    "table": "has dropped a table",
+    "type": "that do not fit it",
+    "key": "another primary key",
+}
+
+
+def names_of(thing):
+    """Return all names that a table or a column has had."""
+    return [thing.name, *thing.former_names]
+
+
+def _mentions(text, thing):
+    return any(re.search(rf"\b{re.escape(name)}\b", text) for name in names_of(thing))
+
+
+@dataclass
+class Question:
+    site: Site
+    topic: str
+    table: Table
+    column: Column | None = None
+    values: dict = field(default_factory=dict)  # by tag, those that the copy would lose
+    read: object = str  # the `read` of their type
+    is_required: bool = False
+    answered: str = ""  # the id of its conflict
+    is_kept: bool = False  # the operator has yet to drop the column or the table
+    saved: str = ""  # the end of the name of a table that the hub has promised, and the operator has yet to drop
+
+    def __str__(self):
+        return f"{self.site.name}: the {self.topic} {(self.column or self.table).name}"
+
+
+class Questions:
+    """`answer` is what the operator chooses from now on: "follow", "keep" or "always"."""
+
+    def __init__(self, trial):
+        self.answer, self._trial = "follow", trial
+        self._expected, self._replaced, self._may_lack_rows = [], [], []  # since the last agreement
+        self._copied = set()  # (table, column) for all that the copies had at the last agreement
+        self._always = set()  # (site, topic)
+
+    # -- for the migrations, which call before they change anything
+
+    def expect_about_drop(self, table, column=None):
+        at_stake = column or table.columns["order"]
+        is_copied = not self._copied.isdisjoint(product(names_of(table), names_of(at_stake)))
+        values = self._values(table, at_stake) if is_copied and table.key else {}
+        self._expect("column" if column else "table", table, column, values, at_stake.type.read, is_copied)
+
+    def expect_about_type(self, table, column, is_lost):
+        """`is_lost` says whether a value does not fit the new type.  No logged change replaces those."""
+        is_copied = not self._copied.isdisjoint(product(names_of(table), names_of(column)))
+        values = self._values(table, column) if is_copied and table.key else {}
+        lost = {tag: value for tag, value in values.items() if value is not None and is_lost(value)}
+        self._expect("type", table, column, lost, column.type.read)
+
+    def expect_about_key(self, table):
+        """The hub asks if the source deletes rows before it has followed, since the copy has more rows then."""
+        self._expect("key", table)
+
+    def note_replaced(self, table):
+        """The hub cannot tell a rename in such a table from a drop and an addition."""
+        self._replaced.append(table)
+        self._may_lack_rows.append(table)
+
+    def _expect(self, topic, *details):
+        sites = (site for site in self._trial.sites[1:] if (site, topic) not in self._always)
+        self._expected += [Question(site, topic, *details) for site in sites]
+
+    def _values(self, table, column):
+        rows = self._trial.oracle.read(table, ["tag", column.name])
+        return {row["tag"]: None if row[column.name] is None else column.type.read(row[column.name]) for row in rows}
+
+    # -- for an agreement
+
+    def note_agreement(self):
+        self._expected, self._replaced, self._may_lack_rows = [], [], []
+        self._copied = {(table.name, name) for table in self._trial.schema.values() for name in table.columns}
+
+    def outstanding(self):
+        """Yield a sentence for each thing that has yet to happen."""
+        for each in self._expected:
+            is_required = each.is_required or (
+                each.topic == "type" and each.site.kind != SQLITE and self._at_stake(each)
+            )
+            if is_required and not each.answered and (each.site, each.topic) not in self._always:
+                yield f"{each} has not been asked about"
+            if each.is_kept or each.saved:
+                yield f"{each} has been answered, but the hub has not acted on that"
+
+    def attend(self):
+        """Answer the open questions, and clear away what earlier answers have left in the copies."""
+        for each in self._expected:
+            if each.is_kept:
+                self._drop_kept(each)
+            if each.saved:
+                self._drop_saved(each)
+        if self._replaced or not all(each.answered for each in self._expected):
+            for conflict in self._trial.hub.conflicts():
+                if conflict["kind"] == "rename":
+                    self._answer_about_rename(conflict)
+                elif conflict["kind"] == "deletions":
+                    self._answer_about_deletions(conflict)
+                elif question := next((each for each in self._expected if self._is_about(conflict, each)), None):
+                    self._answer(conflict, question)
+
+    def _is_about(self, conflict, question):
+        if question.answered or (question.site, question.topic) in self._always:
+            return False
+        system = commands.system_of(self._trial, question.site)
+        systems = [conflict.get("flow"), *(each["system"] for each in conflict.get("effects", ()))]
+        reason = conflict["reason"]
+        return (
+            system in systems
+            and WORDS[question.topic] in reason
+            and _mentions(reason, question.column or question.table)
+        )
+
+    def _answer(self, conflict, question):
+        self._require_values(question, "before the answer")
+        is_drop = question.topic in ("column", "table")
+        side = conflict["sides"][-1 if self.answer == "keep" else 0]
+        is_always = is_drop and self.answer == "always"
+        if self._resolve(conflict, side, *["--always"] * is_always):
+            question.answered, question.is_kept = conflict["id"], is_drop and self.answer == "keep"
+            question.saved = "".join(SAVED.findall(side["value"]))
+            self._always.update([(question.site, question.topic)] * is_always)
+
+    def _answer_about_rename(self, conflict):
+        names = set(re.fullmatch(r"(.*) was renamed to (.*)\.", conflict["sides"][0]["value"]).groups())
+        if any(_mentions(conflict["reason"], table) for table in self._replaced):
+            things = [each for table in self._replaced for each in (table, *table.columns.values())]
+            things += [each.column for each in self._expected if each.column]
+            self._resolve(conflict, conflict["sides"][0 if any(names <= set(names_of(e)) for e in things) else 1])
+
+    def _answer_about_deletions(self, conflict):
+        """The hub must not guess why a new table lacks rows.  It may ask once for each replacement."""
+        table = next((each for each in self._may_lack_rows if _mentions(conflict["cause"], each)), None)
+        if table and self._resolve(conflict, conflict["sides"][0]):
+            self._may_lack_rows.remove(table)
+
+    def _resolve(self, conflict, side, *options):
+        """Return whether the hub has taken the answer."""
+        self._trial.journal.note("", f"-- {conflict['reason']}", f"-- the answer: {side['value']} {' '.join(options)}")
+        options = "--side", side["system"], "--reason", "test", "--by", "test", *options
+        return self._trial.hub.command("conflicts", "resolve", conflict["id"], *options).code == 0
+
+    def _at_stake(self, question):
+        """Return the values of the rows that no site has changed since the last agreement."""
+        claims, tables = self._trial.application.claims, names_of(question.table)
+        columns = names_of(question.column or question.table.columns["order"])
+
+        def is_changed(tag):
+            fields = (("field", table, tag, column) for table in tables for column in columns)
+            return any(map(claims.is_changed, [*(("row", table, tag) for table in tables), *fields]))
+
+        return {tag: value for tag, value in question.values.items() if not is_changed(tag)}
+
+    def _require_values(self, question, when):
+        """Return the names that the table and the column have in the copy, which may be behind in renames."""
+        site, column = question.site, question.column or question.table.columns["order"]
+        for table, name in 2 * list(product(names_of(question.table), names_of(column))):
+            with suppress(*ERRORS):
+                found = {row["tag"]: row[name] for row in site.read(Table(table), ["tag", name])}
+                break
+        else:
+            raise AssertionError(f"{question} is gone {when}.")
+        for tag, value in self._at_stake(question).items():
+            is_there = tag in found and value == (None if found[tag] is None else question.read(found[tag]))
+            assert is_there, f"{question} has lost the value {value!r:.200} of {tag} {when}."
+        return table, name
+
+    def _drop_kept(self, question):
+        """The status has a note about the question until the hub has taken the answer."""
+        if question.answered not in " ".join(self._trial.hub.strict_status()[1].get("notes", [question.answered])):
+            table, column = map(quoted, self._require_values(question, "although it was to be kept"))
+            self._run(question.site, f"ALTER TABLE {table} DROP {column}" if question.column else f"DROP TABLE {table}")
+            question.is_kept = False
+
+    def _drop_saved(self, question):
+        if name := next((each for each in columns_of(question.site.database) if each.endswith(question.saved)), None):
+            ((count,),) = question.site.run(f"SELECT count(*) FROM {quoted(name)}")
+            assert int(count) >= len(self._at_stake(question)), f"{question} is not saved whole in {name}."
+            self._run(question.site, f"DROP TABLE {quoted(name)}")
+            question.saved = ""
+
+    def _run(self, site, statement):
+        self._trial.journal.note(site.name, statement)
+        site.run(statement)
