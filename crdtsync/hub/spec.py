@@ -413,6 +413,21 @@ class Group(Table):
     known_tables: list[str] | None = None  # names or patterns that are not new.  None: the tables at the first start
 
 
+class LocalIds(Struct, frozen=True):
+    """Where a database has the pairs for a column of local ids."""
+
+    table: str  # the first name of the one that has made the ids
+    is_plain: bool  # see `schema/ids/keys.py`
+
+
+class RowKey(Struct, frozen=True):
+    """How a record's rows are found in a table that has no flow; see `schema/tables/erasures.py`."""
+
+    columns: list[str]  # empty if the rows have the hub's keys
+    local_ids: dict[str, LocalIds] = {}  # by column
+    mode: str = ""  # of a lake's table
+
+
 class Ending(Struct):
     """An entity's table was dropped from its source; see `schema/new_tables/endings.py`."""
 
@@ -420,6 +435,7 @@ class Ending(Struct):
     key: list[str]  # likewise, the columns of the entity's key
     copies: dict[str, str]  # by system, the tables that the hub has created
     can_be_replaced: bool
+    row_keys: dict[str, RowKey | None] = {}  # of the `copies`
 
 
 class Addition(Struct):

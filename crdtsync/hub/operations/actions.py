@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.hub.kit import jsontext
-from crdtsync.hub.operations import views
-from crdtsync.hub.operations.description import FlowInfo, check_key, describe
+from crdtsync.hub.operations import old_data, views
+from crdtsync.hub.operations.description import Description, FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partition_state, partitions_with
 from crdtsync.hub.operations.reading import Row, backlog, chunks, is_key, record_keys, wait_until
@@ -210,17 +210,19 @@ def value_from_text(store: State, id: str, text: str) -> Any:
 def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: float = 30) -> list[Row]:
     """Erase a record in the store, the views and every target, and keep its key from coming back.
 
-    Returns place, flow, status and detail for the store and each flow, after up to `wait` seconds.  The status is
-    `erased`, `pending`, `failed`, or `manual` for a derived entity's history, and for a system or a row that the hub
-    does not write to.  A key that the hub has never seen is refused unless `unknown` is set, because a mistyped key
-    would be blocked for good.
+    Returns place, flow, status and detail for the store, each flow and each table of old data, after up to `wait`
+    seconds.  The status is `erased`, `pending`, `failed`, or `manual` for a derived entity's history, and for a system
+    or a row that the hub does not write to.  A key that the hub has never seen is refused unless `unknown` is set,
+    because a mistyped key would be blocked for good.  The entity may be one that has ended or left the file.
     """
     hub, deadline = describe(store), store.clock.monotonic() + wait
     derived = computed_from(store, hub, entity)
     histories = [{"place": name, "flow": "", "status": "manual", "detail": DERIVED} for name in derived]
     if (number := partition_of_record(hub, f"{entity}:{key}")) is not None:
-        return [*in_partition(store, number, forget, entity, key, unknown=unknown, wait=wait), *histories]
-    hub.entity(entity)
+        rows = in_partition(store, number, forget, entity, key, unknown=unknown, wait=wait)
+        others = [row for row in old_data.retained_by_partitions(store, hub, entity) if row not in rows]
+        return [*rows, *others, *histories]
+    require_forgettable(store, hub, entity)
     if not is_key(key):
         raise Rejected(f"A key is text of 1 to {state.KEY_BYTES_MAX} bytes.")
 
@@ -245,6 +247,7 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
         return [
             *(_erasure(store, flow, key, until) if erased else _place(flow, "pending") for flow in writers),
             *(_purge(store, flow, derived) if erased else _place(flow, "pending") for flow in purging),
+            *(old_data.retained_tables(store, hub, entity) if erased else ()),
         ]
 
     wait_until(store.clock, lambda: all(row["status"] != "pending" for row in targets()), deadline)
@@ -255,7 +258,14 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
         *targets(),
         *(_place(flow, "manual", "The hub only reads this system. Erase the record there.") for flow in read),
         *histories,
+        *old_data.former_places(store, hub, entity),
     ]
+
+
+def require_forgettable(store: State, hub: Description, entity: str) -> None:
+    """Raises NotFound unless the hub has the entity, or still has its records."""
+    if entity not in hub.partitions and not (is_key(entity) and store.has_had(entity)):
+        hub.entity(entity)
 
 
 def _place(flow: FlowInfo, status: str, detail: str = "") -> Row:

@@ -37,8 +37,12 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
         resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"], always=always)
     elif "pieces" in request:
         pieces.erase(pipeline, request["pieces"])
-    elif request["entity"] in pipeline.mergers:
+    elif request["entity"] in pipeline.mergers or _is_former(pipeline, request["entity"]):
         erase(pipeline, request["entity"], request["erase"], request.get("trace", ""))
+
+
+def _is_former(pipeline: Pipeline, entity: str) -> bool:
+    return entity not in pipeline.config.whole.entities and pipeline.state.has_had(entity)
 
 
 def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, always: bool = False) -> None:
@@ -100,8 +104,8 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
         record.delete = True
         work.entity(entity).changes += publish(record, None)
         record.merged.traces = [TraceMark(record.merged.version, trace)] if trace else []
-        record.rows |= {prefix + key: None for prefix in pipeline.layouts.links[entity]}
-        for prefix in pipeline.layouts.links[entity]:
+        for prefix in pipeline.layouts.links.get(entity) or pipeline.state.links(entity):
+            record.rows[prefix + key] = None
             record.rows |= {overlaps.rows_key(prefix, key): None, overlaps.newcomer_key(prefix, key): None}
         for route in pipeline.routes.values():
             if route.flow.entity == entity and route.flow.inbound and not route.flow.movements:

@@ -246,6 +246,10 @@ class State:
             return [self.bucket.map(name).value for name in names]
         return self.bucket.read_list(names, type="map")
 
+    def has_had(self, entity: str) -> bool:
+        """Whether a hub has run with an entity.  Its records stay when it leaves the file, or ends with its table."""
+        return self.rows.get(LINKS + entity) is not None
+
     def links(self, entity: str) -> dict[str, LinkInfo]:
         """All links that an entity has ever had, by the prefix of their rows."""
         return {prefix: LinkInfo(*row) for prefix, row in self.rows.get(LINKS + entity, {}).items()}

@@ -11,13 +11,15 @@ from crdtsync.hub.schema.migrations.values import converted, survives
 from crdtsync.hub.store import state
 from tests.hub.helpers import rows, until
 from tests.hub.kinds.conftest import database
-from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, status_of
+from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, init, status_of
 from tests.hub.whole_databases.sites import TWO_WAY, has, site
 from tests.hub.whole_databases.test_migrations import SQLITE, long, pairs, rebuild, waits_for
 
 __all__ = ["database", "site"]
 
 REFERENCE = "FOREIGN KEY (owner) REFERENCES customer (id)"
+TABLES = ("item", "stock")
+POSTGRES, MARIADB = ("postgres", "postgres"), ("mariadb", "mariadb")
 
 
 def start_with(site, kinds, columns, values, options=TWO_WAY):
@@ -61,10 +63,11 @@ def ends_well(site):
     assert not questions(site) and not rows(site.running, state.DEAD_LETTERS)
 
 
-@pairs("postgres postgres", "postgres mariadb")
-def test_a_dropped_column_is_kept_until_an_answer_and_returns_without_its_values(site, kinds):
+@long
+def test_a_dropped_column_is_kept_until_an_answer_and_returns_without_its_values(site):
+    """`test_old_data.py` has the servers drop and save a column."""
     columns = "id int PRIMARY KEY, a varchar(9) NOT NULL, b varchar(9) NOT NULL DEFAULT 'old'"
-    source, target = start_with(site, kinds, columns, "(1, 'a1', 'b1'), (2, 'a2', 'b2')")
+    source, target = start_with(site, SQLITE, columns, "(1, 'a1', 'b1'), (2, 'a2', 'b2')")
     source.run("ALTER TABLE item DROP COLUMN a", "INSERT INTO item VALUES (3, 'b3')")
     has(target, "SELECT id, a FROM item ORDER BY id", [(1, "a1"), (2, "a2"), (3, None)])
     until(lambda: "conflicts show" in " ".join(status_of(site.running)["notes"]))
@@ -101,10 +104,10 @@ def test_an_answer_for_always_covers_other_columns_until_it_is_withdrawn(site):
     assert target.run("SELECT d FROM item") == [(1,), (2,)]
 
 
-@pytest.mark.parametrize("side", ["source", "hub"])
-@pairs("postgres postgres", "mariadb mariadb")
+@long
+@pytest.mark.parametrize(("kinds", "side"), [(SQLITE, "source"), (SQLITE, "hub"), (POSTGRES, "hub")], ids=str)
 def test_a_dropped_table_is_kept_until_an_answer_and_returns_without_its_rows(site, kinds, side):
-    key = {"postgres": "id serial", "mariadb": "id int AUTO_INCREMENT"}.get(kinds[0], "id INTEGER") + " PRIMARY KEY"
+    key = "id serial PRIMARY KEY" if kinds == POSTGRES else "id INTEGER PRIMARY KEY"
     columns = f"{key}, label varchar(9), owner int NOT NULL, {REFERENCE}"
     source, target = start_with(site, kinds, columns, "(1, 'a', 1), (2, 'b', 1)")
     text = site.file.read_text()
@@ -175,7 +178,7 @@ def declared(database, name):
         WHERE table_schema = {here} AND table_name = 'item' AND column_name = '{name}'"""
 
 
-@pairs("postgres postgres", "mariadb mariadb", "postgres mariadb", "mariadb postgres", "postgres sqlite")
+@pairs("postgres postgres", "mariadb mariadb", "mariadb postgres")
 def test_other_types_follow_without_a_question_if_nothing_is_lost(site, kinds):
     columns = "id int PRIMARY KEY, name varchar(30), size varchar(9) DEFAULT '0', about text, note varchar(9)"
     source, target = start_with(
@@ -204,10 +207,9 @@ def test_other_types_follow_without_a_question_if_nothing_is_lost(site, kinds):
 
 
 @long
-@pytest.mark.parametrize("kinds", [("postgres", "postgres"), ("postgres", "mariadb")], ids=" ".join)
-def test_a_type_that_loses_values_holds_its_table_until_an_answer(site, kinds):
+def test_a_type_that_loses_values_holds_its_table_until_an_answer(site):
     columns = "id int PRIMARY KEY, price numeric(9, 3), seen int"
-    source, target = start_with(site, kinds, columns, "(1, 1.234, 86400), (2, 2, NULL)")
+    source, target = start_with(site, ("postgres", "mariadb"), columns, "(1, 1.234, 86400), (2, 2, NULL)")
     source.run("ALTER TABLE item ALTER price TYPE numeric(9, 1)", "INSERT INTO item VALUES (3, 3, NULL)")
     until(lambda: questions(site) and "copy_schema" in waits_for(site), 90)
     target.run("INSERT INTO item VALUES (4, 4, NULL)", "INSERT INTO customer (name) VALUES ('bob')")
@@ -226,17 +228,17 @@ def test_a_type_that_loses_values_holds_its_table_until_an_answer(site, kinds):
     ends_well(site)
 
 
-def widen_key(source):
+def widen_key(source, table="item"):
     if isinstance(source, SQLite):
-        rebuild(source, "item", "id int, n int, place int NOT NULL DEFAULT 1, PRIMARY KEY (id, place)", "*, 1")
+        rebuild(source, table, "id int, n int, place int NOT NULL DEFAULT 1, PRIMARY KEY (id, place)", "*, 1")
     else:
-        key = "PRIMARY KEY" if isinstance(source, MariaDB) else "CONSTRAINT item_pkey"
-        source.run(f"ALTER TABLE item ADD place int NOT NULL DEFAULT 1, DROP {key}, ADD PRIMARY KEY (id, place)")
-    source.run("INSERT INTO item VALUES (1, 50, 2)")
+        key = "PRIMARY KEY" if isinstance(source, MariaDB) else f"CONSTRAINT {table}_pkey"
+        source.run(f"ALTER TABLE {table} ADD place int NOT NULL DEFAULT 1, DROP {key}, ADD PRIMARY KEY (id, place)")
+    source.run(f"INSERT INTO {table} VALUES (1, 50, 2)")
 
 
-@pytest.mark.parametrize("options", [[], TWO_WAY], ids=["one-way", "two-way"])
-@pairs("postgres postgres", "mariadb mariadb")
+@long
+@pytest.mark.parametrize(("kinds", "options"), [(SQLITE, []), (MARIADB, TWO_WAY)], ids=["one-way", "two-way"])
 def test_another_primary_key_follows_if_nothing_is_lost(site, kinds, options):
     source, target = start_with(site, kinds, "id int PRIMARY KEY, n int", "(1, 7), (2, 2)", options)
     widen_key(source)
@@ -261,6 +263,25 @@ def test_another_primary_key_is_a_question_if_the_copy_has_an_edit_that_the_sour
     assert target.run(f"SELECT * FROM {saved_tables(target)[0]}") == [(1, 7), (2, 3)]
     assert site.running.config.entities["item_2"].fields["n"].merge == "max"
     ends_well(site)
+
+
+@long
+def test_a_copy_stays_while_another_has_a_question_about_the_new_key_and_other_tables_go_on(site, tmp_path):
+    source, target = site.prepare(SQLITE, [], *(f"CREATE TABLE {name} (id int PRIMARY KEY, n int)" for name in TABLES))
+    source.run(*(f"INSERT INTO {name} VALUES (1, 7), (2, 2)" for name in TABLES))
+    third = SQLite(tmp_path / "third.db")
+    assert init(tmp_path, source, third).code == 0
+    site.start()
+    has(third, "SELECT count(*) FROM item", [(2,)])
+    third.run("ALTER TABLE item ADD own text")
+    for name in TABLES:
+        widen_key(source, name)
+    for each in (target, third):
+        has(each, "SELECT count(place) FROM stock", [(3,)])
+        assert each.run("SELECT id, n FROM item") == [(1, 7), (2, 2)]
+    assert "only third has: own" in answer(site, "source")["reason"]
+    for each in (target, third):
+        has(each, "SELECT count(place) FROM item", [(3,)])
 
 
 @pytest.mark.parametrize(

@@ -257,8 +257,8 @@ def test_a_table_whose_key_is_no_longer_unique_waits(site, kinds):
     source, target = with_notes(site, kinds)
     source.run("ALTER TABLE note DROP CONSTRAINT note_pkey, ADD PRIMARY KEY (id, body)")
     source.run("INSERT INTO note VALUES (1, 'twin', NULL, 1), (2, 'b', NULL, 1)")
-    until(lambda: "key" in waits_for(site))
-    assert status_of(site.running)["state"] != "healthy" and target.run("SELECT id, body FROM note") == [(1, "a")]
+    until(lambda: "key" in waits_for(site) and status_of(site.running)["state"] != "healthy")
+    assert target.run("SELECT id, body FROM note") == [(1, "a")]
     source.run("DELETE FROM note WHERE body = 'twin'; ALTER TABLE note DROP CONSTRAINT note_pkey, ADD PRIMARY KEY (id)")
     has(target, "SELECT id, body FROM note ORDER BY id", [(1, "a"), (2, "b")])
 

@@ -189,8 +189,7 @@ def forget(store: State, output: str, entity: str, key: str, unknown: bool, yes:
     from crdtsync.hub.operations import NotFound, actions
     from crdtsync.hub.operations.description import describe
 
-    if entity not in (hub := describe(store)).partitions:
-        hub.entity(entity)
+    actions.require_forgettable(store, describe(store), entity)
     if not yes:
         confirm(f"Erase {entity}:{key} in the store and in every target, permanently?")
     try:

@@ -14,7 +14,7 @@ from crdtsync.hub.operations.removal.scope import Request, Scope
 from crdtsync.hub.operations.removal.undoing import Findings, FormerUndoing, Undoing
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.inventory import retirement
+from crdtsync.hub.store.inventory import retained, retirement
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.state import State
 
@@ -129,6 +129,12 @@ class Removal:
         yield from self._unsettled.sentences(beyond=Unsettled())
         for flow in self._tableless():
             yield f"{flow.system} no longer has the table {flow.resource}, so no pending change is delivered to it."
+        for name in self._scope.whole_systems:
+            if tables := [each.name for each in retained.load(self._store, name)]:
+                yield (
+                    f"{name} keeps these tables with data from before migrations, and `crdtsync hub forget` will no "
+                    f"longer reach them: {', '.join(tables)}. Drop those that you do not need."
+                )
         for name in self._scope.spared:
             yield f"{name} has no table left, and stays as it is, since it has local ids. To remove it: --system {name}"
         if systems := self._scope.losing_their_model():

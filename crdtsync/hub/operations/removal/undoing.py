@@ -24,7 +24,7 @@ from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
 from crdtsync.hub.safety.identity import known
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
-from crdtsync.hub.store.inventory import former_places
+from crdtsync.hub.store.inventory import former_places, retained
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.inventory.former_places import FormerPlace
 from crdtsync.hub.store.inventory.leftovers import SERVERS
@@ -183,6 +183,7 @@ class Undoing:
             usages.save(self._store, self._name, self.part.remaining_usage())
             return
         self._save(is_removed=True)
+        retained.save(self._store, self._name, [])
         for each in () if shared else _with_partitions(self._store):
             each.rows.delete(known.KNOWN + self._name)
 

@@ -25,6 +25,7 @@ from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.schema.migrations.holds import Holds
 from crdtsync.hub.schema.new_tables.proposal import Tables
 from crdtsync.hub.schema.tables.copies import SUCCESSIONS, is_own_table, successions
+from crdtsync.hub.schema.tables.erasures import row_key_of
 from crdtsync.hub.schema.tables.questions import load_cases
 from crdtsync.hub.spec import Addition, Ending, Field, Flow, HubConfig
 from crdtsync.hub.stages.merge import flow_conflicts
@@ -85,8 +86,14 @@ class Endings:
         return list(found.values())
 
     def _ending(self, name: str, flow: Flow) -> Ending:
-        copies = {each.system: each.resource for each in self._others(flow.entity) if self._is_own(each)}
-        return Ending(name, sql.key_columns(flow), copies, can_be_replaced=self._policies_have_names(flow))
+        own = [each for each in self._others(flow.entity) if self._is_own(each)]
+        return Ending(
+            name,
+            sql.key_columns(flow),
+            copies={each.system: each.resource for each in own},
+            can_be_replaced=self._policies_have_names(flow),
+            row_keys={each.system: row_key_of(self._config, self._store, each) for each in own},
+        )
 
     def _others(self, entity: str) -> list[Flow]:
         return [flow for flow in self._config.flows_about(entity) if flow.system != self._system]
@@ -149,14 +156,14 @@ class Endings:
         namings = (each for each in self._config.namings if each.entity == flow.entity)
         return not (has_policies and any(each.columns or each.later_fields for each in namings))
 
-    def announce(self, entities: list[str]) -> bool:
-        """Have the copies of these entities taken away.  Returns whether all are gone."""
+    def announce(self, entities: list[str]) -> list[str]:
+        """Have the copies of these entities taken away.  Returns those whose copies are gone."""
         if entities != successions(self._store, self._system):
             if entities:
                 self._store.rows.put(SUCCESSIONS + self._system, entities)
             else:
                 self._store.rows.delete(SUCCESSIONS + self._system)
-        return bool(entities) and all(map(self._are_copies_gone, entities))
+        return list(filter(self._are_copies_gone, entities))
 
     def _are_copies_gone(self, entity: str) -> bool:
         ending = self._ended.get(entity)

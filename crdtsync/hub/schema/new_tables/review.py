@@ -85,8 +85,17 @@ class Review:
         return Outcome(warnings, additions != before, bool(endings.is_open or warnings or doubtful))
 
     def _successors(self, endings: Endings) -> tuple[Proposal, bool]:
-        """Return the additions with the successors that are possible, and whether those can begin now."""
-        proposal, wanting = Proposal([], []), endings.wanting_successors()
+        """Return the additions with the successors that can begin now, and whether there are any."""
+        proposal, possible = self._propose_successors(endings, endings.wanting_successors())
+        gone = endings.announce(sorted(possible.values()))
+        ready = {name: entity for name, entity in possible.items() if entity in gone}
+        if ready and ready != possible:  # a question about one table holds up no other
+            proposal, ready = self._propose_successors(endings, ready)
+        return proposal, bool(ready)
+
+    def _propose_successors(self, endings: Endings, wanting: dict[str, str]) -> tuple[Proposal, dict[str, str]]:
+        """`wanting` has entities by their tables.  Also returns those of them that can have a successor."""
+        proposal = Proposal([], [])
         while wanting:
             replaced = Replaced(wanting, endings.copies_of(list(wanting.values())))
             later = LaterTables(self._config, self._store, self._system, self._connect, self._tables, replaced)
@@ -96,7 +105,7 @@ class Review:
             if possible.issuperset(wanting.values()):
                 break
             wanting = {name: entity for name, entity in wanting.items() if entity in possible}
-        return proposal, endings.announce(sorted(wanting.values()))
+        return proposal, wanting
 
     def _is_added(self, table: str) -> bool:
         return self._later.flows[table].entity not in self._config.without_additions.entities

@@ -15,18 +15,17 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.alterations import Alterations, alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, SchemaRefused, TableDefinition
 from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.schema.tables.erasures import RetainedTables, row_key_of
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.questions import Case, Cases
-from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.spec import Flow, HubConfig, RowKey
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
-SUCCESSIONS = (
-    state.ROOT + "successions/"
-)  # + system: the entities that new ones will replace once their copies are gone
+SUCCESSIONS = state.ROOT + "successions/"  # + system: the entities that are replaced once their copies are gone
 
 
 def successions(store: State, system: str) -> list[str]:
@@ -47,6 +46,7 @@ class Copies:
     system: str
     catalogue: Catalogue
     cases: Cases
+    retained: RetainedTables
     note_keys_at_risk: Callable[[], None]  # before a type is changed in MySQL
     warnings: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -79,9 +79,13 @@ class Copies:
                 raise Unavailable("The hub is stopping.")
             yield page.events
 
-    def saved_name(self, case: Case, table: str) -> str:
-        """Return the name for a table of saved data, and keep that from following as a new table."""
+    def row_key(self, flow: Flow) -> RowKey | None:
+        return row_key_of(self.pipeline.config, self.pipeline.state, flow)
+
+    def prepare_saving(self, case: Case, table: str, key: RowKey | None) -> str:
+        """Return the name for a table of saved data.  Erasures will reach it, and it will not follow as a new table."""
         name = case.saved_name(table)
+        self.retained.add(name, case.entity, key)
         if self.system in self.pipeline.config.followed:
             KnownTables(self.pipeline.config, self.pipeline.state, self.system).add(name)
         return name
@@ -89,7 +93,7 @@ class Copies:
     def save_column(self, case: Case, flow: Flow, table: TableDefinition, column: str) -> None:
         """Copy a column with the rows' keys into a table of its own."""
         keys: Sequence[str] = sql.key_columns(flow) or [each.name for each in table.columns]
-        name = self.saved_name(case, flow.resource)
+        name = self.prepare_saving(case, flow.resource, self.row_key(flow))
         self.alterations.save_columns(flow.resource, list(dict.fromkeys([*keys, column])), name)
         log.warning("%s: saved the column %s of %s in the table %s", self.system, column, flow.resource, name)
 

@@ -15,7 +15,7 @@ from crdtsync.hub.safety.gate.effects import Effect
 from crdtsync.hub.schema.tables import keys
 from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.questions import Case
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, RowKey
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -25,17 +25,18 @@ def follow(copies: Copies) -> None:
     config, cases = copies.pipeline.config, copies.cases
     replaced = {name for each in config.additions for name in each.replaces}
     ended = {
-        each.entity: (each.system, each.ending.copies[copies.system])
+        each.entity: (each.system, each.ending)
         for each in config.additions
         if each.ending and copies.system in each.ending.copies and each.entity not in replaced
     }
     for case in (each for each in cases.about("table") if each.entity not in ended):
         cases.close(case, f"{case.model} has the table again.")
-    for entity, (model, name) in ended.items():
+    for entity, (model, ending) in ended.items():
+        name = ending.copies[copies.system]
         case = cases.find("table", entity) or cases.put(cases.new("table", entity, "", model))
         if not case.is_done:
             with copies.attempt(f"follow the drop of the table {name}"):
-                _follow(copies, case, name)
+                _follow(copies, case, name, ending.row_keys.get(copies.system))
 
 
 def detach(copies: Copies, flow: Flow, table: TableDefinition) -> None:
@@ -48,15 +49,17 @@ def detach(copies: Copies, flow: Flow, table: TableDefinition) -> None:
             copies.changed.append(flow)
 
 
-def _follow(copies: Copies, case: Case, name: str) -> None:
+def _follow(copies: Copies, case: Case, name: str, row_key: RowKey | None) -> None:
     is_in_use = any(flow.resource == name for flow in copies.pipeline.config.flows_of(copies.system))
     table = None if is_in_use else copies.catalogue.table(name)
+    if table is not None and name not in copies.retained:
+        copies.retained.add(name, case.entity, row_key)
     for key in table.foreign_keys if table and not case.answer else ():  # as when its system was down until now
         copies.alterations.drop_foreign_key(name, key)
     if case.answer == "follow" and not is_in_use:
         drop(copies, case, name)
     elif case.entity in successions(copies.pipeline.state, case.model) and not is_in_use:
-        drop(copies, case, name, saves_rows=True)
+        drop(copies, case, name, copies.prepare_saving(case, name, row_key))
     elif table is None:
         copies.cases.lapse(case, "The table is gone, or has a flow again.")
         copies.cases.put(replace(case, conflict="", is_done=True))
@@ -80,13 +83,14 @@ def _ask(copies: Copies, case: Case, table: TableDefinition) -> Case:
     )
 
 
-def drop(copies: Copies, case: Case, name: str, *, saves_rows: bool = False) -> None:
+def drop(copies: Copies, case: Case, name: str, saved_as: str = "") -> None:
     """Drop a table of the hub's.  Rows that still have the case's digest need no saving.  Raises SchemaRefused."""
     _drop_references_to(copies, name)
-    saved_as = copies.saved_name(case, name) if saves_rows else ""
     copies.alterations.drop_table(name, saved_as, case.detail)
     copies.catalogue.forget()
-    is_saved = bool(saved_as and copies.catalogue.table(saved_as))
+    copies.retained.remove(name)
+    if not (is_saved := bool(saved_as and copies.catalogue.table(saved_as))):
+        copies.retained.remove(saved_as)
     outcome = f"The hub has dropped the table {name}" + (f", and saved its rows in {saved_as}." if is_saved else ".")
     log.log(logging.WARNING if is_saved else logging.INFO, "%s: %s", copies.system, outcome)
     copies.cases.lapse(case, outcome)

@@ -37,6 +37,7 @@ from crdtsync.hub.schema.tables.conversions import Conversions
 from crdtsync.hub.schema.tables.copier import Copier
 from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.differences import Differences
+from crdtsync.hub.schema.tables.erasures import RetainedTables
 from crdtsync.hub.schema.tables.keys import Keys, note_keys_at_risk, with_keys_of_model
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
@@ -110,6 +111,7 @@ class TableKeeper:
         self._tracker, self._holds, self._migrated = context.tracker(system), HoldReader(self._store), Signal()
         self._models = sorted({flow.table_like for flow in flows} - {""})
         self._cases, self._conversions = Cases(self._store, system), Conversions(self._fitted)
+        self._retained = RetainedTables(pipeline, self.worker, system)
         self._new_keys = NewKeys(lambda flow: (self._likeness(flow), self._model_catalogue(flow)))
         self._is_blocked = False  # a copy may refuse or delete rows that its model keeps
         self._is_unfinished = False  # a migration is under way, or a table has yet to follow one
@@ -124,6 +126,8 @@ class TableKeeper:
         migrations = Changes(self._store, HOLDS, self._migrated)
         try:
             while not worker.stopping:
+                if self._retained.erase_forgotten():
+                    seen = None  # a look brings the warnings up to date
                 started, catalogue = clock.monotonic(), worker.connector.catalogue()
                 self.worker.catalogue = catalogue
                 self._migrated.clear()
@@ -198,8 +202,12 @@ class TableKeeper:
         ]
 
     def _look(self, catalogue: Catalogue) -> None:
+        self._cases.lapse_without_table({flow.entity for flow in self._flows})
         self._cases.take_answers()
-        copies = Copies(self._pipeline, self.worker, self._system, catalogue, self._cases, self._note_keys_at_risk)
+        self._retained.remove_outdated(catalogue)
+        copies = Copies(
+            self._pipeline, self.worker, self._system, catalogue, self._cases, self._retained, self._note_keys_at_risk
+        )
         dropped_tables.follow(copies)
         if not self.has_begun:
             self._tracker.release_if_unread()
@@ -233,7 +241,7 @@ class TableKeeper:
         for each in present:
             dropped_columns.follow(copies, each, tables[each.flow.resource])
         self._take_alterations(copies, tables)
-        self.worker.warn([*keys.warnings, *warnings, *copies.warnings][:WARNINGS_MAX])
+        self.worker.warn([*keys.warnings, *warnings, *copies.warnings, *self._retained.warnings()][:WARNINGS_MAX])
         self._retry_after_migration(catalogue, exact)
         self._finish(copies, {each: revisions[each] for each in revisions.keys() - unsettled - copies.waiting})
 

@@ -19,9 +19,10 @@ from crdtsync.hub.safety.gate.effects import Effect
 from crdtsync.hub.schema.tables import dropped_tables
 from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.likeness import Likeness
-from crdtsync.hub.schema.tables.questions import Case
+from crdtsync.hub.schema.tables.questions import Case, Cases
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.records.stored import load_published
 from crdtsync.hub.store.records.work import Work
@@ -47,8 +48,9 @@ class NewKeys:
             with copies.attempt(f"give the table {flow.resource} its new key"):
                 if not (case.answer or case.conflict or case.detail):
                     case = self._judge(copies, flow, case)
-                if (case.answer or case.detail) and not case.is_done:
-                    dropped_tables.drop(copies, case, flow.resource, saves_rows=True)
+                if not case.is_done and _may_all_copies_go(copies, flow):
+                    saved_as = copies.prepare_saving(case, flow.resource, copies.row_key(flow))
+                    dropped_tables.drop(copies, case, flow.resource, saved_as)
 
     def _judge(self, copies: Copies, flow: Flow, case: Case) -> Case:
         """Return the case with a question, with the digest of a table that can go, or as it is if that is unknown yet.
@@ -77,17 +79,39 @@ class NewKeys:
         )
 
 
+def _may_all_copies_go(copies: Copies, flow: Flow) -> bool:
+    """The new entity begins only once all are gone.  So a table that went early would be missing until then."""
+    others = (each for each in copies.pipeline.config.flows_about(flow.entity) if each.system != flow.table_like)
+    cases = (Cases(copies.pipeline.state, each.system).find("key", flow.entity) for each in others)
+    return all(case is not None and (case.answer or case.detail) for case in cases)
+
+
 def _losses(copies: Copies, likeness: Likeness, table: TableDefinition, model: Catalogue) -> Iterator[str]:
-    """Yield a sentence for each thing that a new copy would lack."""
+    """Yield a sentence for each thing that a new copy would lack, or should not get."""
     flow, copied = likeness.flow, likeness.names().values()
     if columns := [column.name for column in table.columns if column.name not in copied]:
         yield f"Columns that only {flow.system} has: {listed(columns)}."
+    if not (flow.deletes and likeness.model_flow.deletes):
+        yield f"With `deletes = false`, {flow.system} may have rows that {flow.table_like} has deleted."
+    if count := _forgotten_rows(copies, likeness.model_flow):
+        yield f"Forgotten records, which return unless you delete them in {flow.table_like}: {count:,}."
     is_two_way = copies.pipeline.routes[flow.name].two_way
     if count := _undelivered_rows(copies, likeness) if is_two_way else _own_rows(copies, flow):
         yield f"Rows whose changes {flow.table_like} has not got: {count:,}."
     ours, theirs = copies.alterations.count_rows(flow.resource), alterations_of(model).count_rows(likeness.model.name)
     if theirs < ours:
         yield f"{flow.system} has {ours:,} rows, and {flow.table_like} has {theirs:,}."
+
+
+def _forgotten_rows(copies: Copies, reader: Flow) -> int:
+    """Count the erased records that the model may still have.  A new entity does not block their keys."""
+    store, prefix, count = copies.pipeline.state, copies.pipeline.routes[reader.name].link_prefix, 0
+    has_erasures = store.rows.get(state.ERASED + reader.entity) is not None
+    for keys in chunks(record_keys(store, reader.entity), KEYS_AT_ONCE) if has_erasures else ():
+        work = Work(store)
+        erased = (record for record in work.records(reader.entity, keys) if record.merged.erased)
+        count += sum(work.link(record, prefix).exists for record in erased)
+    return count
 
 
 def _undelivered_rows(copies: Copies, likeness: Likeness) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Literal
 
 import msgspec
@@ -78,6 +78,12 @@ class Cases:
         self.lapse(case, reason)
         if self._cases.pop((case.topic, case.entity, case.field), None):
             self._save()
+
+    def lapse_without_table(self, entities: Collection[str]) -> None:
+        """End the questions about the columns of other entities than these.  One that returns is asked again."""
+        for case in self.about("column"):
+            if case.entity not in entities:
+                self.lapse(case, "The hub no longer writes its table.")
 
     def lapse(self, case: Case, reason: str) -> None:
         flow_conflicts.lapse(self._store, case.conflict, reason)

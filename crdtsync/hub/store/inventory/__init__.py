@@ -10,6 +10,7 @@ state.  `operations/removal/` has it undo that.  Nothing here holds a secret.
 | `former_places` | the databases that a system has moved away from                          |
 | `decisions`     | how each table's ids are kept, and what it has missed or got as a copy   |
 | `leftovers`     | the difference between those and the file, for the status and a plan     |
+| `retained`      | the tables of old data that migrations have left                         |
 | `renames`       | moves the entries of a table that was renamed                            |
 | `draining`      | the entities that a removal is delivering, for the status                |
 | `retirement`    | keeps a hub that was removed, or a system without its ids, from starting |

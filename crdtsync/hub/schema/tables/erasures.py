@@ -1,0 +1,178 @@
+"""Keeps the list of a system's tables of old data, and deletes the rows of forgotten records in them.
+
+It needs no request.  The store has the time of each entity's last erasure, and each table the time that it reflects.
+So a new table also loses the records that were forgotten while their flow was waiting.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+
+from msgspec.structs import replace
+
+from crdtsync.hub.config.ids import column_of, id_columns, is_database
+from crdtsync.hub.connector import Unavailable, Write
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.connectors.numbering import NumbersRows
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.spelling import split_key
+from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.safety.identity.checks import known_connector
+from crdtsync.hub.schema.ids.keys import Spelling
+from crdtsync.hub.schema.ids.origins import origins_of
+from crdtsync.hub.schema.ids.pairs import SET_UP, Pairs, PairTable
+from crdtsync.hub.spec import Flow, HubConfig, LocalIds, RowKey
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import retained
+from crdtsync.hub.store.inventory.retained import RetainedTable
+from crdtsync.hub.store.records.stored import load_published, read_merged, read_published
+from crdtsync.hub.store.state import State
+
+KEYS_AT_ONCE = 500
+RETRY_SECONDS = 30.0
+CLOCK_MARGIN = 3600.0  # s, since another node may have dated an erasure
+
+
+def row_key_of(config: HubConfig, store: State, flow: Flow) -> RowKey | None:
+    """Return how a record's rows are found in a flow's present table, if that is possible without the flow."""
+    if config.whole.entities[flow.entity].is_partitioned:
+        return None
+    if not is_database(config, flow.system):  # a lake's rows have the hub's keys
+        return RowKey([], mode=flow.options.mode)
+    columns, tables = [column_of(path) for path in flow.key_paths], id_columns(config, flow.system)
+    own = tables.get(flow.resource)
+    if flow.is_keyless or (own and not own.typed.keys().isdisjoint(columns)):
+        return None
+    entities = {**own.references, own.id: flow.entity} if own else {}
+    local_ids = {
+        column: LocalIds(table.flow.first_resource, origins_of(config, store, entities[column]).first == flow.system)
+        for column in columns
+        for table in tables.values()
+        if table.id and table.flow.entity == entities.get(column)
+    }
+    return RowKey(columns, local_ids)
+
+
+class RetainedTables:
+    """Of one system.  While it has none, no method reads anything."""
+
+    def __init__(self, pipeline: Pipeline, worker: Worker, system: str) -> None:
+        self._pipeline, self._store, self._worker, self._system = pipeline, pipeline.state, worker, system
+        self._tables = {each.name: each for each in retained.load(self._store, system)}
+        self._retry_at: dict[str, float] = {}  # by name
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._tables
+
+    def add(self, name: str, entity: str, key: RowKey | None) -> None:
+        """Call it before each attempt to fill the table."""
+        self._put(RetainedTable(name, entity, key))
+
+    def remove(self, name: str) -> None:
+        if self._tables.pop(name, None):
+            self._save()
+
+    def remove_outdated(self, catalogue: Catalogue) -> None:
+        """Take those off the list that a person has dropped, or that have a flow again."""
+        used = {flow.resource for flow in self._pipeline.config.whole.flows_of(self._system)} if self._tables else ()
+        for name in [name for name in self._tables if name in used or catalogue.table(name) is None]:
+            self.remove(name)
+
+    def _put(self, table: RetainedTable) -> None:
+        if self._tables.get(table.name) != table:
+            self._tables[table.name] = table
+            self._save()
+
+    def _save(self) -> None:
+        retained.save(self._store, self._system, list(self._tables.values()))
+        self._store.node.sync()
+
+    def warnings(self) -> list[str]:
+        return [
+            f"The hub cannot erase a forgotten record in the table {each.name} of {self._system}. {each.error}"
+            for each in self._tables.values()
+            if each.error
+        ]
+
+    # -- erasing
+
+    def erase_forgotten(self) -> bool:
+        """Returns whether it has tried a table.  One that fails holds up nothing else, and is tried again."""
+        now = self._pipeline.clock.monotonic()
+        due = [each for each in self._tables.values() if now >= self._retry_at.get(each.name, now)]
+        due = [each for each in due if each.key and each.is_due(self._store)]
+        if not due or all(self._store.is_paused(flow.name) for flow in self._pipeline.config.flows_of(self._system)):
+            return False
+        for table in due:
+            until = self._store.rows.get(state.ERASED + table.entity)
+            try:
+                self._erase(table)
+            except Unavailable as error:
+                self._worker.disconnect()
+                self._retry_at[table.name] = now + RETRY_SECONDS
+                self._put(replace(table, error=self._worker.message_for(error)))
+            else:
+                self._put(replace(table, erased_until=until, error=""))
+        return True
+
+    def _erase(self, table: RetainedTable) -> None:
+        assert table.key is not None
+        if self._worker.connector.catalogue().table(table.name) is None:
+            return
+        flow = self._flow_for(table, table.key)
+        for keys in chunks(self._forgotten_keys(table), KEYS_AT_ONCE):
+            rows = self._key_data(table.key, keys)
+            writes = [Write(key, data, {}, {}, deleted=True, erase=True) for key, data in rows.items()]
+            for result in self._worker.connector.write(flow, writes) if writes else ():
+                if result.status == "rejected":
+                    raise Unavailable(result.reason)
+
+    def _flow_for(self, table: RetainedTable, key: RowKey) -> Flow:
+        options = connector_class(self._pipeline.config.systems[self._system].type).Options
+        return Flow(
+            self._system,
+            table.entity,
+            "out",
+            name=f"{self._system}.{table.name}",
+            resource=table.name,
+            key=key.columns,
+            options=options(**{"mode": key.mode} if key.mode else {}),
+            pii=True,  # so that an error quotes no value
+        )
+
+    def _forgotten_keys(self, table: RetainedTable) -> Iterator[str]:
+        """Yield those since the table's last erasure, with their records' former keys unless others have them now."""
+        prefix, since = state.merged_prefix(table.entity), (table.erased_until or 0) - CLOCK_MARGIN
+        for row in self._store.bucket.items(prefix):
+            if self._worker.stopping:
+                raise Unavailable("The hub is stopping.")
+            if read_published(row.value).erased and (read_merged(row.value).deleted_at or 0) >= since:
+                keys = [span.key for span in self._pipeline.change_log.spans(table.entity, row.key[len(prefix) :])]
+                records = load_published(self._store, table.entity, keys)
+                yield from (key for key, record in zip(keys, records, strict=True) if not record.exists)
+
+    def _key_data(self, row_key: RowKey, keys: Sequence[str]) -> dict[str, dict[str, str]]:
+        """Return the values of the key's columns, for those of the hub's keys that the table can have."""
+        if not (columns := row_key.columns):
+            return {key: {} for key in keys}
+        parts = {key: split_key(key, len(columns)) for key in keys}
+        rows = {key: dict(zip(columns, some, strict=True)) for key, some in parts.items() if len(some) == len(columns)}
+        for column, local in row_key.local_ids.items():
+            ids = self._ids(local, {row[column] for row in rows.values()})
+            rows = {key: row | {column: ids[row[column]]} for key, row in rows.items() if row[column] in ids}
+        return rows
+
+    def _ids(self, local: LocalIds, keys: set[str]) -> dict[str, str]:
+        """Return the system's ids, by the hub's keys.  A pair outlasts its row, and also its table."""
+        with closing(known_connector(self._pipeline.config, self._system, self._store)) as connector:
+            assert isinstance(connector, NumbersRows)
+            db = connector.numbering()
+            pair_table = PairTable(db, self._system, takes_blocks=lambda: False)
+            if not pair_table.exists() or pair_table.mark(local.table, SET_UP) is None:
+                return {key: key for key in keys}  # its column holds the hub's keys
+            flow = Flow(self._system, "", "out", resource=local.table)
+            ids, _ = Pairs(db, pair_table, flow, "", Spelling(self._system, local.is_plain)).ids(keys)
+            return {key: str(id) for key, id in ids.items()}

@@ -1,0 +1,69 @@
+"""`hub forget` and `hub remove` know the tables and the entities that migrations leave behind."""
+
+import crdtsync.hub
+from crdtsync.hub.operations import actions
+from crdtsync.hub.operations.removal import Removal, Request
+from tests.hub.helpers import until
+from tests.hub.kinds.conftest import database
+from tests.hub.whole_databases.sites import has, site
+from tests.hub.whole_databases.test_lossy_migrations import answer, saved_tables, start_with, widen_key
+from tests.hub.whole_databases.test_migrations import SQLITE, long, pairs, waits_for
+
+__all__ = ["database", "site"]
+
+
+def forget(site, entity, key, wait=60):
+    """Return the statuses, by the details."""
+    return {row["detail"]: row["status"] for row in actions.forget(site.running.pipeline.state, entity, key, wait=wait)}
+
+
+def is_in_store(site, text):
+    store = site.running.pipeline.state
+    return any(text in repr(item.value) for item in store.bucket.items(""))
+
+
+@pairs("sqlite postgres", "postgres mariadb")
+def test_forget_reaches_a_saved_column_and_a_kept_table_under_other_local_ids(site, kinds):
+    source, target = site.prepare(kinds, ["--two-way"], "CREATE TABLE other (id int PRIMARY KEY)")
+    source.run("ALTER TABLE customer ADD mail varchar(20)")
+    site.start()
+    site.cross_ids()
+    source.run("UPDATE customer SET mail = name || '@'")
+    has(target, "SELECT count(mail) FROM customer", [(3,)])
+    source.run("ALTER TABLE customer DROP mail")
+    answer(site, "hub")
+    source.run("ALTER TABLE customer ADD mail int")
+    has(target, "SELECT count(mail) FROM customer", [(0,)])
+    (saved,) = saved_tables(target)
+    ((bob,),) = source.run("SELECT id FROM customer WHERE name = 'bob'")
+    assert forget(site, "customer", str(bob))[f"The old data in the table {saved}."] == "erased"
+    assert target.run(f"SELECT mail FROM {saved} ORDER BY mail") == [("ann@",), ("eve@",)]
+
+    source.run("DROP TABLE customer")
+    answer(site, "hub")
+    assert forget(site, "customer", "1")["The old data in the table customer."] == "erased"
+    assert target.run("SELECT name FROM customer") == [("eve",)]
+    assert target.run(f"SELECT mail FROM {saved}") == [("eve@",)]
+
+
+@long
+def test_a_record_that_is_forgotten_while_its_table_waits_is_not_left_in_the_saved_rows(site):
+    source, target = start_with(site, SQLITE, "id int PRIMARY KEY, n text", "(1, 'Lovelace'), (2, 'Hopper')")
+    widen_key(source)
+    until(lambda: "key" in waits_for(site))
+    assert "pending" in forget(site, "item", "2", wait=1).values()
+    assert "Forgotten records" in answer(site, "source")["reason"]
+    until(lambda: "item_2" in site.entities)
+    (saved,) = saved_tables(target)
+    has(target, f"SELECT n FROM {saved}", [("Lovelace",)])
+    assert any("crdtsync hub forget item KEY" in detail for detail in forget(site, "item_2", "1/1"))
+    assert is_in_store(site, "Lovelace")
+    target.run(f"CREATE TRIGGER refusing BEFORE DELETE ON {saved} BEGIN SELECT RAISE(ABORT, 'no'); END")
+    assert "failed" in forget(site, "item", "1").values() and not is_in_store(site, "Lovelace")
+    site.warns("cannot erase a forgotten record")
+
+    removal = Removal(crdtsync.hub.load(site.file), site.running.pipeline.state, Request())
+    assert saved in " ".join(removal.plan()["notes"])
+    target.run("DROP TRIGGER refusing")
+    has(target, f"SELECT n FROM {saved}", [])
+    site.becomes_healthy()
