@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 import sqlite3
 import time
 from collections.abc import Iterable, Iterator
@@ -25,6 +26,8 @@ from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence, FencedConnection
 from crdtsync.hub.kit.batching import within_size
 
+SHOWN_DEFAULT = re.compile(rb"(?<= DEFAULT )'((?:[^'\\]|''|\\.)*)'", re.DOTALL)
+SHOWN_ESCAPES = {b"''": b"'", rb"\0": b"\0", rb"\n": b"\n", rb"\r": b"\r", rb"\Z": b"\x1a"}
 CONNECT_SECONDS = 10
 SOCKET_MARGIN = 2  # s that the server gets to report its own timeout
 SCRIPT_CHARACTERS = 200_000  # of the statements in one round trip; four bytes each fit the smallest usual packet limit
@@ -218,9 +221,19 @@ class Database(FencedConnection):
             statement = f"SET STATEMENT lock_wait_timeout = 0 FOR {statement}"
             for _ in range(math.ceil(self.settings.timeout / LOCK_PAUSE)):
                 with Ignoring(LOCK_TIMEOUT):
-                    return list(self.texts(statement)[0])
+                    return self._definition_row(statement)
                 time.sleep(LOCK_PAUSE)
-        return list(self.texts(statement)[0])
+        return self._definition_row(statement)
+
+    def _definition_row(self, statement: str) -> list[str]:
+        """The client library would fail at the bytes of a binary default."""
+        connection = self.connection
+        connection.use_unicode = False
+        try:
+            row = self.query(statement)[0]
+        finally:
+            connection.use_unicode = True
+        return [_as_sql(value) if isinstance(value, bytes) else value for value in row]
 
     def one(self, statement: str) -> Any:
         rows = self.query(statement)
@@ -295,3 +308,15 @@ class Database(FencedConnection):
                 connection.close()
             if self._depth == 1:
                 self.close()
+
+
+def _as_sql(definition: bytes) -> str:
+    """MariaDB shows a binary default as a string with its very bytes.  Spell one that is no UTF-8 in hexadecimal."""
+
+    def spelled(default: re.Match[bytes]) -> bytes:
+        if default[1].decode(errors="ignore").encode() == default[1]:
+            return default[0]
+        value = re.sub(rb"''|\\(.)", lambda each: SHOWN_ESCAPES.get(each[0], each[1]), default[1], flags=re.DOTALL)
+        return b"x'%b'" % value.hex().encode()
+
+    return SHOWN_DEFAULT.sub(spelled, definition).decode(errors="replace")

@@ -147,6 +147,8 @@ class Conversions:
                 since = copies.pipeline.clock.time()
         if case.answer and change.old.kind != change.new.kind and not _is_in_a_key(change):
             _replace(copies, change, case)
+        elif wider := _holding_both(change.old, change.new):
+            _widen(copies, change, wider)
         elif copies.pipeline.clock.time() > since + OUTDATED_SECONDS:
             raise SchemaRefused("some of its values still do not fit. Correct those rows")
 
@@ -192,6 +194,22 @@ def _is_replaced_in_model(copies: Copies, change: _Change, key: str) -> bool:
 def _is_in_a_key(change: _Change) -> bool:
     keys = [change.table.primary_key, *(key.columns for key in change.table.foreign_keys)]
     return change.flow.is_keyless or any(change.old.name in key for key in keys)
+
+
+def _holding_both(old: Column, new: Column) -> Column | None:
+    """Return a type for the meantime, if the new one has fewer places after the point, but more digits before it."""
+    if not (old.kind == new.kind == "decimal" and old.size and new.size):
+        return None
+    digits, places = new.size - (new.scale or 0), old.scale or 0
+    if digits <= old.size - places:
+        return None
+    return replace(old, size=digits + places, declared="", dialect="")
+
+
+def _widen(copies: Copies, change: _Change, wider: Column) -> None:
+    """The old type would refuse a value of the model, and so keep the one that it has to replace."""
+    copies.alterations.widen_column(change.flow.resource, wider)
+    copies.changed.append(change.flow)
 
 
 def _convert(copies: Copies, change: _Change, case: Case) -> None:

@@ -16,8 +16,8 @@ RENAMABLE = ("index", "primary key", "unique constraint", "constraint", "check",
 Objects = Mapping[ObjectId, SchemaObject]
 
 
-def with_name(text: str, old: str, new: str) -> str:
-    return re.sub(rf"(?<![\w$]){re.escape(old)}(?![\w$])", lambda _: new, text)
+def with_name(text: str, old: str, new: str, count: int = 0) -> str:
+    return re.sub(rf"(?<![\w$]){re.escape(old)}(?![\w$])", lambda _: new, text, count=count)
 
 
 def _without(definition: str, names: Iterable[str]) -> str:
@@ -25,6 +25,11 @@ def _without(definition: str, names: Iterable[str]) -> str:
     for name in filter(None, names):
         text = with_name(text, QUOTES.sub("", name), "?")
     return text
+
+
+def _nameless(each: SchemaObject) -> str:
+    """The name comes first.  It may come again, since MySQL names an index after its column."""
+    return with_name(QUOTES.sub("", each.definition), QUOTES.sub("", each.id.name), "?", count=1)
 
 
 class Leftovers:
@@ -48,10 +53,10 @@ class Leftovers:
         if old.id.kind == "sequence":
             users = (each.id for each in self._present.values() if each.id.kind == "column" and old.id in each.needs)
             return any(id in self._model and new.id in self._model[id].needs for id in users)
-        nameless = _without(old.definition, [old.id.name])
+        nameless = _nameless(old)
         if len(nameless) < 2:  # SQLite's constraints without a name have their text as their id
             return bool(nameless) and _without(old.definition, ()) == _without(new.definition, ())
-        return nameless == _without(new.definition, [new.id.name])
+        return nameless == _nameless(new)
 
     def given_up(self) -> Iterator[SchemaObject]:
         """The rules.  Foreign keys come first, since they need the unique keys of their parents."""

@@ -1,0 +1,30 @@
+"""What the randomised test has found: migrations that meet unusual values, names or other migrations."""
+
+import pytest
+
+from tests.hub.kinds.conftest import database
+from tests.hub.whole_databases.sites import has, site
+from tests.hub.whole_databases.test_lossy_migrations import answer, ends_well, start_with
+
+__all__ = ["database", "site"]
+
+pytestmark = pytest.mark.long
+MARIADB, POSTGRES, SQLITE = (("mariadb",) * 2, ("postgres",) * 2, ("sqlite",) * 2)
+
+
+def test_a_binary_default_and_an_index_with_its_columns_name_are_copied(site):
+    columns = "id int PRIMARY KEY, owner int, b varbinary(9) DEFAULT X'ff00275c0afe', KEY (owner)"
+    source, target = start_with(site, MARIADB, columns, "(1, 1, NULL), (2, 1, DEFAULT)", [])
+    assert target.run("SELECT hex(b), hex(DEFAULT(b)) FROM item WHERE id = 2") == [("FF00275C0AFE",) * 2]
+    source.run("ALTER TABLE item RENAME INDEX owner TO by_owner")
+    indexes = "SELECT index_name FROM information_schema.statistics WHERE table_schema = database()"
+    has(target, f"{indexes} AND column_name = 'owner'", [("by_owner",)])
+    ends_well(site)
+
+
+def test_a_value_that_is_rounded_up_beyond_the_old_type_arrives(site):
+    source, target = start_with(site, POSTGRES, "id int PRIMARY KEY, price numeric(4, 2)", "(1, 99.99), (2, 1)", [])
+    source.run("ALTER TABLE item ALTER price TYPE numeric(4, 0)")
+    answer(site, "source")
+    has(target, "SELECT price::text FROM item ORDER BY id", [("100",), ("1",)])
+    ends_well(site)
