@@ -49,7 +49,9 @@ class MigrationWatcher:
                 self._review(started)
         worker.succeeded()
         self._rest = min(self._rest, rest)
-        yield max(LOOK_SECONDS, SECONDS_PER_TABLE * len(self._config.entities), self._rest)
+        # The first look has to connect, so it says little.  A migration that has restarted the task is not over yet.
+        rest = min(self._rest, self._clock.monotonic() - self._started)
+        yield max(LOOK_SECONDS, SECONDS_PER_TABLE * len(self._config.entities), rest)
 
     def _rest_since(self, started: float) -> float:
         return min(REST_FACTOR * (self._clock.monotonic() - started), LOOK_SECONDS_MAX)

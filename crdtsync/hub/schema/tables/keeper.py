@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import closing
@@ -115,6 +116,7 @@ class TableKeeper:
         self._new_keys = NewKeys(lambda flow: (self._likeness(flow), self._model_catalogue(flow)))
         self._is_blocked = False  # a copy may refuse or delete rows that its model keeps
         self._is_unfinished = False  # a migration is under way, or a table has yet to follow one
+        self._unfinished_since = math.inf
 
     def reason_to_wait(self) -> Reason | None:
         """The check of the tasks that use the tables."""
@@ -175,8 +177,11 @@ class TableKeeper:
 
     def _pause(self, spent: float, glance: Glance | None) -> float:
         """Until the next look.  It is long if a glance would notice all that can give the keeper work."""
-        if self._is_unfinished:
-            return min(max(LOOK_SECONDS, REST_FACTOR * spent), LOOK_SECONDS_MAX)
+        now = self._pipeline.clock.monotonic()
+        self._unfinished_since = min(self._unfinished_since, now) if self._is_unfinished else math.inf
+        if self._is_unfinished:  # a table waits for the next look, so the rest grows only while that lasts
+            rest = min(REST_FACTOR * spent, (now - self._unfinished_since) / 4)
+            return min(max(LOOK_SECONDS, rest), LOOK_SECONDS_MAX)
         is_waiting = self._missing_since or self._rules.is_used or self.worker.details.get("warnings")
         if glance is not None and all(glance.versions) and not is_waiting:
             return QUIET_FACTOR * LOOK_SECONDS_MAX
