@@ -85,13 +85,18 @@ def _mariadb(site):
     found = set()
     for name, _ in site.run("SHOW FULL TABLES"):
         if not name.startswith("crdtsync_"):
-            text = re.sub(r" AUTO_INCREMENT=\d+| DEFINER=\S+", "", _text(site.run(f'SHOW CREATE TABLE "{name}"')[0][1]))
+            text = re.sub(r" AUTO_INCREMENT=\d+| DEFINER=\S+", "", _create_table(site, name))
             found |= {f"{name}: {line.strip(' ,')}" for line in text.splitlines()}
     return found | {MARIADB_GUARD.sub(r"\1", " ".join(row)) for row in site.run(MARIADB_TRIGGERS)}
 
 
-def _text(shown):
-    return shown if isinstance(shown, str) else shown.decode(errors="backslashreplace")
+def _create_table(site, name):
+    """A binary default need not be UTF-8."""
+    site.run("SET character_set_results = binary")
+    try:
+        return site.run(f'SHOW CREATE TABLE "{name}"')[0][1].decode(errors="backslashreplace")
+    finally:
+        site.run("SET character_set_results = utf8mb4")
 
 
 def _sqlite(site):

@@ -9,7 +9,8 @@ from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.setups import POSTGRES, Setup
 
 DISTURBED_ROUNDS = 2
-MIGRATIONS_IN_A_ROUND = 3
+MIGRATIONS_IN_A_PLAN = 4
+FAILURES = {"stop_hub": 2, "kill_hub": 2, "kill_and_start_hub": 3, "": 3}
 DROPS = ("drop_column", "drop_table")
 FLOODED_AFTERMATH = 3  # s.  A longer one is the hub's restart of its tasks, which a flood may meet instead
 
@@ -27,8 +28,10 @@ class Plan(NamedTuple):
     @classmethod
     def of(cls, seed):
         setup = Setup.of(seed)
-        dice = Dice(seed, "plan")
-        events = _migrating_events(setup, dice) if setup.migrates else _events(setup, dice, Dice(seed, "floods"))
+        if setup.migrates:
+            events = _migrating_events(setup, Dice(seed, "migrations"))
+        else:
+            events = _events(setup, Dice(seed, "plan"), Dice(seed, "floods"))
         return cls(seed, setup, tuple(Step(number, event) for number, event in enumerate(events, 1)))
 
     def only(self, numbers):
@@ -81,22 +84,21 @@ def _file_changes(setup, dice):
 
 
 def _migrating_events(setup, dice):
-    """Yield a short plan with two rounds of migrations.  The hub is down during at most one of them."""
-    possible = sorted(name for name in MIGRATIONS if EVENTS[name].when(setup))
-    chosen = dice.sample(possible, 2 * MIGRATIONS_IN_A_ROUND)
-    rounds = chosen[:MIGRATIONS_IN_A_ROUND], chosen[MIGRATIONS_IN_A_ROUND:]
-    failures = dice.sample([dice.choice(("stop_hub", "kill_hub")), dice.choice(("kill_and_start_hub", ""))], 2)
-    answers = [dice.choice(("answer_to_follow", "answer_to_keep")) for _ in rounds]
-    if (drops := [name for name in rounds[0] if name in DROPS]) and dice.chance(0.5):
-        answers[0] = "answer_for_always"
-        rounds[1].append(drops[0])
-    yield from ["create_tables_for_migrations", "fill", "write", "start_hub", "agree"]
-    for migrations, failure, answer in zip(rounds, failures, answers, strict=True):
-        if dice.chance(0.3):
-            migrations.append("add_column")
+    """Yield a short plan.  Most have all migrations in one round, so that these meet and the hub's waits overlap."""
+    chosen = dice.sample(sorted(name for name in MIGRATIONS if EVENTS[name].when(setup)), MIGRATIONS_IN_A_PLAN)
+    answer = dice.choice(("answer_to_follow", "answer_to_keep"))
+    if (drop := next((name for name in chosen if name in DROPS), None)) and dice.chance(0.4):
+        chosen.remove(drop)
+        rounds = [([drop, chosen[0]], "answer_for_always"), ([drop, *chosen[1:]], answer)]
+    else:
+        rounds = [(chosen[:2], answer), (chosen[2:], answer)] if dice.chance(0.15) else [(chosen, answer)]
+    failure, failing = dice.weighted(FAILURES), dice.choice(rounds)
+    yield from ["create_tables_for_migrations", "write", "start_hub", "agree"]
+    for each in rounds:
+        migrations = [*each[0], *["add_column"] * dice.chance(0.3)]
         dice.shuffle(migrations)
-        yield from _round(migrations, failure, dice)
-        yield from [answer, "agree"]
+        yield from _round(migrations, failure if each is failing else "", dice)
+        yield from [each[1], "agree"]
     yield from ["write"] * 3
 
 
@@ -113,4 +115,4 @@ def _round(migrations, failure, dice):
             yield "write_steadily_in_source" if at < max(exclusive, default=-1) else "write_steadily"
         if failure and not is_down and at == failure_at:
             yield failure
-    yield from ["write", *["start_hub"] * is_down, "write_steadily", "write"]
+    yield from ["write", *["start_hub"] * is_down, "write_steadily"]

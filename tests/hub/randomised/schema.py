@@ -39,6 +39,7 @@ class Table:
     uniques: list[tuple[str, ...]] = field(default_factory=list)
     references: list[Reference] = field(default_factory=list)
     is_open: bool = True  # to the generator's writes, references and migrations
+    is_spare: bool = False  # made to be dropped
     checks: list[str] = field(default_factory=list)  # names.  Only the tables that are made for migrations list them
     triggers: list[str] = field(default_factory=list)  # names
     former_names: list[str] = field(default_factory=list)

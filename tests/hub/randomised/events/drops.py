@@ -17,7 +17,7 @@ def drop_column(trial, dice, table, column):
     trial.migrate([f"ALTER TABLE {quoted(table.name)} DROP COLUMN {quoted(column.name)}"])
 
 
-@migration(lambda trial, table: [table] * (trial.schema.with_descendants(table) == [table]))
+@migration(lambda trial, table: [table] * (table.is_spare and trial.schema.with_descendants(table) == [table]))
 def drop_table(trial, dice, table, _):
     """The source then deletes some of its parents, which the foreign keys of a kept copy would notice."""
     parents = [trial.schema[each.parent] for each in table.references if each.parent != table.name]

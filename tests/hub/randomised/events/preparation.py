@@ -40,10 +40,13 @@ def migration(choices, *, is_exclusive=False, when=lambda setup: True):
 
 @event()
 def create_tables_for_migrations(trial, dice):
+    """No other migration relies on a table that the plan drops."""
+    names = [step.event for step in trial.plan.steps if step.event in MIGRATIONS]
     _provide(trial, dice, lambda _, table: table.references)
-    for step in trial.plan.steps:
-        if step.event in MIGRATIONS:
-            _provide(trial, dice, MIGRATIONS[step.event].choices)
+    for name in (each for each in names if each != "drop_table"):
+        _provide(trial, dice, MIGRATIONS[name].choices)
+    for _ in range(names.count("drop_table")):
+        _create(trial, dice, MIGRATIONS["drop_table"].choices)
 
 
 def _provide(trial, dice, choices):
@@ -65,6 +68,7 @@ def _create(trial, dice, is_suitable):
         statements = [dialects.create_table(table, schema, kind, dice)]
         if table.key and (available := triggers.available(trial.setup)) and dice.chance(0.4):
             statements += dice.choice(available)(table, schema, kind, dice)
+        table.is_spare = is_suitable is MIGRATIONS["drop_table"].choices
         if is_suitable(trial, table):
             break
         for name in schema.keys() - before.keys():
@@ -72,7 +76,7 @@ def _create(trial, dice, is_suitable):
     trial.claim(*(("table", name) for name in schema.keys() - before.keys()))
     trial.migrate(statements)
     with trial.application.transaction(trial.source) as transaction:
-        for count in (3, 1, 1):
+        for count in (6, 1, 1, 2):
             writes.insert(transaction, table, dice, count)
 
 

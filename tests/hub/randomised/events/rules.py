@@ -108,11 +108,13 @@ def drop_not_null(trial, dice, table, column):
     try_rows(trial, dice, table, lambda tag: Update(table, [tag], {column.name: None}))
 
 
-@migration(lambda trial, table: table.triggers, is_exclusive=True, when=triggers.available)
-def drop_trigger(trial, dice, table, name):
+@migration(lambda trial, table: table.triggers[:1], is_exclusive=True, when=triggers.available)
+def drop_trigger(trial, dice, table, _):
+    """All of the table's go.  With half of a pair, a value would depend on how many changes arrive as one."""
     trial.claim(("table", table.name))
-    table.triggers.remove(name)
-    trial.migrate([f"DROP TRIGGER {name}" + (f" ON {quoted(table.name)}" if trial.source.kind == POSTGRES else "")])
+    names, table.triggers = table.triggers, []
+    place = f" ON {quoted(table.name)}" if trial.source.kind == POSTGRES else ""
+    trial.migrate([f"DROP TRIGGER {name}{place}" for name in names])
     with trial.application.transaction(trial.source) as transaction:
         writes.insert(transaction, table, dice, 1)
         writes.increment(transaction, table, dice)
