@@ -353,7 +353,7 @@ class LooseKey(Table):
     entities: dict[str, str | bool] = {}  # by type.  `false`: its ids need no translation
 
 
-Ids = Literal["shared", "ranges", "local"]
+Ids = Literal["shared", "ranges", "interleaved", "local"]
 
 
 class Entity(Table):
@@ -364,7 +364,8 @@ class Entity(Table):
     rules: dict[str, str] = {}
     fields: dict[str, Field] = {}
     foreign_keys: dict[str, str] = {}  # a field, or a column of the key -> the entity whose key it holds
-    # `ranges`: shared keys, which each database takes from a range of its own.  `local`: each has its own for a record
+    # `ranges`, `interleaved`: shared keys, which each database takes from a range or a series of its own.
+    # `local`: each has its own for a record
     ids: Ids = "shared"
     match: str | list[str] = ""  # with local ids: the fields by which existing rows are paired
     resource: str = ""  # for those of its flows that name none

@@ -61,7 +61,20 @@ def is_database(config: HubConfig, system: str) -> bool:
 
 def counts_in_ranges(config: HubConfig, system: str) -> bool:
     """Whether a database's counters stay where they are when a row with a higher id is inserted."""
-    return config.systems[system].type not in ("mysql", "sqlite")
+    return config.systems[system].type not in ("mysql", "mariadb", "sqlite")
+
+
+def interleaves(config: HubConfig, flow: Flow) -> bool:
+    """Whether a flow reads a table whose new ids have to be interleaved with those of another database."""
+    if config.entities[flow.entity].ids != "interleaved" or not (flow.inbound and holds_rows(config, flow)):
+        return False
+    others = (each for each in config.flows_about(flow.entity) if each.system != flow.system)
+    return any(each.inbound and holds_rows(config, each) for each in others)
+
+
+def interleaved_systems(config: HubConfig) -> list[str]:
+    """The databases that have such a flow, in the order of the file."""
+    return [name for name in config.systems if any(interleaves(config, flow) for flow in config.flows_of(name))]
 
 
 def ranged_tables(config: HubConfig, entity: str) -> list[Flow]:
@@ -142,6 +155,10 @@ def _add_loose_keys(config: HubConfig, flow: Flow, table: IdColumns) -> None:
 
 def has_local_ids(config: HubConfig) -> bool:
     return any(entity.ids == "local" for entity in config.entities.values())
+
+
+def has_interleaved_ids(config: HubConfig) -> bool:
+    return any(entity.ids == "interleaved" for entity in config.entities.values())
 
 
 def listed_entities(key: LooseKey) -> list[str]:
@@ -264,10 +281,14 @@ def _match(config: HubConfig, entity: Entity) -> Findings:
 
 def _flow(config: HubConfig, flow: Flow, of_its_table: list[Flow]) -> Iterator[tuple[str, str]]:
     """Of a database."""
-    entity = config.entities[flow.entity]
+    entity, is_sqlite = config.entities[flow.entity], config.systems[flow.system].type == "sqlite"
+    if is_sqlite and interleaves(config, flow):
+        reason = f'{flow.system} counts on from its highest id, so it cannot keep to ids = "interleaved".'
+        yield "system", f'{reason} Give {entity.name} ids = "local", or remove `ids` if its keys are not generated.'
     if entity.ids == "ranges" and flow.inbound and not counts_in_ranges(config, flow.system):
         reason = f'{flow.system} counts on from its highest id, so it cannot keep to the range of ids = "ranges".'
-        advice = f'Give {entity.name} ids = "local", or remove `ids` if its keys are not generated.'
+        usual = '"local"' if is_sqlite else '"interleaved" or "local"'
+        advice = f"Give {entity.name} ids = {usual}, or remove `ids` if its keys are not generated."
         yield "system", f'{reason} {advice} The PostgreSQL systems keep equal ids if each of them gets ids = "ranges".'
     references = {name: parent for name, parent in entity.foreign_keys.items() if is_local(config, parent)}
     if not holds_rows(config, flow):

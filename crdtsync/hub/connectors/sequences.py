@@ -42,6 +42,7 @@ class Sequence:
     limits: tuple[Limit, ...] = ()  # of the expressions, and of the rules of its columns
     may_set: bool = True
     is_cached: bool = False  # sessions take several numbers at once
+    may_alter: bool = False
 
 
 class Position(NamedTuple):

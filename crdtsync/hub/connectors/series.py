@@ -5,6 +5,8 @@ from __future__ import annotations
 from math import gcd
 from typing import NamedTuple, Protocol, runtime_checkable
 
+from crdtsync.hub.connectors.sequences import Sequence
+
 
 class Series(NamedTuple):
     """The ids that one database generates: the offset, and every step from there."""
@@ -46,3 +48,11 @@ class ServerSeries(Protocol):
 
     def how_to_set(self, series: Series) -> str:
         """Sentences for an administrator, which may end with SQL."""
+
+
+@runtime_checkable
+class SteppedSequences(Protocol):
+    """The `Sequences` of a database in which the hub gives each sequence its series."""
+
+    def set_step(self, sequence: Sequence, step: int) -> None:
+        """Call it outside a transaction, for one that it `may_alter`.  Raises Unavailable and Busy."""

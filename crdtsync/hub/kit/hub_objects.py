@@ -13,6 +13,7 @@ GUARD = "guard in the trigger"
 RULE_GUARD = "guard in the rule"
 REPLICA_IDENTITY_OF = "replica identity of"
 SEQUENCE = "sequence"  # that has to move past the ids of other databases
+INCREMENT = "increment of the sequence"  # that interleaves its ids with theirs.  `former` is the one before
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,7 @@ from crdtsync.hub.safety.identity import mix_ups
 from crdtsync.hub.safety.identity.checks import identify
 from crdtsync.hub.safety.privacy.columns import refused_blanks
 from crdtsync.hub.schema.ids.checks import problems as id_problems
+from crdtsync.hub.schema.ids.interleaving.preview import remarks
 from crdtsync.hub.schema.ids.ranges.preview import Preview
 from crdtsync.hub.schema.tables import uncopied
 from crdtsync.hub.schema.triggers.advice import foresee
@@ -67,11 +68,17 @@ def _findings(config: HubConfig, connect: bool, find_namings: FindNamings | None
                 answers.pop(name, None)
                 found = list(check_system(config, name, answers=answers))
         yield from found
-    yield from _ranges(config) if connect else ()
+    yield from chain(_interleaving(config), _ranges(config)) if connect else ()
 
 
 def _may_be_about_rename(row: Row) -> bool:
     return bool(row["level"] == "error" or (row["level"] == "warning" and "column" in row["message"]))
+
+
+def _interleaving(config: HubConfig) -> Iterator[Row]:
+    with ExitStack() as stack:
+        found = list(remarks(config, None, lambda name: stack.enter_context(closing(new_connector(config, name)))))
+    yield from (finding(level, config.where("systems", name), name, text) for name, level, text in found)
 
 
 def _ranges(config: HubConfig) -> Iterator[Row]:

@@ -30,7 +30,7 @@ from crdtsync.hub.connectors.postgres.user_triggers import LOCK_SECONDS, Postgre
 from crdtsync.hub.connectors.sequences import lagging_sequences, move_past_rows
 from crdtsync.hub.connectors.sql import hub_marks, quote
 from crdtsync.hub.connectors.sql.own_tables import STAMP, STAMP_STAYS, TABLE, own_tables
-from crdtsync.hub.kit.hub_objects import GUARD, MARK, RULE_GUARD, SEQUENCE, SLOT, HubObject, Inventory, Use
+from crdtsync.hub.kit.hub_objects import GUARD, INCREMENT, MARK, RULE_GUARD, SEQUENCE, SLOT, HubObject, Inventory, Use
 from crdtsync.hub.kit.triggers import GuardRefused, Trigger
 
 UNRECORDED = "The hub has no record of whether it has {}. If it has, run: {}"
@@ -47,6 +47,7 @@ PUBLISHERS = """
         SELECT nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
         WHERE c.oid IN (SELECT %s::regclass UNION SELECT relid FROM pg_partition_ancestors(%s::regclass)))
 """
+STEP = "SELECT seqincrement FROM pg_sequence WHERE seqrelid = to_regclass(%s)"
 GUARDED = """
     SELECT true, tgname, tgrelid, tgrelid::regclass::text, pg_get_triggerdef(oid) FROM pg_trigger
     WHERE NOT tgisinternal AND tgparentid = 0
@@ -72,6 +73,7 @@ class Finder:
         yield from (*slots, *(each for each in publications if each.former or not self._use.is_recorded), *entries)
         yield from self._identities({each.name for each in entries if not each.stays})
         yield from self._guards()
+        yield from self._increments()
         yield from lagging_sequences(PostgresSequences(self._db), PostgresCatalogue(self._db), self._written_tables())
         yield from (each for each in own_tables(self._publication.system) if self._db.oid_of(each.name))
 
@@ -164,6 +166,12 @@ class Finder:
                     stays = UNRECORDED.format("set it", f"ALTER TABLE {name} REPLICA IDENTITY DEFAULT;")
                     yield HubObject(IDENTITY, name, table, serves_reading=True, stays=stays)
 
+    def _increments(self) -> Iterator[HubObject]:
+        """Another hub may interleave the same sequence."""
+        for each in self._of_kind(INCREMENT):
+            if self._db.one(STEP, each.name) not in (None, each.former):
+                yield replace(each, is_shared=True)
+
     def _guards(self) -> Iterator[HubObject]:
         for is_trigger, name, oid, sql, definition in self._db.query(GUARDED) if self._use.written else ():
             table = self._resources.get(oid, sql)
@@ -220,6 +228,8 @@ def _statement(db: Database, found: HubObject) -> str:
         return f"ALTER PUBLICATION {quote(found.name)} DROP TABLE ONLY {table};"
     if found.kind == IDENTITY:
         return _restoration(found)
+    if found.kind == INCREMENT:
+        return f"ALTER SEQUENCE {found.name} INCREMENT {found.former:d};"
     return {
         SLOT: f"SELECT pg_drop_replication_slot({db.literal(found.name)});",
         PUBLICATION: f"DROP PUBLICATION {quote(found.name)};",

@@ -1,4 +1,4 @@
-"""Reads and sets the positions of all sequences, for `ids = "ranges"`.  It changes no definition."""
+"""Reads and sets the positions of all sequences, for `ids = "ranges"`, and their increments for interleaved ids."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from psycopg2 import errors
 
 from crdtsync.hub.connectors.postgres.database import Database, table_name, unavailable_on_error
 from crdtsync.hub.connectors.sequences import Busy, Limit, Place, Position, Sequence, Sequences, highest_row_sql
+from crdtsync.hub.connectors.series import SteppedSequences
 from crdtsync.hub.connectors.sql import quote
 
 # Below `deadlock_timeout`, so that the hub gives way to a migration and never the other way round.
@@ -38,7 +39,7 @@ DESCRIBED = f"""
     SELECT seqrelid::int8, seqrelid::regclass::text,
         CASE WHEN pg_table_is_visible(seqrelid) THEN '' ELSE nspname || '.' END,
         seqstart, seqincrement, seqmin, seqmax, has_sequence_privilege(seqrelid, 'update'),
-        seqcache > 1 AND pg_has_role(relowner, 'usage')
+        seqcache > 1, pg_has_role(relowner, 'usage')
     {USERS_OWN}
         AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')
     ORDER BY 2
@@ -100,10 +101,10 @@ class Rule(NamedTuple):
     text: str  # its expression, or a partition's bounds
 
 
-class PostgresSequences(Sequences):
+class PostgresSequences(Sequences, SteppedSequences):
     def __init__(self, db: Database) -> None:
         self._db = db
-        self._unused: dict[str, Position] = {}  # by name, as of the last call
+        self._unused: dict[str, tuple[Position, int]] = {}  # by name, with its step, as of the last call
 
     def positions(self, *, is_thorough: bool) -> dict[str, Position]:
         """`pg_sequence_last_value` is null for an unused sequence.  Its row says more, and is read once."""
@@ -112,12 +113,12 @@ class PostgresSequences(Sequences):
         for name, sign, step, epoch, may_read, value in rows:
             last = None if value is None else sign * value
             if may_read and last is None:
-                if name in known and known[name].epoch == epoch:
-                    last = known[name].last
+                if name in known and (known[name][0].epoch, known[name][1]) == (epoch, step):
+                    last = known[name][0].last
                 else:
                     ((value, is_called),) = self._query(f"SELECT last_value, is_called FROM {name}")
                     last = sign * value - (0 if is_called else step)
-                self._unused[name] = Position(last, epoch)
+                self._unused[name] = Position(last, epoch), step
             found[name] = Position(last, epoch)
         return found
 
@@ -129,7 +130,7 @@ class PostgresSequences(Sequences):
         for resource, column, *rule in self._query(RULES):
             rules[Place(resource, column)].append(Rule(*rule))
         found = []
-        for oid, name, namespace, start, step, lowest, highest, may_set, is_cached in self._query(DESCRIBED):
+        for oid, name, namespace, start, step, lowest, highest, may_set, is_cached, owns in self._query(DESCRIBED):
             sign, fills = (1 if step > 0 else -1), tuple(dict.fromkeys(place for place, _, _ in uses[oid]))
             expressions = [each for each in uses[oid] if each[2] and not PLAIN.fullmatch(each[2])]
             plain = tuple(place for place in fills if all(place != each[0] for each in expressions))
@@ -149,7 +150,8 @@ class PostgresSequences(Sequences):
                     plain,
                     tuple(limits),
                     may_set,
-                    is_cached,
+                    is_cached and owns,
+                    owns,
                 )
             )
         return found
@@ -211,6 +213,9 @@ class PostgresSequences(Sequences):
             # Any ALTER makes the other sessions forget the numbers that they have taken ahead.
             with suppress(Busy):
                 self._query(f"ALTER SEQUENCE {name} NO CYCLE")
+
+    def set_step(self, sequence: Sequence, step: int) -> None:
+        self._query(f"ALTER SEQUENCE {sequence.name} INCREMENT {step:d}")
 
     def _query(self, statement: str) -> list[Any]:
         """Within the transaction that creates a table, a failure must not undo that.  `setval` is never undone."""

@@ -28,6 +28,7 @@ from crdtsync.hub.runtime.tasks.worker import message_for
 from crdtsync.hub.safety.gate.addresses import note_addresses
 from crdtsync.hub.safety.identity.checks import doubt, doubt_about_name
 from crdtsync.hub.schema.ids import apis, doubts
+from crdtsync.hub.schema.ids.interleaving.preview import remarks
 from crdtsync.hub.schema.ids.origins import store_origins
 from crdtsync.hub.schema.ids.ranges.preview import Preview
 from crdtsync.hub.schema.tables.describer import describe_tables, model_flows
@@ -145,6 +146,9 @@ class Planner:
         for name in self._config.systems.keys() - self._left_out:
             for text in (*preview.notes[name], *preview.warnings[name]):
                 self._outcome.note(name, text)
+        for remark in remarks(self._config, self._store, lambda name: self._systems[name].inner):
+            if remark.system not in self._left_out:
+                self._outcome.note(remark.system, remark.text)
 
     def _pair_existing_rows(self, name: str) -> None:
         if (tables := self._systems[name].tables) is None:

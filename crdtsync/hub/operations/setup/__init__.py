@@ -7,6 +7,7 @@ These modules write a new file:
 | `addresses`  | turns the URLs into systems, and keeps their passwords apart      |
 | `selection`  | chooses the tables                                                |
 | `entities`   | makes an entity of each                                           |
+| `interleaving` | chooses between ranges, interleaved ids and local ids           |
 | `references` | declares the references that the rows show without a foreign key  |
 | `targets`    | finds or names the table of each entity in a target               |
 | `migrations` | knows the tables in which frameworks note their migrations        |

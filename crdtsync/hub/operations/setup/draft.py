@@ -5,17 +5,19 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load as load_file
 from crdtsync.hub.config import parse
 from crdtsync.hub.config.editor import write_file
+from crdtsync.hub.config.ids import has_interleaved_ids
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from crdtsync.hub.operations.setup import entities, migrations, references, shops
-from crdtsync.hub.operations.setup.addresses import addresses, shop_database
+from crdtsync.hub.operations.setup import entities, interleaving, migrations, references, shops
+from crdtsync.hub.operations.setup.addresses import Address, addresses, shop_database
 from crdtsync.hub.operations.setup.connections import connected_to
 from crdtsync.hub.operations.setup.existing_rows import choose_ids
 from crdtsync.hub.operations.setup.notes import GUARDS, about_copied_triggers, about_schemas, about_target, loose_ends
@@ -50,10 +52,13 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     notes = [f"Left out {name}: {reason}." for name, reason in left_out.items()] + selection.notes
     if not usable:
         raise Rejected(" ".join([f"{source.name} has no table that the hub can follow.", *notes]))
-    has_ranges = all(address.type == "postgres" for address in everything)
-    subjects, targets = entities.subjects(usable, two_way=request.two_way, has_ranges=has_ranges), []
     passwords = {name: value for each in everything for name, value in each.environment.items()}
     earlier = _earlier_file(path, passwords)
+    choice = _usual_ids(everything, path, request, earlier)
+    is_interleaved = choice.ids == "interleaved"
+    if is_interleaved and earlier is not None and not has_interleaved_ids(earlier):
+        earlier = None  # no hub has used its local ids
+    subjects, targets = entities.subjects(usable, two_way=request.two_way, ids=choice.ids), []
     with connected_to(source, path, insecure=request.insecure) as connector:
         _keep_ids(subjects, connector, earlier, two_way=request.two_way)
     for address in everything[1:]:
@@ -66,7 +71,7 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     subjects = [subject for subject in subjects if subject.name in placed or not subject.is_one_way]
     entities.link(subjects)
     written = everything if request.two_way else [each for each in everything[1:] if not each.is_lake]
-    ranged = entities.ranged_systems(everything, earlier, two_way=request.two_way)
+    ranged = [] if is_interleaved else entities.ranged_systems(everything, earlier, two_way=request.two_way)
     systems = systems_text(everything, insecure=request.insecure, written=written, ranged=ranged)
 
     def text() -> str:
@@ -82,7 +87,7 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     verb = "kept in step with" if request.two_way else "copied to"
     summary = f"Tables of {source.name} that are {verb} {', '.join(each.name for each in everything[1:])}"
     notes = [f"{summary}: {len(subjects)}.", *notes, *about_migrations, *loose_ends(subjects)]
-    notes += about_references
+    notes += [*about_references, *choice.notes]
     notes += [note for target in targets for note in about_target(target, two_way=request.two_way)]
     notes += about_schemas(source, targets)
     notes += about_rows
@@ -95,6 +100,22 @@ def _earlier_file(path: Path, passwords: Mapping[str, str]) -> HubConfig | None:
     with suppress(ConfigError):
         return load_file(path, {**os.environ, **passwords})
     return None
+
+
+def _usual_ids(
+    databases: Sequence[Address], path: Path, request: Request, earlier: HubConfig | None
+) -> interleaving.Choice:
+    """Ranges, and local ids that a hub has used, are not given up for interleaved ids."""
+    if not request.two_way:
+        return interleaving.Choice("shared")
+    connect = partial(connected_to, path=path, insecure=request.insecure)
+    with connect(databases[0]) as source:
+        assert isinstance(source, NumbersRows)
+        is_paired = bool(PairTable(source.numbering(), databases[0].name, takes_blocks=lambda: False).resources())
+    earlier_ids: list[str] = [each.ids for each in earlier.entities.values()] if earlier else []
+    earlier_ids += [each.ids for each in earlier.systems.values()] if earlier else []
+    is_open = "interleaved" in earlier_ids or not (is_paired or "ranges" in earlier_ids)
+    return interleaving.choose(databases, connect, may_interleave=is_open)
 
 
 def _keep_ids(

@@ -29,6 +29,11 @@ class Subject:
         return self.ids == "local"
 
     @property
+    def keeps_ids_apart(self) -> bool:
+        """Whether its ids are the same everywhere, and the databases generate different ones."""
+        return self.ids in ("ranges", "interleaved")
+
+    @property
     def is_numbered(self) -> bool:
         """Whether it can have local ids: its key is one generated column, which refers to nothing."""
         if not (self.key and self.table.has_transactions):
@@ -46,18 +51,16 @@ def obstacle(table: TableDefinition) -> str:
     return "it has no columns that hold data" if all(column.computed for column in table.columns) else ""
 
 
-def subjects(tables: Sequence[TableDefinition], *, two_way: bool, has_ranges: bool = False) -> list[Subject]:
-    """Of tables without an obstacle.  `has_ranges`: every database can count in a range of its own."""
+def subjects(tables: Sequence[TableDefinition], *, two_way: bool, ids: Ids = "local") -> list[Subject]:
+    """Of tables without an obstacle.  `ids` are those of two-way tables; see `interleaving`."""
     names, found = Names(NAME_LENGTH_MAX), {}
     referenced = {key.table: key.referenced for table in tables for key in table.foreign_keys}
     for table in tables:
         # In a multiset, an update is a deletion and an insert, which would reach the rows that refer to it.
         key = _key_of(table) or referenced.get(table.name, ())
         subject = found[table.name] = Subject(names.take(plain_name(table.name, "table")), table, key)
-        if two_way and has_ranges:
-            subject.ids = "ranges"
-        elif two_way and subject.is_numbered:
-            subject.ids = "local"
+        if two_way and (ids != "local" or subject.is_numbered):
+            subject.ids = ids
     link(list(found.values()))
     return list(found.values())
 

@@ -51,9 +51,9 @@ def choose_ids(
         for each in compared
         if each.name in colliding or not all(tally.ids_agree for tally in by_subject[each.name])
     ]
-    if changed := [each for each in disagreeing if each.ids == "ranges" and each in numbered]:
+    if changed := [each for each in disagreeing if each.keeps_ids_apart and each in numbered]:
         notes.append(f'The ids of these tables disagree, so they get ids = "local": {_tables(changed)}.')
-    if kept := [each for each in numbered if each.ids == "ranges" and each.name in paired and each not in changed]:
+    if kept := [each for each in numbered if each.keeps_ids_apart and each.name in paired and each not in changed]:
         notes.append(f'A hub has translated the ids of these tables, so they keep ids = "local": {_tables(kept)}.')
     for subject in (*changed, *kept):
         subject.ids = "local"

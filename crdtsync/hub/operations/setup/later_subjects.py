@@ -13,7 +13,7 @@ from crdtsync.hub.config.added import KnownTables
 from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
-from crdtsync.hub.operations.setup import entities, migrations
+from crdtsync.hub.operations.setup import entities, interleaving, migrations
 from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.layout import Layout
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, listed
@@ -45,7 +45,7 @@ class LaterSubjects:
         self.all = entities.subjects(
             [*(found[flow.resource] for flow in flows.values()), *further.values()],
             two_way=bool(layout.two_way_targets),
-            has_ranges=all(config.systems[name].type == "postgres" for name in (*databases, *layout.targets)),
+            ids=interleaving.usual_ids(config, (*databases, *layout.targets)),
         )
         self.old, names = self.all[: len(flows)], Names(NAME_LENGTH_MAX, tuple(config.entities))
         for subject, flow in zip(self.old, flows.values(), strict=True):
@@ -104,12 +104,12 @@ class LaterSubjects:
             some[:] = [subject for subject in some if subject.name not in names]
         entities.link(self.all)
 
-    def choose_ids(self, *, is_gaining: bool, is_two_way: bool, has_ranges: bool) -> None:
+    def choose_ids(self, *, is_gaining: bool, is_two_way: bool, usual_ids: Ids) -> None:
         """Change the ids of an entity only if a database that begins to write it needs that.
 
         `is_gaining`: a target becomes two-way.  The other two are those of `entities.subjects`, after the change.
         """
-        usual = entities.subjects([each.table for each in self.all], two_way=is_two_way, has_ranges=has_ranges)
+        usual = entities.subjects([each.table for each in self.all], two_way=is_two_way, ids=usual_ids)
         old, new = ({subject.name for subject in some} for some in (self.old, self.new))
         for subject, ids in zip(self.all, (each.ids for each in usual), strict=True):
             if subject.has_local_ids or subject.is_one_way or not (is_gaining or subject.name in new):

@@ -76,6 +76,8 @@ class Revision:
     def _ranged_systems(self) -> list[str]:
         """Return the PostgreSQL databases that need the key `ids`, so that ids which are equal stay so."""
         config, subjects = self.layout.config, self.subjects
+        if any(subject.ids == "interleaved" for subject in subjects.all):
+            return []
         present = [address_of(config, name) for name in (self.layout.source, *self.layout.targets)]
         databases = [each for each in (*present, *self.added) if not each.is_lake]
         names = entities.ranged_systems(databases, config, two_way=bool(self.two_way))

@@ -10,14 +10,24 @@ from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 
 from crdtsync.hub.config.editor import FileEditor
-from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.config.ids import has_interleaved_ids, is_database
 from crdtsync.hub.config.renames import FindNamings, with_namings
 from crdtsync.hub.config.toml_text import TomlText
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from crdtsync.hub.operations.setup import differences, directions, lookup, migrations, notes, references, shops, text
+from crdtsync.hub.operations.setup import (
+    differences,
+    directions,
+    interleaving,
+    lookup,
+    migrations,
+    notes,
+    references,
+    shops,
+    text,
+)
 from crdtsync.hub.operations.setup.addresses import Address
 from crdtsync.hub.operations.setup.connections import connected, connected_to
 from crdtsync.hub.operations.setup.entities import Subject
@@ -33,7 +43,7 @@ from crdtsync.hub.operations.setup.selection import Selection, select
 from crdtsync.hub.operations.setup.targets import Target, target_of
 from crdtsync.hub.safety.identity.checks import identify
 from crdtsync.hub.schema.ids.pairs import PairTable
-from crdtsync.hub.spec import HubConfig, Naming
+from crdtsync.hub.spec import HubConfig, Ids, Naming
 
 IF_RENAMED = "After a rename, let the hub follow it first, and pass the hub's directory with --node."
 
@@ -161,10 +171,8 @@ class _Steps:
         copied = {each.subject.name for target in copies for each in target.placements if each.exists}
         subjects.drop([subject for subject in subjects.followed if subject.name not in copied])
 
-        types = {each.name: each.type for each in (*addresses, *self._added)}
-        types |= {name: system.type for name, system in layout.config.systems.items()}
-        has_ranges = all(types[name] == "postgres" for name in (layout.source, *revision.two_way))
-        subjects.choose_ids(is_gaining=bool(revision.gaining), is_two_way=bool(revision.two_way), has_ranges=has_ranges)
+        ids = self._usual_ids(revision)
+        subjects.choose_ids(is_gaining=bool(revision.gaining), is_two_way=bool(revision.two_way), usual_ids=ids)
         whole = [target_of(each, tables[each.name], self._source, subjects.all) for each in (*addresses, *self._added)]
         if not self._needs_followed(subjects, whole):
             subjects.drop(subjects.followed)
@@ -172,6 +180,21 @@ class _Steps:
         self._notes += migrations.leave_out_existing(revision.targets)
         pairs = zip(whole, revision.targets, strict=True)
         return [self._merged(revision, *pair) for pair in pairs if pair[0].address.name in revision.two_way]
+
+    def _usual_ids(self, revision: Revision) -> Ids:
+        """Ranges and local ids are never given up for interleaved ones."""
+        config, names = self._layout.config, (self._layout.source, *revision.two_way)
+        if not revision.gaining:
+            return interleaving.usual_ids(config, names)
+        added = {each.name: each for each in self._added}
+        databases = [added.get(name) or lookup.address_of(config, name) for name in names]
+        if has_interleaved_ids(config) and self._layout.two_way_targets:
+            choice = interleaving.join(databases, self._connect)
+        else:
+            is_open = all(each.ids in ("shared", "interleaved") for each in revision.subjects.all)
+            choice = interleaving.choose(databases, self._connect, may_interleave=is_open)
+        self._notes += choice.notes
+        return choice.ids
 
     def _tables_of(self, address: Address, source: Connector) -> Sequence[TableDefinition]:
         with self._connect(address) as connector:
@@ -250,8 +273,8 @@ class _Steps:
             entities = directions.turning_entities(self._layout, name, self._layout.readers)
             turning = [each for each in gained.placements if each.subject in followed]
             turning += [each for each in whole.placements if each.subject.name in entities]
-            if name in self._filled:  # the comparison can only change ranges into local ids
-                turning = [each for each in turning if each.subject.ids == "ranges" and each.subject.is_numbered]
+            if name in self._filled:  # the comparison can only change equal ids into local ones
+                turning = [each for each in turning if each.subject.keeps_ids_apart and each.subject.is_numbered]
                 turning = [dataclasses.replace(each, is_copy=True) for each in turning]
             placements += turning
         return dataclasses.replace(whole, placements=[each for each in placements if not each.subject.is_one_way])

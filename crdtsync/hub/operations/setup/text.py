@@ -56,6 +56,7 @@ ONE_WAY = "# A framework notes its migrations in these tables, so they are copie
 TWO_WAY = """\
 # The latest edit of a field wins, unless the field names another policy, as in: fields.price = { merge = "manual" }
 # With ids = "ranges", a row has the same id everywhere, and each database takes new ids from a range of its own.
+# With ids = "interleaved", it is the same too. One database makes the ids 1, 11, 21, and another 2, 12, 22.
 # With ids = "local", each database numbers its new rows itself, and the hub translates the foreign keys.
 # With ask_above = N, a person decides about rows that differ at the first start, except those with the ids 1 to N."""
 

@@ -80,6 +80,7 @@ class WorkerContext:
         self.config, self.store, self.stats = config, store, stats
         self.backpressure, self.progress, self.witnesses = Backpressure(), Progress(), Witnesses(store.clock)
         self.schema_changes: Counter[str] = Counter()  # by system, how often the hub has changed its schema
+        self.connections: Counter[str] = Counter()  # by system, how often a task has connected to it
         self._trackers: dict[str, Tracker] = {}
         # Wakes every worker that rests.  It is set for rare events, such as a pause or the end of a doubt.
         self.changed = Signal()
@@ -155,6 +156,7 @@ class Worker(Task):
             except BaseException:
                 self.disconnect()
                 raise
+            self.context.connections[self.system] += 1
         return self._connector
 
     def _admit(self, connector: Connector) -> None:

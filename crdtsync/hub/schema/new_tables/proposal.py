@@ -24,7 +24,7 @@ from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class, sql
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
-from crdtsync.hub.operations.setup import entities, references, text
+from crdtsync.hub.operations.setup import entities, interleaving, references, text
 from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names
 from crdtsync.hub.operations.setup.targets import Target
@@ -156,8 +156,8 @@ class LaterTables:
         config = self._config
         old = [self._tables[name] for name in self.flows if name in self._tables]
         old = [table for table in old if not entities.obstacle(table)]
-        has_ranges = all(config.systems[flow["system"]].type == "postgres" for flow in self._of_databases)
-        subjects = entities.subjects([*old, *new], two_way=self._is_two_way, has_ranges=has_ranges)
+        ids = interleaving.usual_ids(config, (flow["system"] for flow in self._of_databases))
+        subjects = entities.subjects([*old, *new], two_way=self._is_two_way, ids=ids)
         taken = (*config.entities, *config.without_additions.entities, *self._earlier, *self._former_entities())
         names = Names(NAME_LENGTH_MAX, taken)
         for subject in subjects:

@@ -1,16 +1,19 @@
-"""The task that keeps the sequences of one system in their ranges, or level with those of its source."""
+"""The task that keeps the sequences of one system in their ranges or series, or level with those of its source."""
 
 from __future__ import annotations
 
 import itertools
+from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.ids import interleaved_systems
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sequences import Busy, HasSequences
+from crdtsync.hub.connectors.series import ServerSeries
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.runtime.lifecycle import conditions
@@ -18,6 +21,8 @@ from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.checks import known_connector
+from crdtsync.hub.schema.ids.interleaving.servers import ServerWatch
+from crdtsync.hub.schema.ids.interleaving.stepper import Stepper, stepped_flows
 from crdtsync.hub.schema.ids.ranges.claims import Claims
 from crdtsync.hub.schema.ids.ranges.copies import Follower, copied_flows
 from crdtsync.hub.schema.ids.ranges.setter import Setter, ranged_flows
@@ -32,6 +37,8 @@ LOOK_SECONDS = 1.0
 THOROUGH_EVERY = 15  # looks
 WARNINGS_MAX = 20
 
+Part = ServerWatch | Stepper | Setter | Follower
+
 
 def set_ranges(node: Node, config: HubConfig) -> None:
     """Before a node reports that it is ready.  A system that does not answer is left to its task."""
@@ -40,7 +47,7 @@ def set_ranges(node: Node, config: HubConfig) -> None:
     retirement.refuse_what_was_removed(config, store)
     config = with_additions(config, store)
     for name, system in config.systems.items():
-        if ranged_flows(config, name) and (not system.nodes or node.name in system.nodes):
+        if _keeps_ids_apart(config, name) and (not system.nodes or node.name in system.nodes):
             with suppress(Unavailable, Busy):
                 _set_once(config, store, name)
 
@@ -52,10 +59,15 @@ def set_new_sequences(config: HubConfig, store: State, system: str, catalogue: C
             _setter(config.whole, store, system, catalogue).keep(is_thorough=True)
 
 
+def _keeps_ids_apart(config: HubConfig, system: str) -> bool:
+    return bool(ranged_flows(config, system)) or system in interleaved_systems(config)
+
+
 def _set_once(config: HubConfig, store: State, system: str) -> None:
     if _has_sequences(config, system):
         with ExitStack() as stack:
-            _setter(config, store, system, _connect(stack, config, store, system)).keep(is_thorough=True)
+            for part in _own_parts(config, store, system, _connect(stack, config, store, system)):
+                part.keep(is_thorough=True)
 
 
 def _has_sequences(config: HubConfig, system: str) -> bool:
@@ -73,6 +85,39 @@ def _setter(config: HubConfig, store: State, system: str, catalogue: Catalogue) 
     return Setter(config, Claims(store), system, catalogue, look_at)
 
 
+def _stepper(config: HubConfig, store: State, system: str, catalogue: Catalogue) -> Stepper:
+    def look_at(other: str) -> None:
+        try:
+            with ExitStack() as stack:
+                if watch := _server_watch(config, store, other, _connect(stack, config, store, other)):
+                    watch.keep(is_thorough=True)
+        except Unavailable as error:
+            raise Unavailable(f"The interleaved ids depend on the settings of {other}. {error}") from None
+
+    return Stepper(config, store, system, catalogue, look_at)
+
+
+def _server_watch(
+    config: HubConfig, store: State, system: str, catalogue: Catalogue, connections: Callable[[], int] = int
+) -> ServerWatch | None:
+    if system not in interleaved_systems(config) or not isinstance(catalogue, HasSequences):
+        return None
+    server = catalogue.sequences()
+    return ServerWatch(config, store, system, server, connections) if isinstance(server, ServerSeries) else None
+
+
+def _own_parts(
+    config: HubConfig, store: State, system: str, catalogue: Catalogue, connections: Callable[[], int] = int
+) -> list[Part]:
+    """Those that need no lasting connection to another system."""
+    parts: list[Part | None] = [
+        _server_watch(config, store, system, catalogue, connections),
+        _stepper(config, store, system, catalogue) if stepped_flows(config, system) else None,
+        _setter(config, store, system, catalogue) if ranged_flows(config, system) else None,
+    ]
+    return [part for part in parts if part is not None]
+
+
 def _connect(stack: ExitStack, config: HubConfig, store: State, system: str) -> Catalogue:
     return stack.enter_context(closing(known_connector(config, system, store))).catalogue()
 
@@ -80,7 +125,7 @@ def _connect(stack: ExitStack, config: HubConfig, store: State, system: str) -> 
 def sequence_keeper(context: WorkerContext, system: str) -> SequenceKeeper | None:
     """Return a keeper if the system needs one."""
     config = context.config.whole
-    if context.config.partition is not None or not (ranged_flows(config, system) or copied_flows(config, system)):
+    if context.config.partition is not None or not (_keeps_ids_apart(config, system) or copied_flows(config, system)):
         return None
     return SequenceKeeper(context, system) if _has_sequences(config, system) else None
 
@@ -89,7 +134,7 @@ class SequenceKeeper:
     def __init__(self, context: WorkerContext, system: str) -> None:
         self._config, self._store, self._system = context.config.whole, context.store, system
         self.worker = Worker(context, f"sequences/{system}", self._run, system, lane=f"guards/{system}")
-        self._lacks_ranges = bool(ranged_flows(self._config, system))  # until its first look
+        self._lacks_ranges = _keeps_ids_apart(self._config, system)  # until its first look
 
     def reason_to_wait(self) -> Reason | None:
         """The check of the system's other tasks."""
@@ -116,11 +161,9 @@ class SequenceKeeper:
             self._lacks_ranges = False
             self.worker.context.changed.set()
 
-    def _parts(self, stack: ExitStack, catalogue: Catalogue) -> list[Setter | Follower]:
-        config, store = self._config, self._store
-        if ranged_flows(config, self._system):
-            return [_setter(config, store, self._system, catalogue)]
-        by_model = grouped(copied_flows(config, self._system), attrgetter("table_like"))
-        return [
-            Follower(config, flows, catalogue, _connect(stack, config, store, name)) for name, flows in by_model.items()
-        ]
+    def _parts(self, stack: ExitStack, catalogue: Catalogue) -> list[Part]:
+        config, store, system = self._config, self._store, self._system
+        parts = _own_parts(config, store, system, catalogue, lambda: self.worker.context.connections[system])
+        for name, flows in grouped(copied_flows(config, system), attrgetter("table_like")).items():
+            parts.append(Follower(config, flows, catalogue, _connect(stack, config, store, name)))
+        return parts

@@ -15,6 +15,7 @@ from crdtsync.hub.kit.migrations import Migrating, on_migration
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.schema.ids.interleaving.strays import StrayFinder
 from crdtsync.hub.schema.migrations.holds import Hold
 from crdtsync.hub.schema.migrations.tracker import SETTLE_SECONDS
 from crdtsync.hub.spec import Flow
@@ -71,6 +72,7 @@ class PageReader:
         self._blocked: Mapping[str, str] = {}  # by the connector
         self._held: Mapping[str, Hold] = {}  # by a migration
         self._cascades = OutdatedCascades(pipeline, system, intake.gaps)
+        self._strays = StrayFinder(pipeline.config, pipeline.state, system)
 
     def is_failing(self, stream: Worker) -> bool:
         return stream.failures > 0
@@ -114,6 +116,7 @@ class PageReader:
                 until = self._complete_until(page, asked)
                 try:
                     own = self._own_part(page, until, worker) if method == "stream" else page
+                    self._strays.look_at(own.events)
                     position = self._apply(method, own, position)
                 except Exception:
                     if keeps_pages:

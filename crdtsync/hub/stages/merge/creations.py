@@ -6,7 +6,7 @@ one of them is deleted or gets another key.  Such a deletion is not passed on, s
 
 A row that the hub has inserted is a copy, even if only its echo says so, as after a restore of the hub or a failover.
 Rows that a backfill has found in both databases are one record, unless they differ and the entity has `ask_above`.
-Ranges imply it: rows that got one id while no hub kept the ranges apart, as after `hub remove`, are two rows.
+Ranges and interleaving imply it: rows that got one id while nothing kept the ids apart are two rows.
 Other sources, such as a payment's webhook, use a key to name a record that exists, so their rows only edit it.
 """
 
@@ -66,7 +66,7 @@ class Creations:
         # With local ids, the rows under one of the hub's keys are always one record.
         shared = [route for route in routes if route.mapper.fields.entity.ids != "local"]
         self._ask_above = next((route.mapper.fields.entity.ask_above for route in shared), None)
-        self._has_ranges = any(route.mapper.fields.entity.ids == "ranges" for route in shared)
+        self._are_ids_apart = any(route.mapper.fields.entity.ids != "shared" for route in shared)
         self._matter = len(shared) > 1 and any(route.two_way for route in shared)
 
     def review(self, work: Work, record: Record, *, has_remote_edits: bool) -> dict[str, Any] | None:
@@ -140,7 +140,7 @@ class Creations:
     def _differed_at_start(self, work: Work, record: Record, rows: list[Creator]) -> bool:
         """Whether two-way tables had different rows before the hub, of which nobody has been told."""
         limit, id = self._ask_above, as_id(record.key)
-        if limit is None and self._has_ranges and id is not None:
+        if limit is None and self._are_ids_apart and id is not None:
             limit = 0 if any(has_generated_key(work.state, each.route.flow) for each in rows) else None
         if limit is None or (limit and id is not None and id <= limit):
             return False

@@ -6,7 +6,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from crdtsync.hub.config.ids import column_of, has_local_ids, holds_rows, is_local, path_of
+from crdtsync.hub.config.ids import (
+    column_of,
+    counts_in_ranges,
+    has_interleaved_ids,
+    has_local_ids,
+    holds_rows,
+    is_local,
+    path_of,
+)
 from crdtsync.hub.connectors.sequences import Limit, Place, Sequence, Sequences
 from crdtsync.hub.kit.catalogue import Catalogue, Column, TableDefinition
 from crdtsync.hub.schema.ids.undeclared import undeclared_references
@@ -21,6 +29,7 @@ class Counter:
     labels: tuple[str, ...]  # name it in every database: each column that it fills, or else its own name
     numbers: tuple[Place, ...]  # the columns that hold its numbers as numbers
     limits: tuple[Limit, ...]  # the lowest first
+    interleaved: tuple[Flow, ...] = ()  # the flows with interleaved ids that it numbers.  It then gets no range
 
     @property
     def floor(self) -> int:
@@ -38,11 +47,11 @@ def label_of(entity: str, column: str) -> str:
 
 
 def has_ranges(config: HubConfig, flow: Flow) -> bool:
-    """In a file with local ids, an exact copy has them for its other sequences, such as that of an invoice's number."""
+    """Beside local or interleaved ids, an exact copy has them for other sequences, such as an invoice's number."""
     if "ranges" in (config.entities[flow.entity].ids, config.systems[flow.system].ids):
         return True
     is_exact = any(each.schema == "whole" and config.two_way(each) for each in config.flows_about(flow.entity))
-    return is_exact and has_local_ids(config)
+    return is_exact and (has_local_ids(config) or has_interleaved_ids(config))
 
 
 def table_flows(config: HubConfig, system: str) -> list[Flow]:
@@ -67,8 +76,19 @@ def counters_of(config: HubConfig, flows: Iterable[Flow], catalogue: Catalogue, 
             limits = [SAFE, Limit(sequence.highest, f"the sequence {sequence.name}"), *sequence.limits]
             limits += _column_limits(sequence.plain, children, tables)
             possible = sorted(limit for limit in limits if limit.highest <= sequence.highest)
-            found.append(Counter(sequence, tuple(labels), numbers, tuple(possible)))
+            interleaved = _interleaved_flows(config, sequence, by_table)
+            found.append(Counter(sequence, tuple(labels), numbers, tuple(possible), interleaved))
     return found
+
+
+def _interleaved_flows(config: HubConfig, sequence: Sequence, by_table: Mapping[str, Flow]) -> tuple[Flow, ...]:
+    """Only a rising sequence of PostgreSQL that fills a column as it is can have AUTO_INCREMENT as its counterpart."""
+    flows = (by_table[place.table] for place in sequence.plain if place.table in by_table and sequence.sign > 0)
+    return tuple(
+        flow
+        for flow in flows
+        if config.entities[flow.entity].ids == "interleaved" and counts_in_ranges(config, flow.system)
+    )
 
 
 def _name_of(flow: Flow, tables: Mapping[str, TableDefinition]) -> str:

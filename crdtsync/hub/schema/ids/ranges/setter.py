@@ -43,8 +43,12 @@ def source_of(config: HubConfig) -> str:
 class Survey:
     """The sequences of one database.  It reads the catalogue only when that has changed."""
 
-    def __init__(self, config: HubConfig, flows: list[Flow], catalogue: Catalogue) -> None:
+    def __init__(
+        self, config: HubConfig, flows: list[Flow], catalogue: Catalogue, *, of_interleaved: bool = False
+    ) -> None:
+        """It has either the sequences of interleaved ids, or all the others."""
         assert isinstance(catalogue, HasSequences)
+        self._of_interleaved = of_interleaved
         self._config, self._flows, self._catalogue = config, flows, catalogue
         self.sequences = catalogue.sequences()
         self._counters: list[Counter] = []
@@ -62,7 +66,8 @@ class Survey:
         if (is_thorough and positions) or positions.keys() != self._names:
             version = self._catalogue.schema_version()
             if not version or version != self._version or positions.keys() != self._names:
-                self._counters = counters_of(self._config, self._flows, self._catalogue, self.sequences)
+                found = counters_of(self._config, self._flows, self._catalogue, self.sequences)
+                self._counters = [each for each in found if bool(each.interleaved) == self._of_interleaved]
                 self.readings += 1
             self._names, self._version = set(positions), version
         return [(each, positions[each.sequence.name]) for each in self._counters if each.sequence.name in positions]
