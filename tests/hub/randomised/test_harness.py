@@ -22,6 +22,12 @@ SCHEMA = {
         },
     )
 }
+OF_MIGRATING_SEEDS = (
+    "rename_table", "rename_column", "widen_type", "swap_table", "drop_foreign_key", "drop_cascade", "drop_unique_key",
+    "drop_check", "drop_not_null", "drop_trigger", "drop_column", "drop_table", "change_primary_key", "narrow_type",
+    "convert_values", "answer_to_follow", "answer_to_keep", "answer_for_always", "stop_hub", "kill_hub",
+    "kill_and_start_hub",
+)  # fmt: skip
 
 
 def test_the_quick_seeds_have_each_kind_of_database_as_a_writer():
@@ -34,12 +40,7 @@ def test_the_seeds_have_every_event_and_every_pair_of_kinds_in_both_ways():
     assert len({(plan.setup.kinds[:2], plan.setup.starts_two_way) for plan in plans}) == 2 * len(KINDS) ** 2
 
 
-@pytest.mark.parametrize(
-    "event",
-    """rename_table rename_column widen_type swap_table drop_foreign_key drop_cascade drop_unique_key drop_check
-    drop_not_null drop_trigger drop_column drop_table change_primary_key narrow_type convert_values
-    answer_to_follow answer_to_keep answer_for_always stop_hub kill_hub kill_and_start_hub""".split(),
-)
+@pytest.mark.parametrize("event", OF_MIGRATING_SEEDS)
 def test_the_migrating_seeds_have_each_migration_in_each_kind_of_source_and_of_sync(event):
     setups = [plan.setup for plan in map(Plan.of, MIGRATING) if event in (step.event for step in plan.steps)]
     assert {setup.source for setup in setups} == set(KINDS)
