@@ -12,7 +12,7 @@ from uuid import UUID
 
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.catalogue import Column
-from crdtsync.hub.kit.json_null import parsed
+from crdtsync.hub.kit.json_null import loads_with_null, parsed
 from crdtsync.hub.spec import Alteration
 from crdtsync.hub.stages.mapping.values import TYPES
 
@@ -111,7 +111,7 @@ def _bytes(value: Any, column: Column) -> bytes:
 def _json(value: Any, _: Column) -> Any:
     if isinstance(value, str | bytes):
         json.loads(value, parse_constant=lambda _: _require(False))
-        return jsontext.loads(value)
+        return loads_with_null(value if isinstance(value, str) else value.decode())
     _require(isinstance(value, int | float | Decimal | list | dict))
     return value
 
