@@ -336,10 +336,14 @@ class Copier:
                 )
 
     def _about_leftovers(self, scope: Scope) -> Iterator[str]:
-        """The keeper sees to columns, and removes NOT NULL.  What needs another leftover goes with that."""
+        """The keeper sees to columns, and removes NOT NULL.  What needs another leftover goes with that.
+
+        So does the sequence of a column that is kept.
+        """
         present = self._target.objects
         left = {id for id in self._copied.digests if id in present and id not in self._model.objects}
-        for id in sorted(left):
+        of_kept = {need for id in left if id.kind == "column" for need in present[id].needs if need.kind == "sequence"}
+        for id in sorted(left - of_kept):
             is_in_scope = id.kind not in ("column", NOT_NULL) and (not id.table or id.table in scope.exact)
             if error := self._undropped.get(id):
                 if not error.is_passing:
