@@ -214,3 +214,22 @@ def test_a_new_table_gets_the_rows_from_between(site):
         each.run(f"INSERT INTO visit VALUES ({id}, 1)")
         clock.sleep(APART_SECONDS)
     both_have(site, "SELECT * FROM visit ORDER BY id", [(1, 1), (2, 1)])
+
+
+@pytest.mark.parametrize("first", ["main", "branch"])
+@pytest.mark.parametrize("options", [[], TWO_WAY], ids=["one-way", "two-way"])
+def test_a_table_that_both_drop_stays_dropped(site, options, first):
+    early, late = with_notes(site, first, options=options)
+    early.run("DROP TABLE line")
+    late.run("INSERT INTO line VALUES (2, 1)")
+    site.source.run("INSERT INTO note VALUES (2, 'b', 'y', 1)")
+    clock.sleep(APART_SECONDS)
+    if options and first == "branch":  # the table may have been lost, which holds up those that it refers to
+        assert {"gap", "relative"} <= waits_for(site)
+    else:
+        has(site.target, "SELECT id FROM note ORDER BY id", [(1,), (2,)])
+    assert late.run("SELECT count(*) FROM line") == [(2,)]
+    late.run("DROP TABLE line")
+    clock.sleep(APART_SECONDS)
+    both_have(site, "SELECT count(*) FROM sqlite_master WHERE name = 'line'", [(0,)])
+    both_have(site, "SELECT id FROM note ORDER BY id", [(1,), (2,)])
