@@ -20,6 +20,8 @@ PROGRAMS = {
     "pagila": "pagila_rentals.py",
     "sideshow": "sideshow_store.py",
     "tryton": "tryton_erp.py",
+    "wagtail2": "wagtail_site.py",
+    "wagtail8": "wagtail_site.py",
 }
 ROLE = "application"
 
