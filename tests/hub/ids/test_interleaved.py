@@ -9,6 +9,7 @@ import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.schema.tables import keeper
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import connect, database
 from tests.hub.leaving.removing import remove, schema, warnings
@@ -217,6 +218,27 @@ def test_a_copy_turns_two_way_and_a_third_database_joins(mariadb, database, conn
     assert {name: id % 10 for id, name in made} == {"a": 1, "b": 2, "c": 0}
     for db in (one, other, postgres):
         has(db, POSTS, made)
+    running.stop()
+
+
+@pytest.mark.long
+def test_a_new_table_counts_on_after_the_rows_that_it_is_about_to_get(mariadb, database, connect, monkeypatch):
+    source, copies, made = mariadb(1), (mariadb(2), database("postgres")), {}
+    source.run(BLOG[0], "INSERT INTO posts SELECT seq, 'old' FROM seq_1_to_25")
+    prepare = keeper.interleave_new_tables
+
+    def prepare_and_post(config, store, system, flows):
+        prepare(config, store, system, flows)
+        if flows:
+            place = list(config.systems).index(system) - 1
+            made[place] = post(copies[place], "early")
+
+    monkeypatch.setattr(keeper, "interleave_new_tables", prepare_and_post)
+    running = connect(source, *copies, options=TWO_WAY)
+    until(lambda: len(made) == 2)
+    assert min(made.values()) > 25 and (made[0] % 10, made[1] % 10) == (2, 0)
+    for db in (source, *copies):
+        has(db, "SELECT count(*) FROM posts", [(27,)])
     running.stop()
 
 

@@ -45,7 +45,7 @@ from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
 from crdtsync.hub.schema.tables.new_keys import NewKeys
 from crdtsync.hub.schema.tables.questions import Cases
 from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted, returning_columns
-from crdtsync.hub.schema.tables.sequences import set_new_sequences
+from crdtsync.hub.schema.tables.sequences import interleave_new_tables, set_new_sequences
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
@@ -229,10 +229,12 @@ class TableKeeper:
             return
         likenesses = [each for each in likenesses if each.flow.resource in tables or self._is_due(each.flow)]
         keys = self._loosen_keys(catalogue, [each for each in likenesses if each.flow.resource in tables], tables)
+        absent = [each.flow for each in likenesses if each.flow.resource not in tables]
         exact = self._copy_exactly(catalogue, likenesses, tables)
         present = [each for each in likenesses if each.flow.resource in tables]
         if missing := [each for each in likenesses if each.flow.resource not in tables and each.flow.name not in exact]:
             tables |= self._create(catalogue, missing, present, tables)
+        interleave_new_tables(self._pipeline.config, self._store, self._system, absent)
         self._is_blocked = keys.is_blocked
         for each in present:
             keys.restore(each, [] if each.flow.name in exact else present, tables)

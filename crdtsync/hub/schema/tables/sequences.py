@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
+import logging
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.config.ids import interleaved_systems
+from crdtsync.hub.config.ids import interleaved_systems, interleaves
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sequences import Busy, HasSequences
 from crdtsync.hub.connectors.series import ServerSeries
@@ -21,17 +22,20 @@ from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.checks import known_connector
+from crdtsync.hub.schema.ids.interleaving.new_copies import count_past_model
 from crdtsync.hub.schema.ids.interleaving.servers import ServerWatch
 from crdtsync.hub.schema.ids.interleaving.stepper import Stepper, stepped_flows
 from crdtsync.hub.schema.ids.ranges.claims import Claims
 from crdtsync.hub.schema.ids.ranges.copies import Follower, copied_flows
 from crdtsync.hub.schema.ids.ranges.setter import Setter, ranged_flows
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
     from crdtsync import Node
+
+log = logging.getLogger("crdtsync.hub")
 
 LOOK_SECONDS = 1.0
 THOROUGH_EVERY = 15  # looks
@@ -57,6 +61,25 @@ def set_new_sequences(config: HubConfig, store: State, system: str, catalogue: C
     if isinstance(catalogue, HasSequences) and ranged_flows(config.whole, system):
         with suppress(Busy):
             _setter(config.whole, store, system, catalogue).keep(is_thorough=True)
+
+
+def interleave_new_tables(config: HubConfig, store: State, system: str, flows: Iterable[Flow]) -> None:
+    """Call it once the tables of these flows are created.  If it fails, two rows with one id are still a conflict."""
+    by_model = grouped((flow for flow in flows if interleaves(config, flow)), attrgetter("table_like"))
+    try:
+        for name, some in by_model.items():
+            with (
+                closing(known_connector(config, system, store)) as copy,
+                closing(known_connector(config, name, store)) as model,
+            ):
+                for flow in some:
+                    count_past_model(config, flow, copy, model)
+                if stepped_flows(config.whole, system):
+                    _stepper(config.whole, store, system, copy.catalogue()).keep(is_thorough=True)
+    except (Unavailable, Busy) as error:
+        log.warning(
+            "%s: new tables may hand out ids of rows that are yet to arrive. %s", system, config.redact(str(error))
+        )
 
 
 def _keeps_ids_apart(config: HubConfig, system: str) -> bool:

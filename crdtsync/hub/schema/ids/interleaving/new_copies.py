@@ -1,0 +1,30 @@
+"""Lets a table that the hub has created count on after the ids of its model.
+
+The model's rows from before the interleaving have ids of every series.  An application that starts on the copy while
+those are still arriving would get them a second time.
+"""
+
+from __future__ import annotations
+
+from crdtsync.hub.connector import Connector
+from crdtsync.hub.connectors.numbering import NumbersRows
+from crdtsync.hub.connectors.sql import key_columns
+from crdtsync.hub.spec import Flow, HubConfig
+
+
+def count_past_model(config: HubConfig, flow: Flow, copy: Connector, model: Connector) -> None:
+    """It does nothing unless the flow's table exists, and generates its key.  Raises Unavailable."""
+    model_flow = config.model_of(flow)
+    if model_flow is None or not _is_numbered(flow, copy):
+        return
+    assert isinstance(copy, NumbersRows) and isinstance(model, NumbersRows)
+    db = model.numbering()
+    ((highest,),) = db.query(f"SELECT max({db.quote(key_columns(model_flow)[0])}) FROM {db.table(model_flow.resource)}")
+    if highest is not None and int(highest) > 0:
+        copy.numbering().reserve(flow, int(highest))
+
+
+def _is_numbered(flow: Flow, connector: Connector) -> bool:
+    names = [] if flow.is_keyless else key_columns(flow)
+    table = connector.catalogue().table(flow.resource) if len(names) == 1 else None
+    return table is not None and any(column.generated and column.name == names[0] for column in table.columns)
