@@ -12,6 +12,8 @@ of its own, with the file of `hub init`.  Seeds from 100 on change that file as 
 - The status has no problem, warning, conflict, dead letter or backlog.  It may only report past latency.
 - At the end, `hub verify` finds nothing, and the hub's log shows no bug, such as a traceback.
 
+Seeds from 300 on have interleaved ids, which have to be equal in all databases.
+
 Between two agreements, no two sites touch the same field, key or parent; see `claims`.  So the right result never
 depends on timing, and the comparison exempts no row.
 

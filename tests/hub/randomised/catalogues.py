@@ -3,7 +3,7 @@
 import re
 
 from tests.hub.exact_schemas.dumps import dump
-from tests.hub.randomised.setups import MARIADB, POSTGRES, SQLITE
+from tests.hub.randomised.setups import ID_STEP, MARIADB, POSTGRES, SQLITE
 from tests.hub.whole_databases.comparison import columns_of, references_of
 
 MARIADB_TRIGGERS = """
@@ -19,6 +19,7 @@ TRACES = {
         ) AS objects (name) WHERE name LIKE '%crdtsync%'
         UNION SELECT 'the publication ' || pubname FROM pg_publication
         UNION SELECT 'the slot ' || slot_name FROM pg_replication_slots WHERE database = current_database()
+        UNION SELECT 'the increment of ' || sequencename FROM pg_sequences WHERE increment_by <> 1
         UNION SELECT 'the replica identity of ' || relname FROM pg_class
         WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace AND relreplident <> 'd'""",
     MARIADB: """
@@ -77,8 +78,11 @@ def outline_differences(schema, site):
 
 
 def _postgres(site):
-    """The hub sets the replica identity of a table without a key."""
-    return {re.sub(r"\s*ALTER TABLE ONLY .* REPLICA IDENTITY FULL;", "", each) for each in dump(site.database)}
+    """The hub sets the replica identity of a table without a key, and the increments of interleaved ids."""
+    found = {re.sub(r"\s*ALTER TABLE ONLY .* REPLICA IDENTITY FULL;", "", each) for each in dump(site.database)}
+    if site.is_interleaved:
+        return {each.replace(f"INCREMENT BY {ID_STEP}\n", "INCREMENT BY 1\n") for each in found}
+    return found
 
 
 def _mariadb(site):

@@ -6,14 +6,18 @@ from tests.hub.randomised.setups import POSTGRES
 class Ids:
     """`equal` has the sites in which every row must have the id that it has in the source."""
 
-    def __init__(self, sites, writers):
+    def __init__(self, sites, writers, *, are_interleaved):
+        self._are_interleaved = are_interleaved
         self._source, self.equal, self._are_local = sites[0], set(sites), False
         self._first_seen = {}  # by site, first name of the table, and tag
         self.note_writers(writers)
 
     def note_writers(self, writers):
-        """Only PostgreSQL has ranges.  Once another kind is one of several writers, ids are local for good."""
-        if len(writers) > 1 and any(site.kind != POSTGRES for site in writers):
+        """Only PostgreSQL has ranges.  Once another kind is one of several writers, ids are local for good.
+
+        Interleaved ids are always equal.
+        """
+        if not self._are_interleaved and len(writers) > 1 and any(site.kind != POSTGRES for site in writers):
             self._are_local = True
             self.equal = {site for site in self.equal if site.kind == self._source.kind == POSTGRES}
 

@@ -10,6 +10,9 @@ KINDS = POSTGRES, MARIADB, SQLITE = "postgres", "mariadb", "sqlite"
 PAIRS = [*itertools.product(KINDS, KINDS), *zip(KINDS, KINDS, strict=True)]
 CHANGING_SEEDS = range(100, 200)  # they change their hub files
 MIGRATING_SEEDS = range(200, 300)  # they rename, drop and convert
+INTERLEAVED_SEEDS = range(300, 400)  # each MariaDB database has a server of its own, with its own offset
+INTERLEAVED_PAIRS = [(MARIADB, MARIADB), (MARIADB, POSTGRES), (MARIADB, MARIADB), (POSTGRES, MARIADB)]
+ID_STEP = 10
 
 
 class Setup(NamedTuple):
@@ -21,10 +24,13 @@ class Setup(NamedTuple):
     changes_file: bool = False
     adds_database: bool = False  # the last one is not in the first file
     migrates: bool = False
+    is_interleaved: bool = False
 
     @classmethod
     def of(cls, seed):
         """Any 36 seeds in a row have each pair of kinds, one-way and two-way."""
+        if seed in INTERLEAVED_SEEDS:
+            return cls._interleaved(seed)
         dice, (lap, pair) = Dice(seed, "setup"), divmod(seed, len(PAIRS))
         changes_file, is_two_way = seed in CHANGING_SEEDS, (lap + pair) % 3 != 0
         third = [dice.choice(KINDS)] if dice.chance(0.6 if changes_file else 0.2) else []
@@ -32,9 +38,21 @@ class Setup(NamedTuple):
         kinds, migrates = (*PAIRS[pair], *third), seed in MIGRATING_SEEDS
         return cls(kinds, is_two_way or changes_file, is_two_way, changes_file, adds_database, migrates)
 
+    @classmethod
+    def _interleaved(cls, seed):
+        """Every third changes its file.  PostgreSQL databases are never two-way alone, or they would get ranges."""
+        dice, pair, changes_file = Dice(seed, "setup"), INTERLEAVED_PAIRS[seed % len(INTERLEAVED_PAIRS)], seed % 3 == 2
+        further = (MARIADB,) if pair[0] == POSTGRES else (MARIADB, POSTGRES)
+        third = [dice.choice(further)] if dice.chance(0.6 if changes_file else 0.25) else []
+        adds_database = changes_file and bool(third) and dice.chance(0.7)
+        starts_two_way = not changes_file or dice.chance(0.5)
+        return cls((*pair, *third), True, starts_two_way, changes_file, adds_database, is_interleaved=True)
+
     def __str__(self):
         targets = (" and later " if self.adds_database else ", ").join(self.kinds[1:])
-        return f"{self.source} {'<->' if self.starts_two_way else '->'} {targets}"
+        return (
+            f"{self.source} {'<->' if self.starts_two_way else '->'} {targets}{', interleaved' * self.is_interleaved}"
+        )
 
     @property
     def source(self):

@@ -29,6 +29,7 @@ def is_transient(error):
 class Site:
     def __init__(self, name, kind, database, server=None):
         self.name, self.kind, self.database, self.server = name, kind, database, server
+        self.is_interleaved = False
         self._connection = None
 
     def run(self, statement):

@@ -3,16 +3,21 @@
 import itertools
 import os
 import time
+from contextlib import ExitStack
+from functools import cache
 
 import pytest
 
 from tests.hub.randomised.plan import Plan
+from tests.hub.randomised.setups import ID_STEP
 from tests.hub.randomised.shrinking import shrunk
 from tests.hub.randomised.trial import trial_of
+from tests.hub.servers.mysql import MariaDBServer
 from tests.lengths import long_share
 
 STEADY_FILE, CHANGING_FILE, MIGRATING = range(60), range(100, 130), range(200, 260)
-SEEDS = [*STEADY_FILE, *CHANGING_FILE, *MIGRATING]
+INTERLEAVED = range(300, 330)
+SEEDS = [*STEADY_FILE, *CHANGING_FILE, *MIGRATING, *INTERLEAVED]
 QUICK = (7, 33)
 PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))
 SHRINK_SECONDS = float(os.environ.get("RANDOMISED_SHRINK", "0"))
@@ -26,7 +31,7 @@ def numbers(text):
 
 def seeds():
     chosen = numbers(os.environ.get("RANDOMISED_SEEDS", ""))
-    share = sorted({*QUICK, *STEADY_FILE, *long_share(CHANGING_FILE, at_least=6)})
+    share = sorted({*QUICK, *STEADY_FILE, *long_share(INTERLEAVED, at_least=2), *long_share(CHANGING_FILE, at_least=6)})
     return chosen or [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
 
 
@@ -35,14 +40,30 @@ def replay_command(plan):
     return f"RANDOMISED_SEEDS={plan.seed}{steps} pytest tests/hub/randomised/test_randomised.py"
 
 
+@pytest.fixture(scope="module")
+def interleaving_server():
+    """`interleaving_server(offset)` is a MariaDB server with these settings, which it keeps through a restart."""
+
+    @cache
+    def start(offset):
+        settings = {"server_id": offset, "auto_increment_increment": ID_STEP, "auto_increment_offset": offset}
+        return stack.enter_context(MariaDBServer(**settings))
+
+    with ExitStack() as stack:
+        yield start
+
+
 @pytest.fixture
-def attempt(request, tmp_path):
+def attempt(request, tmp_path, interleaving_server):
     """`attempt(plan)` runs it in new databases, and returns None or (the error, the trial's report)."""
     folders = (tmp_path / f"run{number}" for number in itertools.count(1))
 
+    def server_of(kind, offset=None):
+        return interleaving_server(offset) if offset else request.getfixturevalue(f"{kind}_server")
+
     def run(plan):
         (folder := next(folders)).mkdir()
-        with trial_of(plan, folder, lambda kind: request.getfixturevalue(f"{kind}_server"), PATIENCE) as trial:
+        with trial_of(plan, folder, server_of, PATIENCE) as trial:
             try:
                 trial.run()
             except Exception as error:

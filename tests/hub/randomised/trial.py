@@ -1,5 +1,6 @@
 """Runs one plan on real databases with a real hub, and holds both to the oracle."""
 
+import itertools
 import json
 import re
 import time
@@ -16,7 +17,7 @@ from tests.hub.randomised.ids import Ids
 from tests.hub.randomised.journal import Journal, shortened
 from tests.hub.randomised.questions import Questions
 from tests.hub.randomised.schema import Column, Table
-from tests.hub.randomised.setups import SQLITE
+from tests.hub.randomised.setups import MARIADB, SQLITE
 from tests.hub.randomised.sites import empty_site
 from tests.hub.randomised.statements import Insert, Update
 from tests.hub.whole_databases.databases import ERRORS, init
@@ -29,13 +30,23 @@ PAST_LATENCY = re.compile(r"is degraded\. Changes take \S+ s to arrive \(p95\)")
 
 @contextmanager
 def trial_of(plan, folder, server_of, patience):
-    """Yield a trial with empty databases.  `server_of(kind)` returns the shared server of that kind."""
-    names = ["oracle", "source", "copy", "third"]
+    """Yield a trial with empty databases.
+
+    `server_of(kind)` returns the shared server of that kind, and `server_of(MARIADB, offset)` one that interleaves.
+    """
+    setup, offsets = plan.setup, itertools.count(1)
+
+    def server_of_site(kind):
+        return server_of(kind, next(offsets)) if setup.is_interleaved and kind == MARIADB else server_of(kind)
+
     with ExitStack() as stack:
-        oracle, *sites = (
-            stack.enter_context(empty_site(name, kind, folder, server_of))
-            for name, kind in zip(names, (plan.setup.source, *plan.setup.kinds), strict=False)
-        )
+        oracle = stack.enter_context(empty_site("oracle", setup.source, folder, server_of))
+        sites = [
+            stack.enter_context(empty_site(name, kind, folder, server_of_site))
+            for name, kind in zip(("source", "copy", "third"), setup.kinds, strict=False)
+        ]
+        for site in sites:
+            site.is_interleaved = setup.is_interleaved
         trial = Trial(plan, folder, oracle, sites, patience)
         stack.callback(trial.hub.kill)
         yield trial
@@ -51,7 +62,7 @@ class Trial:
         self.setup, self.oracle, self.all_sites, self.source = plan.setup, oracle, sites, sites[0]
         self.sites = sites[: -1 if plan.setup.adds_database else None]
         self.writers = self.sites[: None if plan.setup.starts_two_way else 1]
-        self.ids = Ids(self.sites, self.writers)
+        self.ids = Ids(self.sites, self.writers, are_interleaved=plan.setup.is_interleaved)
         self.departed = {}  # by site that has left the file, the schema and the rows that it had then
         self.journal, self.hub = Journal(), Hub(folder, "")
         self.hub.file.unlink()  # `hub init` writes it
