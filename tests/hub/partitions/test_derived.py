@@ -112,9 +112,9 @@ def test_a_partition_that_is_slow_with_its_page_deletes_nothing(crdtsync_cluster
     new, take, may_take = new_key_in(2), ParcelReader._take, threading.Event()
     fast, slow = (partition_state(running.pipeline.state, number).bucket for number in (0, 2))
 
-    def take_late(self, parcel, worker):
+    def take_late(self, parcel, *others):
         assert not any(event.data["id"] == new for event in parcel.page.events) or may_take.wait(60)
-        return take(self, parcel, worker)
+        return take(self, parcel, *others)
 
     monkeypatch.setattr(ParcelReader, "_take", take_late)
     monkeypatch.setattr("crdtsync.hub.stages.derived.deriver.BEHIND_SECONDS", 0.5)
