@@ -566,7 +566,7 @@ class TableKeeper:
 
     def _migrates_itself(self, flow: Flow) -> bool:
         """Then a table may be missing because its database was the first to rename or to drop it."""
-        return flow.follow_renames and not self._known(flow).is_ours
+        return flow.follow_renames and not self._known(flow).is_ours and has_had_first_copy(self._store, flow)
 
     def _create(
         self, catalogue: Catalogue, missing: list[Likeness], present: list[Likeness], tables: dict[str, TableDefinition]
