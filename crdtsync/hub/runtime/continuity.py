@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import copy
+import math
 from collections import defaultdict
 from collections.abc import Iterator
 
@@ -102,6 +103,7 @@ class _Noting:
         self._stored, self._cursors = decisions.Stored(pipeline.state), cursors.load_all(pipeline.state)
         self._streamed = {flow.system for flow in self._config.whole.flows if flow.inbound}
         self._has_local_ids = has_local_ids(self._config)
+        self._next_second = math.floor(self._store.clock.time()) + 1
         self._changes: dict[tuple[str, str], list[str]] = defaultdict(list)  # the entities, by sentence and system
 
     def note(self, entity: str) -> None:
@@ -153,10 +155,16 @@ class _Noting:
             holder.resumed_at = 0
         elif not holder.is_read:
             is_known = is_table and (holder.was_ever_read or holder.copy is not None)
+            if is_known and holder.was_ever_read and holder.copy is not None:
+                self._await_next_second()
             holder.resumed_at, holder.is_prepared = self._store.clock.time() if is_known else 0, False
         if writer is not None and reader is None:
             holder.copy = Copy(holder.copy.delivered_until if holder.copy else 0, writer.deletes)
         holder.reader, holder.writer = reader.name if reader else "", writer.name if writer else ""
+
+    def _await_next_second(self) -> None:
+        """Only its time tells a write to a one-way copy from a later edit there, and MySQL's log has whole seconds."""
+        self._store.clock.sleep(max(0.0, self._next_second - self._store.clock.time()))
 
     def _note_turn(self, holder: Holder, reader: Flow | None, writer: Flow | None) -> None:
         if reader is not None and writer is None and holder.writer and holder.is_read:

@@ -15,7 +15,7 @@ from crdtsync.hub.config.ids import holds_rows
 from crdtsync.hub.connectors.sql.multisets import row_name
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import joined_key, key_text, split_key
-from crdtsync.hub.safety.gate.claims import Claims, Survey
+from crdtsync.hub.safety.gate.claims import adopt_rows
 from crdtsync.hub.schema.ids.former_copies import History
 from crdtsync.hub.spec import COPIES
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -86,9 +86,9 @@ def _keep_addresses(pipeline: Pipeline, entity: str, before: Decisions) -> None:
         if row["entity"] == entity and row["link"] in flows:
             row["key"], row["first_names"] = flows[row["link"]].key, flows[row["link"]].first_names
     store.rows.put(state.CONFIG, published)
-    for link in flows.keys() & before.holders.keys():
-        if before.holders[link].writer or before.holders[link].copy:
-            Claims(store, flows[link]).store_survey(Survey(is_done=True))
+    for link, holder in before.holders.items():
+        if holder.writer or holder.copy:  # also a copy that has left the file, since it may return
+            adopt_rows(store, link, flows.get(link) or next(iter(flows.values())))
 
 
 class _Renamer:

@@ -56,6 +56,46 @@ def test_a_copy_becomes_two_way_while_changes_are_due_and_both_sides_insert(site
     both.have(both.all, invoice=[("third", 0, "Di")], visit=[])
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("kinds", ["postgres postgres", "postgres sqlite"])
+def test_rows_of_the_copy_stay_when_the_source_has_deleted_other_rows_with_their_ids(sites, kinds):
+    both, office, branch = copied(sites, kinds=kinds, tables=ONLY_CUSTOMERS)
+    with both.undelivered():
+        office.run(customer("Di", "Bern"), delete("customer", "Cy"))
+    office.run(delete("customer", "Di"), customer("Ed", "Riga"), delete("customer", "Ed"))
+    branch.run(customer("Flo", "Graz"), customer("Gus", "Linz"))
+    both.start(branch, tables=ONLY_CUSTOMERS)
+    both.have(both.all, customer=[ADA, BO, ("Flo", "Graz"), ("Gus", "Linz")])
+
+
+@pytest.mark.long
+def test_the_old_log_of_a_copy_counts_only_from_a_second_in_which_the_hub_has_not_written(sites):
+    """In MySQL's log, the hub's last write would otherwise pass for an edit, and undo the source's next one."""
+    both, _, branch = copied(sites, two_way=True, tables=ONLY_CUSTOMERS)
+    two_way = (both.folder / "hub.toml").read_text()
+    both.start(branch, two_way=False, tables=ONLY_CUSTOMERS)
+    both.settle(branch, tables=ONLY_CUSTOMERS)
+    clock.sleep(1.1 - clock.time() % 1)
+    last_second = int(clock.time())
+    store = both.run(two_way).pipeline.state
+    (holder,) = (each for each in decisions.load(store, "customer").holders.values() if each.system == "branch")
+    assert int(holder.resumed_at) > last_second
+
+
+@pytest.mark.long
+def test_a_copy_that_returns_loses_the_rows_without_a_key_that_were_deleted_under_local_ids(sites):
+    three = sites("sqlite", "sqlite", "sqlite")
+    office, branch, till = three
+    three.start(branch, two_way=False)
+    three.settle(branch)
+    three.start(till)
+    three.settle(till)
+    office.run(delete("visit", "twice"))
+    three.settle(till)
+    three.start(branch, till, two_way=False)
+    three.have(three.all, visit=[("once", "Bo")])
+
+
 def test_a_due_change_reaches_a_former_copy_whose_value_looks_like_a_form_of_the_new_one(sites):
     both, office, branch = copied(sites, tables=ONLY_CUSTOMERS)
     with both.undelivered():

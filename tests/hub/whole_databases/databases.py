@@ -6,12 +6,14 @@ from contextlib import closing, contextmanager
 import psycopg2
 import pymysql
 
+from crdtsync.hub.connectors.mysql.database import Ignoring
 from crdtsync.hub.operations.status import status
 from tests.cli.running import call
 from tests.hub.helpers import until
 from tests.hub.servers import mysql
 
 ERRORS = (sqlite3.Error, psycopg2.Error, pymysql.MySQLError)
+DEADLOCK = 1213  # an error number of MySQL
 
 
 class Database:
@@ -36,6 +38,14 @@ class Database:
             return self.run(query)
         except ERRORS:
             return None
+
+
+def run_despite_deadlocks(database, statement):
+    """Without an index, InnoDB locks every row that it passes.  That can deadlock with any other transaction."""
+    for _ in range(5):
+        with Ignoring(DEADLOCK):
+            return database.run(statement)
+    return database.run(statement)
 
 
 class Postgres(Database):

@@ -10,7 +10,6 @@ import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Write
-from crdtsync.hub.connectors.mysql.database import Ignoring
 from crdtsync.hub.connectors.sql.multisets import Multiset
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.spec import ROW
@@ -19,9 +18,8 @@ from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.kept.support import take_back
 from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step  # noqa: F401
-from tests.hub.whole_databases.databases import has, init, status_of
+from tests.hub.whole_databases.databases import has, init, run_despite_deadlocks, status_of
 
-DEADLOCK = 1213  # an error number of MySQL
 SERIAL = {
     "postgres": "serial PRIMARY KEY",
     "mariadb": "int AUTO_INCREMENT PRIMARY KEY",
@@ -38,14 +36,6 @@ def delete_one(database, kind, condition):
     locator = {"postgres": "ctid", "sqlite": "rowid"}.get(kind)
     one = f"{locator} = (SELECT {locator} FROM log WHERE {condition} LIMIT 1)" if locator else f"{condition} LIMIT 1"
     run_despite_deadlocks(database, f"DELETE FROM log WHERE {one}")
-
-
-def run_despite_deadlocks(database, statement):
-    """Without an index, InnoDB locks every row that it passes.  That can deadlock with any other transaction."""
-    for _ in range(5):
-        with Ignoring(DEADLOCK):
-            return database.run(statement)
-    return database.run(statement)
 
 
 @long

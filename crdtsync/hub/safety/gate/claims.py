@@ -55,7 +55,16 @@ _decode_survey = codec.decoder(Survey)
 
 
 def table_id(flow: Flow) -> str:
-    return state.digest(flow.entity, flow.link, flow.as_first_named().key_paths)[:12]
+    return _table_id(flow, flow.link)
+
+
+def _table_id(flow: Flow, link: str) -> str:
+    return state.digest(flow.entity, link, flow.as_first_named().key_paths)[:12]
+
+
+def adopt_rows(store: State, link: str, keyed_like: Flow) -> None:
+    """All rows of the link's table are the hub's under the key of this flow.  The file need not have the table."""
+    store.rows.put(SURVEYS + _table_id(keyed_like, link), Survey(is_done=True))
 
 
 class Claims:

@@ -31,14 +31,17 @@ Row = dict[str, Any]
 class History:
     """What the change log has of one record."""
 
-    def __init__(self, copy: Copy) -> None:
-        self._copy, self._changes = copy, list[Change]()
+    def __init__(self, copy: Copy, *, is_whole: bool = False) -> None:
+        """`is_whole`: the log has every change that may not have reached the copy."""
+        self._copy, self._is_whole, self._changes = copy, is_whole, list[Change]()
 
     @staticmethod
     def of(store: State, entity: str, copy: Copy, keys: Collection[str]) -> dict[str, History]:
         """By key.  It reads the log once for all."""
-        found = {key: History(copy) for key in keys}
-        for entry in ChangeLog(store).entries(entity, mentioning=keys) if keys else ():
+        log = ChangeLog(store)
+        is_whole = log.start(entity) * 1e6 <= copy.delivered_until  # versions are microseconds
+        found = {key: History(copy, is_whole=is_whole) for key in keys}
+        for entry in log.entries(entity, mentioning=keys) if keys else ():
             if entry.change.key in found:
                 found[entry.change.key]._changes.append(entry.change)
         return found
@@ -51,6 +54,11 @@ class History:
     def may_be_undelivered(self) -> bool:
         """Whether the copy may never have got the record."""
         return bool(self._undelivered) and self._undelivered[0].kind == "create"
+
+    @property
+    def was_never_seen(self) -> bool:
+        """For a record with a recent deletion: whether the hub has read that together with its creation."""
+        return self._is_whole and not self._undelivered
 
     def may_be_behind_in(self, field: str) -> bool:
         """Whether the copy may still have an earlier value of the field."""
@@ -120,6 +128,8 @@ class DeliveredIds:
             return bool(history.last_values) and self._is_equal(history.last_values, row)
         if record.exists and not history.may_be_undelivered:
             return True
+        if not record.exists and history.was_never_seen:
+            return False
         if is_alike(self._config, self._flow, [record.values, *history.possible_values], row):
             return True
         self._doubtful.append(int(key))

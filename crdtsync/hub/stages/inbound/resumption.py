@@ -144,7 +144,7 @@ class _CopiedRows:
             firsts.setdefault(reading.old_key or reading.key or "", reading)
         own = decisions.own_rows(work.state, self._flow, firsts)
         by_record = self._by_record({key: reading for key, reading in firsts.items() if key not in own})
-        found = []
+        found, deleted = [], []
         for record in work.records(self._flow.entity, list(by_record)):
             reading, link = by_record[record.key], work.link(record, self._route.link_prefix)
             if link.known or reading.values is None or reading.arrival.event.deleted or record.merged.erased:
@@ -156,8 +156,13 @@ class _CopiedRows:
             elif record.merged.exists:
                 with suppress(Invalid):  # it becomes a dead letter
                     found.append((record, reading, self._fields.seal(record.key, reading.values, record.merged.values)))
+            elif self._may_be_new_to_copy(record):
+                deleted.append(record)
         differing = [record.key for record, _, values in found if self._is_in_doubt(record, values)]
-        histories = History.of(work.state, self._flow.entity, self._copy, differing)
+        histories = History.of(work.state, self._flow.entity, self._copy, differing + [each.key for each in deleted])
+        for record in deleted:
+            if self._is_another_row(by_record[record.key], histories[record.key]):
+                record.inserted.add(self._flow.link)  # `merge/creations.py` keeps the deletion away from it
         for record, reading, values in found:
             self._link(record, reading, values, histories.get(record.key) or History(self._copy))
 
@@ -185,6 +190,17 @@ class _CopiedRows:
             return False
         is_filtered = any(each.where or each.restriction for each in self._config.flows_on(self._flow.link))
         return record.merged.exists and record.merged.version < self._copy.delivered_until and not is_filtered
+
+    def _may_be_new_to_copy(self, record: Record) -> bool:
+        """For a record that does not exist: whether its creation may have been due as well as its deletion."""
+        is_recent = record.merged.deleted_at > NEVER and record.merged.version >= self._copy.delivered_until
+        return is_recent and not self._flow.has_local_ids
+
+    def _is_another_row(self, reading: Reading, history: History) -> bool:
+        """Whether the copy has made this row itself, under the key of a deleted record."""
+        states, row = history.possible_values, reading.arrival.event.data
+        is_unlike = history.may_be_undelivered and not is_alike(self._config, self._flow, states, row)
+        return is_unlike or history.was_never_seen
 
     def _is_in_doubt(self, record: Record, values: Snapshot) -> bool:
         """Whether the row may differ only because a change has not been delivered."""
