@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.flow_groups import DATABASES, default_name
 from crdtsync.hub.kit.expressions import with_roots
-from crdtsync.hub.spec import Entity, Field, Flow, HubConfig, Naming
+from crdtsync.hub.spec import Addition, Entity, Field, Flow, HubConfig, Naming
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -28,6 +28,18 @@ MIGRATING = (*DATABASES, "mariadb")  # the types of the systems whose migrations
 TRACKED = (*MIGRATING, "delta")  # of those that can have namings
 
 FindNamings = Callable[[HubConfig], Sequence[Naming]]  # those of the hub that has run a file, for a command
+
+
+class Followed(NamedTuple):
+    """The migrations that a hub has followed, without which its file no longer fits the databases."""
+
+    namings: Sequence[Naming] = ()
+    endings: Sequence[Addition] = ()  # the entities that have ended, and their successors
+
+
+def can_follow_migrations(config: HubConfig, system: str) -> bool:
+    """Whether the hub can alter and drop the tables that it has created in a system."""
+    return config.systems[system].type in TRACKED
 
 
 def stored_namings(store: State, system: str) -> list[Naming]:

@@ -21,6 +21,10 @@ def counting(table: str, column: str) -> str:
     return f"SELECT count({column or '*'}) FROM {table}"
 
 
+class PastValuesUnfit(SchemaRefused):
+    """A table keeps past versions, which a scan does not show, and some of those do not fit a column's new type."""
+
+
 class Alterations:
     """Each method may raise SchemaRefused and Unavailable.  Dropping what is missing does nothing."""
 

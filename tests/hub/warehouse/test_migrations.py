@@ -9,11 +9,12 @@ import pytest
 from crdtsync.hub import Column, Unavailable
 from crdtsync.hub.connectors.delta import bucket, storage, table
 from crdtsync.hub.kit.catalogue import SchemaRefused, TableDefinition
+from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.schema.migrations.tracker import Tracker
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
-from tests.hub.helpers import rows
+from tests.hub.helpers import rows, until
 from tests.hub.warehouse.lakes import Direct, deletion, put
 from tests.hub.warehouse.test_hub import has
 from tests.hub.whole_databases.copying import is_in_step
@@ -123,6 +124,65 @@ def test_a_file_of_a_release_keeps_its_names(hub, written, shop, lake):
     assert is_in_step(running)
 
 
+def answer(running, side):
+    store = running.pipeline.state
+    until(lambda: views.questions(store), 90)
+    (question,) = views.questions(store)
+    actions.resolve(store, question["id"], by="test", reason="known", side=side, wait=5)
+    return question["reason"]
+
+
+def saved_in(lake):
+    return [path.name for path in lake.root.iterdir() if "_saved_" in path.name]
+
+
+@long
+def test_a_dropped_column_and_table_are_kept_until_an_answer_and_within_reach_of_forget(hub, written, shop, lake):
+    shop.run("CREATE TABLE other (id INTEGER PRIMARY KEY)")
+    running = hub(written(shop, lake))
+    has(lake, "customer", "name", [("Ada",), ("Grace",)])
+    shop.run("ALTER TABLE customer DROP name")
+    assert "Rows with a value in it: 2" in answer(running, "hub")
+    shop.run("ALTER TABLE customer ADD name INTEGER", "UPDATE customer SET name = 7 WHERE id = 2")
+    has(lake, "customer", "id name", [(1, None), (2, 7)])
+    (saved,) = saved_in(lake)
+    assert lake.rows(saved, "id", "name") == [(1, "Ada"), (2, "Grace")]
+
+    shop.run("DROP TABLE customer")
+    until(lambda: views.questions(running.pipeline.state), 90)
+    actions.forget(running.pipeline.state, "customer", "1")
+    assert lake.rows("customer", "id") == lake.rows(saved, "id") == [(2,)] and lake.mentions(saved, "Ada") == []
+    answer(running, "shop")
+    until(lambda: not (lake.root / "customer").exists())
+    assert is_in_step(running)
+
+
+@long
+def test_another_type_and_key_follow_if_nothing_is_lost(hub, written, shop, lake):
+    shop.run("UPDATE customer SET name = id")
+    running = hub(written(shop, lake))
+    has(lake, "customer", "name", [("1",), ("2",)])
+    rebuild(shop, "customer", "id INTEGER PRIMARY KEY, name INTEGER, credit DECIMAL(4, 1)", "*")
+    has(lake, "customer", "name credit", [(1, Decimal("10.5")), (2, None)])
+    rebuild(shop, "customer", "id INTEGER, name INTEGER, credit DECIMAL(4, 1), PRIMARY KEY (id, name)", "*")
+    shop.run("INSERT INTO customer VALUES (1, 3, NULL)")
+    has(lake, "customer", "id name", [(1, 1), (1, 3), (2, 2)])
+    assert is_in_step(running) and not saved_in(lake) and not rows(running, state.CLOSED_CONFLICTS)
+
+
+@long
+def test_a_type_that_past_versions_do_not_fit_is_a_question(hub, written, shop, lake):
+    running = hub(written(shop, lake, "history"))
+    has(lake, "customer", "name", [("Ada",), ("Grace",)])
+    shop.run("UPDATE customer SET credit = 11 WHERE id = 1")
+    has(lake, "customer", "id", [(1,), (1,), (2,)])
+    rebuild(shop, "customer", "id INTEGER PRIMARY KEY, name TEXT, credit INTEGER", "*")
+    assert "past versions" in answer(running, "hub")
+    until(lambda: lake.frame("customer").schema.get("credit") == polars.Int64, 60)
+    until(lambda: (1, 11, True) in lake.frame("customer").select("id", "credit", "_current").rows(), 60)
+    assert Decimal("10.5") in lake.frame(saved_in(lake)[0])["credit"].to_list() and is_in_step(running)
+
+
 def test_a_write_that_was_planned_before_a_rename_reaches_the_renamed_column(tmp_path):
     direct, altering = copy_in(tmp_path)
     for old, new in (("name", "label"), ("label", "title"), ("id", "number")):
@@ -204,7 +264,7 @@ def test_a_change_that_is_refused_or_cut_off_leaves_the_table_as_it_was(tmp_path
 
 
 @long
-@pytest.mark.parametrize("step", ["copy", "remove"])
+@pytest.mark.parametrize("step", ["transfer", "remove"])
 def test_a_move_on_s3_that_is_cut_off_loses_no_row_and_hides_none_from_an_erasure(
     tmp_path, lake_on_s3, monkeypatch, step
 ):
@@ -212,7 +272,7 @@ def test_a_move_on_s3_that_is_cut_off_loses_no_row_and_hides_none_from_an_erasur
     keys = {"path": lake.root, "endpoint_url": options["aws_endpoint_url"]}
     keys |= {"access_key_id": options["aws_access_key_id"], "secret_access_key": options["aws_secret_access_key"]}
     direct, altering = copy_in(tmp_path, "\n".join(f'{key} = "{value}"' for key, value in keys.items()))
-    fail_once(monkeypatch, bucket.Bucket, step, afterwards=step == "copy")
+    fail_once(monkeypatch, bucket.Bucket, step, afterwards=step == "transfer")
     with pytest.raises(Unavailable):
         altering.rename_table("item", "article")
     has_moved = direct.connector.catalogue().table("item") is None

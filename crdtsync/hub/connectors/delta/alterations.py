@@ -20,7 +20,7 @@ from crdtsync.hub.connectors.delta.rows import Rows
 from crdtsync.hub.connectors.delta.settings import declared_types
 from crdtsync.hub.connectors.delta.storage import Storage, folder_name, reporting
 from crdtsync.hub.connectors.delta.table import Table
-from crdtsync.hub.kit.alterations import Alterations
+from crdtsync.hub.kit.alterations import Alterations, PastValuesUnfit
 from crdtsync.hub.kit.catalogue import Column, SchemaRefused
 from crdtsync.hub.spec import Flow
 
@@ -64,14 +64,14 @@ class DeltaAlterations(Alterations):
             self._replace(table, column, _field(found, column).with_name(name), lambda values: values)
 
     def widen_column(self, table: str, column: Column) -> None:
+        if declared := declared_types(self._flows[table]).get(column.name):
+            raise SchemaRefused(f"the flow's `columns` gives it the type {declared}")
         self.convert_column(table, column)
 
     def convert_column(self, table: str, column: Column) -> None:
         """A type in the flow's `columns` comes first.  A wider one stays if a value needs it, as a past version may."""
         with self._locked(table) as found:
             old, declared = _field(found, column.name), declared_types(self._flows[table]).get(column.name)
-            if declared == columns.type_of_field(old):
-                raise SchemaRefused(f"the flow's `columns` gives it the type {declared}")
             (new,) = columns.fields_of({column.name: declared or columns.type_like(column)})
             if columns.type_of_field(new) == columns.type_of_field(old):
                 return
@@ -79,7 +79,8 @@ class DeltaAlterations(Alterations):
             if all(conversion.converted(rows[0], old, new) is not None for rows in parts):  # before any file is written
                 self._replace(table, column.name, new, lambda values: conversion.converted(values, old, new))
             elif not conversion.holds_all_of(old, new):
-                raise SchemaRefused(f"not all values of {old.name!r} fit the type {columns.type_of_field(new)}")
+                refusal = PastValuesUnfit if found.mode == "history" else SchemaRefused
+                raise refusal(f"not all values of {old.name!r} fit the type {columns.type_of_field(new)}")
 
     def count_rows(self, table: str, column: str = "") -> int:
         """Each version of a history counts."""

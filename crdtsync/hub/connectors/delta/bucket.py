@@ -49,6 +49,8 @@ def _client(access: _Access, timeout: float) -> Any:
 class Bucket:
     """A `Storage`."""
 
+    renames_folders = False
+
     def __init__(self, settings: DeltaSettings) -> None:
         self.root, self._timeout = settings.path.rstrip("/"), float(settings.timeout)
         self._name, _, self._prefix = f"{self.root}/".removeprefix("s3://").partition("/")
@@ -106,10 +108,8 @@ class Bucket:
                 for each in [key] if name.endswith(".parquet") else [key, *self._listing(f"{key}/")]:
                     client.delete_object(Bucket=self._name, Key=each)
 
-    def rename(self, table: str, name: str) -> bool:
-        return False
-
-    def copy(self, table: str, name: str) -> None:
+    def transfer(self, table: str, name: str) -> None:
+        """The log goes last, so that a reader finds every file that it lists."""
         source, target = f"{self._prefix}{table}/", f"{self._prefix}{name}/"
         paths = [key.removeprefix(source) for key in self._listing(source)]
         paths.sort(key=lambda path: path.startswith("_"))  # no data file's name begins like that of the log

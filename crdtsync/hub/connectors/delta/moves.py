@@ -44,11 +44,12 @@ class Moves:
         if self._storage.names(target):
             raise SchemaRefused(f"the folder {target} has other files")
         require_current_term()
-        if self._storage.rename(source, target):
+        if self._storage.renames_folders:
+            self._storage.transfer(source, target)
             return
         self._notes.put(ORIGIN + target, source)
         self._note(source, Move(target, table_id, is_copied=False))
-        self._storage.copy(source, target)
+        self._storage.transfer(source, target)
         self._note(source, Move(target, table_id, is_copied=True))
         self.clean_up(target, table_id)
 

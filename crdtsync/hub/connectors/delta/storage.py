@@ -26,6 +26,7 @@ class Storage(Protocol):
 
     root: str
     options: dict[str, str] | None  # for the library
+    renames_folders: bool  # at once
 
     def names(self, folder: str) -> list[str]:
         """What is in a folder.  Empty if that does not exist."""
@@ -39,11 +40,8 @@ class Storage(Protocol):
     def remove(self, folder: str, names: Sequence[str]) -> None:
         """Delete these files and folders of a folder, and that too if it is empty then."""
 
-    def rename(self, table: str, name: str) -> bool:
-        """Move a table's folder at once and durably.  Returns False if this storage cannot."""
-
-    def copy(self, table: str, name: str) -> None:
-        """Only if it cannot `rename`.  The log goes last, so that a reader finds every file that it lists."""
+    def transfer(self, table: str, name: str) -> None:
+        """Give a table's files another folder, durably.  Unless it `renames_folders`, they stay in the old one too."""
 
     def sync_commit(self, table: str, version: int) -> None:
         """Make a commit that the library has written outlast a power cut."""
@@ -81,6 +79,7 @@ def reporting(storage: Storage) -> Iterator[None]:
 
 class Folder:
     options: dict[str, str] | None = None
+    renames_folders = True
 
     def __init__(self, path: Path) -> None:
         self._path, self.root = path, os.path.abspath(path)
@@ -108,13 +107,9 @@ class Folder:
         if not self.names(folder):
             (self._path / folder).rmdir()
 
-    def rename(self, table: str, name: str) -> bool:
+    def transfer(self, table: str, name: str) -> None:
         (self._path / table).rename(self._path / name)
         _sync(self._path)
-        return True
-
-    def copy(self, table: str, name: str) -> None:
-        raise NotImplementedError("A folder is renamed.")
 
     def sync_commit(self, table: str, version: int) -> None:
         log = self._path / table / LOG

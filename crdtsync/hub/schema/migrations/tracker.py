@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config import renames
 from crdtsync.hub.config.checks import connector_can
-from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
@@ -174,7 +173,8 @@ class Tracker:
 
     def _copies_of(self, flow: Flow) -> list[Flow]:
         others = (each for each in self._config.flows_about(flow.entity) if each.outbound and not each.dry_run)
-        return [each for each in others if each.table_like == self._system and is_database(self._config, each.system)]
+        copies = (each for each in others if each.table_like == self._system)
+        return [each for each in copies if renames.can_follow_migrations(self._config, each.system)]
 
     @contextmanager
     def renaming(self, flow: Flow) -> Iterator[None]:

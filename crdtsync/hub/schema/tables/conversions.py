@@ -21,6 +21,8 @@ from typing import NamedTuple
 import msgspec
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.alterations import PastValuesUnfit
 from crdtsync.hub.kit.catalogue import Column, ObjectId, SchemaRefused, TableDefinition
 from crdtsync.hub.safety.gate.effects import Effect
 from crdtsync.hub.schema.migrations.changes import holds_all_of
@@ -113,7 +115,12 @@ class Conversions:
         since, is_logged = self._log_state(copies, change)
         misfits = _misfits(copies, change)
         if not (misfits.outdated or misfits.lost.rows):
-            _convert(copies, change, case)
+            try:
+                _convert(copies, change, case)
+            except PastValuesUnfit:
+                if _is_in_a_key(change):
+                    raise
+                _replace_in_history(copies, change, case)
         elif not is_logged:
             copies.waiting.add(flow.entity)
         elif misfits.lost.rows and not case.answer:
@@ -192,7 +199,8 @@ def _is_replaced_in_model(copies: Copies, change: _Change, key: str) -> bool:
 
 
 def _is_in_a_key(change: _Change) -> bool:
-    keys = [change.table.primary_key, *(key.columns for key in change.table.foreign_keys)]
+    references = (key.columns for key in change.table.foreign_keys)
+    keys = [change.table.primary_key, sql.key_columns(change.flow), *references]
     return change.flow.is_keyless or any(change.old.name in key for key in keys)
 
 
@@ -239,6 +247,27 @@ def _replace(copies: Copies, change: _Change, case: Case) -> None:
     _note_type(copies, flow, change.old.name, change.declared)
 
 
+def _replace_in_history(copies: Copies, change: _Change, case: Case) -> None:
+    """No delivery corrects a past version, so the column can only start anew."""
+    flow = change.flow
+    copies.waiting.add(flow.entity)
+    if case.answer == "keep" and not case.is_done:
+        copies.save_column(case, flow, change.table, change.old.name)
+    if case.answer:
+        _replace(copies, change, case)
+    elif not case.conflict:
+        values = copies.alterations.count_rows(flow.resource, change.old.name)
+        copies.cases.ask(
+            msgspec.structs.replace(case, detail=change.declared),
+            f"{flow.table_like} has given {change.place} the type {change.declared}, which some past versions in "
+            f"{flow.system} do not fit. The table waits.",
+            [Effect(flow.system, flow.resource, "change", values)],
+            follow="Give it that type. All past versions lose their values in it, and that cannot be undone.",
+            keep=f"The same, but first save its values in {case.saved_name(flow.resource)}.",
+            reader=change.likeness.model_flow,
+        )
+
+
 def _note_type(copies: Copies, flow: Flow, column: str, declared: str) -> None:
     known = Known.load(copies.pipeline.state, flow)
     copied = known.copied | {flow.first_name(column): declared}
@@ -252,7 +281,7 @@ def _ask(copies: Copies, change: _Change, case: Case, lost: Effect) -> None:
         f"{flow.table_like} has given {change.place} the type {change.declared}. Values in {flow.system} that do not "
         f"fit it: {lost.rows:,}. The table waits in both directions. Answer, or correct those rows.",
         [lost],
-        follow=f"Give it that type in {flow.system} too, with the values of {flow.table_like}.",
+        follow=f"Give it that type in {flow.system} too, with the values of {flow.table_like}. That cannot be undone.",
         keep=f"The same, but first save its present values in {case.saved_name(flow.resource)}.",
         reader=change.likeness.model_flow,
     )

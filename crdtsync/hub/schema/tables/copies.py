@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from crdtsync.hub.config.added import KnownTables
-from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.config.renames import can_follow_migrations
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.alterations import Alterations, alterations_of
@@ -33,8 +33,8 @@ def successions(store: State, system: str) -> list[str]:
 
 
 def is_own_table(config: HubConfig, store: State, flow: Flow) -> bool:
-    """Whether the hub has created a flow's table in a database."""
-    return bool(flow.table_like) and is_database(config, flow.system) and Known.load(store, flow).is_ours
+    """Whether the hub has created a flow's table in a database or a lake."""
+    return bool(flow.table_like) and can_follow_migrations(config, flow.system) and Known.load(store, flow).is_ours
 
 
 @dataclass

@@ -27,7 +27,7 @@ class RetainedTable(Struct, frozen=True):
 
     def is_due(self, store: State) -> bool:
         """Whether it may have the rows of a forgotten record."""
-        return store.rows.get(state.ERASED + self.entity) != self.erased_until
+        return bool(store.rows.get(state.ERASED + self.entity) != self.erased_until)
 
 
 def load(store: State, system: str) -> list[RetainedTable]:
