@@ -11,7 +11,7 @@ import msgspec
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.file import read_again
 from crdtsync.hub.config.ids import counts_in_ranges, is_database, is_local
-from crdtsync.hub.config.renames import NAMINGS, TRACKED, stored_namings, with_namings
+from crdtsync.hub.config.renames import NAMINGS, TRACKED, Followed, namings_in, stored_namings, with_namings
 from crdtsync.hub.spec import Addition, Group, HubConfig, Naming
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
@@ -73,7 +73,20 @@ def with_additions(config: HubConfig, store: State) -> HubConfig:
     """The file as a hub with this state runs it.  Raises ConfigError."""
     if config.file is not None:
         return config
-    additions, namings = [], [each for system in config.systems for each in stored_namings(store, system)]
+    namings = [each for system in config.systems for each in stored_namings(store, system)]
+    return _with_kept_ranges(extended(config, _additions_to(config, store, namings), namings), store)
+
+
+def followed_in(stores: Sequence[State], config: HubConfig) -> Followed:
+    """`stores` are those of a hub and then its partitions."""
+    namings = namings_in(stores, config)
+    additions = _additions_to(config, stores[0], namings)
+    return Followed(namings, [each for each in additions if each.ending or each.replaces])
+
+
+def _additions_to(config: HubConfig, store: State, namings: Sequence[Naming]) -> list[Addition]:
+    """Return the stored ones.  That of a table which is known by now makes no entity."""
+    additions = []
     present = {(each.system, each.entity): each.resource for each in namings}
     for system in config.systems if config.written is not None else ():
         if stored := stored_additions(store, system):
@@ -82,7 +95,7 @@ def with_additions(config: HubConfig, store: State) -> HubConfig:
                 is_known = each.table in known or present.get((system, each.entity), each.table) in known
                 is_known = known.lists_successor(each) if each.replaces else is_known
                 additions.append(msgspec.structs.replace(each, is_entity=False) if is_known else each)
-    return _with_kept_ranges(extended(config, additions, namings), store)
+    return additions
 
 
 def _with_kept_ranges(config: HubConfig, store: State) -> HubConfig:

@@ -5,18 +5,19 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from itertools import chain
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load, wildcards
+from crdtsync.hub.config.added import extended
 from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
 from crdtsync.hub.config.columns import TYPE_NAMES
 from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.config.ids import holds_rows, is_database
 from crdtsync.hub.config.partitions import related_tables
-from crdtsync.hub.config.renames import FindNamings, with_namings
+from crdtsync.hub.config.renames import Followed
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
@@ -33,46 +34,49 @@ from crdtsync.hub.schema.tables import uncopied
 from crdtsync.hub.schema.triggers.advice import foresee
 from crdtsync.hub.spec import Flow, HubConfig
 
+FindFollowed = Callable[[HubConfig], Followed]
+
 
 def check(
     path: str | os.PathLike[str],
     *,
     connect: bool = True,
     environment: Mapping[str, str] | None = None,
-    find_namings: FindNamings | None = None,
+    find_followed: FindFollowed | None = None,
 ) -> Iterator[Row]:
     """Findings as they are made: level (`error`, `warning` or `ok`), where (`file:line`), system and message.
 
     A system without errors gets one `ok`.  So does each of its ranges of ids, and what its check has seen.
-    Systems are only checked once the file is valid.  `find_namings` may be slow, so it is called only once a
+    Systems are only checked once the file is valid.  `find_followed` may be slow, so it is called only once a
     database does not fit the file.
     """
     try:
-        yield from _findings(load(path, environment), connect, find_namings)
+        yield from _findings(load(path, environment), connect, find_followed)
     except ConfigError as error:
         for line in error.message.splitlines():
             match = re.fullmatch(rf"({re.escape(os.path.normpath(path))}(?::\d+)?): (.*)", line)
             yield finding("error", match[1] if match else str(path), "", match[2] if match else line)
 
 
-def _findings(config: HubConfig, connect: bool, find_namings: FindNamings | None) -> Iterator[Row]:
-    """Raises ConfigError if the file does not go with the namings."""
+def _findings(config: HubConfig, connect: bool, find_followed: FindFollowed | None) -> Iterator[Row]:
+    """Raises ConfigError if the file does not go with the migrations that the hub has followed."""
     yield from _file(config)
     yield from check_coordinator(config) if connect else ()
     answers: dict[str, Identity] = {}
     for name in config.systems:
         found = list(check_system(config, name, connect=connect, answers=answers))
-        if connect and find_namings and is_database(config, name) and any(map(_may_be_about_rename, found)):
-            config, find_namings = with_namings(config, find_namings(config)), None
-            if config.namings:
+        if connect and find_followed and is_database(config, name) and any(map(_may_be_about_migration, found)):
+            (namings, endings), find_followed = find_followed(config), None
+            if namings or endings:
+                config = extended(config, endings, namings)
                 answers.pop(name, None)
                 found = list(check_system(config, name, answers=answers))
         yield from found
     yield from chain(_interleaving(config), _ranges(config)) if connect else ()
 
 
-def _may_be_about_rename(row: Row) -> bool:
-    return bool(row["level"] == "error" or (row["level"] == "warning" and "column" in row["message"]))
+def _may_be_about_migration(row: Row) -> bool:
+    return bool(row["level"] == "error" or (row["level"] == "warning" and re.search("column|key", row["message"])))
 
 
 def _interleaving(config: HubConfig) -> Iterator[Row]:
@@ -147,8 +151,8 @@ def _rename_advice(config: HubConfig, problem: Problem) -> str:
     if problem.warning or not re.search(r"has no (table|column)", problem.message):
         return ""
     return (
-        "If a migration has renamed it since the hub's first start, change nothing: `crdtsync hub plan` knows that, "
-        "and so does `crdtsync hub check --node DIR` once the hub has followed it."
+        "If a migration has renamed it since the hub's first start, change nothing: `crdtsync hub plan` knows that. "
+        "`crdtsync hub check --node DIR` knows the renames and the drops that the hub has followed."
     )
 
 

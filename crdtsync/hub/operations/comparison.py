@@ -12,7 +12,7 @@ from xxhash import xxh3_64_digest
 
 from crdtsync.hub.connector import Connector, Event
 from crdtsync.hub.kit.connector_faults import check_events
-from crdtsync.hub.kit.spelling import plain_form
+from crdtsync.hub.kit.spelling import plain_form, split_key
 from crdtsync.hub.operations.listing import Known, Listed, Listing
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.operations.sides import Difference, Side
@@ -139,11 +139,15 @@ class Comparison:
                 found.append(Mismatch(key, event, differences, merged, link))
         return found
 
-    def absent(self) -> Iterator[list[Mismatch]]:
-        """The records that the system should have and has not listed, except those that changed meanwhile."""
+    def absent(self, *, with_former_keys: bool = False) -> Iterator[list[Mismatch]]:
+        """The records that the system should have and has not listed, except those that changed meanwhile.
+
+        A source can neither have nor delete a record from when its `key` had another number of columns.  So those
+        are left out, unless `with_former_keys` is set.
+        """
         is_unchanged = self.read and self._all_skipped and self.listing.is_store_unchanged  # an empty scan skips none
         if not (self._is_window or is_unchanged):
-            yield from self._absent()
+            yield from self._absent(with_former_keys)
         if self._all_agreed:
             self._known.agreed_at = self.listing.log_ends
 
@@ -162,11 +166,18 @@ class Comparison:
             self._seen.update(self._skipped.pop().keys)
             self._on_step(False)
 
-    def _absent(self) -> Iterator[list[Mismatch]]:
+    def _absent(self, with_former_keys: bool) -> Iterator[list[Mismatch]]:
         self._see_skipped()
         for keys in chunks(record_keys(self._store, self.side.flow.entity), KEYS_AT_ONCE):
-            yield self.expected(self._unlike_strangers(self._seen.absent(keys)))
+            unseen = self._unlike_strangers(self._seen.absent(keys))
+            yield self.expected(unseen if with_former_keys else self._fitting_the_key(unseen))
             self._on_step(False)
+
+    def _fitting_the_key(self, keys: list[str]) -> list[str]:
+        flow, columns = self.side.flow, len(self.side.flow.key_paths)
+        if not flow.inbound or flow.is_keyless:
+            return keys
+        return [key for key in keys if len(split_key(key, columns)) == columns]
 
     def _unlike_strangers(self, keys: list[str]) -> list[str]:
         """Without the keys that a target may have in its own spelling, such as 7 for 007."""

@@ -4,6 +4,7 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
+from crdtsync.hub.config.added import followed_in
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql import references
 from crdtsync.hub.operations.check import check
@@ -17,6 +18,7 @@ from tests.hub.kinds.conftest import database
 from tests.hub.leaving.removing import allow_pauses
 from tests.hub.whole_databases.databases import SQLite, init
 from tests.hub.whole_databases.sites import TWO_WAY, has, site
+from tests.hub.whole_databases.test_lossy_migrations import TABLES, answer, ends_well, start_with, widen_key
 from tests.hub.whole_databases.test_migrations import SQLITE, long, pairs, rebuild, waits_for, with_notes
 
 __all__ = ["database", "site"]
@@ -136,6 +138,18 @@ def test_a_changed_primary_key_goes_on_as_the_guide_says(site, options):
 
 
 @long
+def test_a_key_that_gets_another_column_in_the_file_is_a_question_and_loses_no_row(site):
+    source, target = start_with(site, SQLITE, "id int PRIMARY KEY, n int NOT NULL, v int", "(1, 7, 0), (2, 2, 0)")
+    site.edit('resource = "item"\nkey = "id"', 'resource = "item"\nkey = ["id", "n"]')
+    site.start()
+    assert "give the entity a new name" in answer(site, "source", 2)["reason"]
+    answer(site, "source")
+    source.run("UPDATE item SET v = 1 WHERE id = 1")
+    has(target, "SELECT * FROM item", [(1, 7, 1), (2, 2, 0)])
+    ends_well(site)
+
+
+@long
 def test_check_plan_and_init_after_a_rename(site):
     source, target = with_notes(site)
     source.run("ALTER TABLE customer RENAME TO client", "ALTER TABLE note RENAME COLUMN owner TO client_id")
@@ -151,6 +165,23 @@ def test_check_plan_and_init_after_a_rename(site):
     site.file.write_text(site.file.read_text() + '[entities.client]\nresource = "client"\nids = "local"\n')
     with pytest.raises(ConfigError, match="client is the former customer"):
         plan(crdtsync.hub.load(site.file), site.running.node)
+
+
+@long
+def test_check_knows_a_dropped_table_and_a_new_key(site):
+    source, target = site.prepare(
+        SQLITE, TWO_WAY, *(f"CREATE TABLE {name} (id int PRIMARY KEY, n int)" for name in TABLES)
+    )
+    site.start()
+    site.becomes_healthy()
+    source.run("DROP TABLE stock")
+    widen_key(source)
+    until(lambda: site.entities == {"customer", "item_2"}, 90)
+    has(target, "SELECT place FROM item", [(2,)])
+    assert "error" in {row["level"] for row in check(site.file)}
+    stores = [site.running.pipeline.state]
+    findings = list(check(site.file, find_followed=lambda config: followed_in(stores, config)))
+    assert [row["message"] for row in findings if row["level"] != "ok" and "WAL" not in row["message"]] == []
 
 
 @long

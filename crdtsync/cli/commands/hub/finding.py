@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -13,6 +13,7 @@ from crdtsync.errors import CrdtsyncError
 
 if TYPE_CHECKING:
     from crdtsync.hub import HubConfig
+    from crdtsync.hub.config.renames import Followed
     from crdtsync.hub.spec import Naming
     from crdtsync.hub.store.state import State
 
@@ -45,44 +46,50 @@ def has_run_in(config: HubConfig, directory: str) -> bool:
     return _look_at(config, remote, directory) is not None
 
 
-class Renames:
+class Migrations:
     """Those that a hub has followed, for a command that also works without its state."""
 
     def __init__(self, directory: Path | None) -> None:
         """Without a `directory`, it looks beside the file and in the working directory."""
         self._directory = directory
-        self._found: list[Naming] | None = None
+        self._found: Followed | None = None
 
     @property
-    def found(self) -> list[Naming]:
+    def found(self) -> Followed:
         """Empty until somebody has asked."""
-        return self._found or []
+        from crdtsync.hub.config.renames import Followed
 
-    def find(self, config: HubConfig) -> list[Naming]:
+        return self._found or Followed()
+
+    def find(self, config: HubConfig) -> Followed:
         """Only a `directory` that cannot be read is an error."""
         if self._found is None and self._directory is not None:
-            self._found = _namings_at(config, self._directory, is_named=True)
+            self._found = _followed_at(config, self._directory, is_named=True)
         if self._found is None:
-            self._found = next(filter(None, _namings_nearby(config)), [])
+            self._found = next(filter(any, _followed_nearby(config)), self.found)
         return self._found
 
+    def find_namings(self, config: HubConfig) -> Sequence[Naming]:
+        return self.find(config).namings
 
-def _namings_nearby(config: HubConfig) -> Iterator[list[Naming]]:
+
+def _followed_nearby(config: HubConfig) -> Iterator[Followed]:
     with suppress(OSError):
         for directory in _directories(config.folder, Path.cwd()):
             with suppress(CrdtsyncError, OSError):
-                yield _namings_at(config, directory, is_named=False)
+                yield _followed_at(config, directory, is_named=False)
 
 
-def _namings_at(config: HubConfig, directory: Path, *, is_named: bool) -> list[Naming]:
-    from crdtsync.hub.config.renames import namings_in
+def _followed_at(config: HubConfig, directory: Path, *, is_named: bool) -> Followed:
+    from crdtsync.hub.config.added import followed_in
+    from crdtsync.hub.config.renames import Followed
     from crdtsync.hub.operations.plan.scratch import states_of
 
     with ExitStack() as stack:
         remote = Remote((str(directory),), REQUEST_SECONDS, "table", token=read_token(None))
         stores = states_of(opened_copies(directory, stack) or [stack.enter_context(remote.client())], config)
-        namings = namings_in(stores, config)
-        return namings if namings and (is_named or has_run(config, stores[0])) else []
+        followed = followed_in(stores, config)
+        return followed if any(followed) and (is_named or has_run(config, stores[0])) else Followed()
 
 
 def _directories(*folders: Path) -> Iterator[Path]:

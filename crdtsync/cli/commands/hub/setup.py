@@ -14,7 +14,7 @@ import click
 
 from crdtsync.cli.commands.hub.common import plural
 from crdtsync.cli.commands.hub.directories import Advice, advice_for
-from crdtsync.cli.commands.hub.finding import Renames
+from crdtsync.cli.commands.hub.finding import Migrations
 from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import FilePath, output_option
 from crdtsync.cli.output import Printer, say
@@ -88,14 +88,14 @@ def init(
 def _edit(file: Path, request: Request, node: Path | None) -> None:
     from crdtsync.hub.operations.setup.revision import edit_hub_file
 
-    renames = Renames(node)
-    outcome = edit_hub_file(file, request, renames.find)
+    migrations = Migrations(node)
+    outcome = edit_hub_file(file, request, migrations.find_namings)
     say(f"Changed {file}:" if outcome.changes else f"There is nothing to change in {file}.")
     for line in (*(f"  {change}" for change in outcome.changes), *outcome.notes):
         say(line)
     if outcome.changes:
         advice = advice_for(file, outcome.passwords, node, has_existed=True)
-        _say_next_steps(file, outcome.passwords, advice, renames)
+        _say_next_steps(file, outcome.passwords, advice, migrations)
 
 
 def _write(file: Path, request: Request | None, node: Path | None, *, force: bool) -> None:
@@ -124,12 +124,12 @@ def _write(file: Path, request: Request | None, node: Path | None, *, force: boo
         say(f"  crdtsync hub why product:A-1{advice.node_option}      # in another terminal")
 
 
-def _say_next_steps(file: Path, passwords: dict[str, str], advice: Advice, renames: Renames | None) -> None:
-    """A new file has no `renames`."""
+def _say_next_steps(file: Path, passwords: dict[str, str], advice: Advice, migrations: Migrations | None) -> None:
+    """A new file has no `migrations`."""
     from crdtsync.hub.operations.check import check as findings_of
 
-    is_new, find_namings = renames is None, None if renames is None else lambda _: renames.found
-    checked = findings_of(file, environment={**os.environ, **passwords}, find_namings=find_namings)
+    is_new, find_followed = migrations is None, None if migrations is None else lambda _: migrations.found
+    checked = findings_of(file, environment={**os.environ, **passwords}, find_followed=find_followed)
     findings = [row for row in checked if row["level"] != "ok"]
     for line in dict.fromkeys(map(_line, findings)):
         say(line)
@@ -173,11 +173,11 @@ def check(file: Path, offline: bool, spell_out: bool, node: Path | None, output:
 
     if spell_out:
         return _print_shorthands(file)
-    findings, renames = [], Renames(node)
+    findings, migrations = [], Migrations(node)
 
     def all_findings() -> Iterator[dict[str, Any]]:
-        yield from findings_of(file, connect=not offline, find_namings=renames.find)
-        yield from () if offline else check_new_tables(file, renames.found)
+        yield from findings_of(file, connect=not offline, find_followed=migrations.find)
+        yield from () if offline else check_new_tables(file, migrations.found)
 
     for row in all_findings():
         findings.append(row)

@@ -41,7 +41,7 @@ def compare(
             elif first is not None and first.kind == "differing":
                 example = change_example(each.key, first.field, first.expected, first.found, is_personal=first.personal)
                 replaced.add(example)
-    for mismatches in comparison.absent():
+    for mismatches in comparison.absent(with_former_keys=True):
         for each in mismatches:
             lost.add(each.key)
     doubt = ""
@@ -88,6 +88,9 @@ class Preview:
             f"{rows.get('delete', 0):,}. The flow waits. If that is a mistake, correct the hub file and restart."
         )
         follow = "Read the flow as it is now. The records that have no row are not deleted without a further question."
+        if len(former.key) < len(flow.key_paths):
+            reason += " To use the new key, give the entity a new name too."
+            follow = "Read the flow as it is now. The records under the old keys stay, beside the new ones."
         return flow_conflicts.open_conflict(
             self._store, flow, "changed", reason, follow=follow, why=why, effects=effects
         )
