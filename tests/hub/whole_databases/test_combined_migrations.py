@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.sites import has, site
 from tests.hub.whole_databases.test_lossy_migrations import answer, ends_well, start_with
@@ -27,4 +28,22 @@ def test_a_value_that_is_rounded_up_beyond_the_old_type_arrives(site):
     source.run("ALTER TABLE item ALTER price TYPE numeric(4, 0)")
     answer(site, "source")
     has(target, "SELECT price::text FROM item ORDER BY id", [("100",), ("1",)])
+    ends_well(site)
+
+
+@pytest.mark.parametrize(
+    ("rename", "query"), [("TO thing", "SELECT n FROM thing"), ("n TO amount", "SELECT amount FROM item")]
+)
+def test_a_rename_in_the_middle_of_a_look_follows(site, monkeypatch, rename, query):
+    source, target = start_with(site, SQLITE, "id int PRIMARY KEY, n int", "(1, 7), (2, 8)", [])
+    due, identities = [f"ALTER TABLE item RENAME {rename}"], SQLiteCatalogue.identities
+
+    def after_rename(*arguments):
+        if due:
+            source.run(due.pop())
+        return identities(*arguments)
+
+    monkeypatch.setattr(SQLiteCatalogue, "identities", after_rename)
+    source.run("CREATE INDEX by_name ON customer (name, id)")
+    has(target, query, [(7,), (8,)])
     ends_well(site)

@@ -36,10 +36,12 @@ class Reading:
     def models(self, mark: Any) -> Present:
         """The identities belong to the tables only if those are the same afterwards.  Raises Unavailable."""
         known = {name: model.identity for name, model in self._before.items() if model.identity}
+        stored = {name: (model.table, model.identity) for name, model in self._before.items()}
         tables = self._tables()
         for _ in range(ATTEMPTS):
             identities, rules = self._catalogue.identities(tables, known, mark), self._rules()
-            is_unchanged = all(name in self._before and self._before[name].table == tables[name] for name in tables)
+            found = {name: (table, identities.tables.get(name)) for name, table in tables.items()}
+            is_unchanged = all(stored.get(name) == pair for name, pair in found.items())
             earlier, tables = tables, tables if is_unchanged else self._tables()
             if tables == earlier:
                 models = {name: model for name, model in self._before.items() if name in self._unreadable}
