@@ -57,7 +57,7 @@ class Questions:
 
     def __init__(self, trial):
         self.answer, self._trial = "follow", trial
-        self._expected, self._replaced, self._may_lack_rows = [], [], []  # since the last agreement
+        self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
         self._copied = set()  # (table, column) for all that the copies had at the last agreement
         self._always = set()  # (site, topic)
 
@@ -83,7 +83,7 @@ class Questions:
     def note_replaced(self, table):
         """The hub cannot tell a rename in such a table from a drop and an addition."""
         self._replaced.append(table)
-        self._may_lack_rows.append(table)
+        self._unexplained.append(table)
 
     def _expect(self, topic, *details):
         sites = (site for site in self._trial.sites[1:] if (site, topic) not in self._always)
@@ -96,7 +96,7 @@ class Questions:
     # -- for an agreement
 
     def note_agreement(self):
-        self._expected, self._replaced, self._may_lack_rows = [], [], []
+        self._expected, self._replaced, self._unexplained = [], [], []
         self._copied = {(table.name, name) for table in self._trial.schema.values() for name in table.columns}
 
     def outstanding(self):
@@ -121,8 +121,8 @@ class Questions:
             for conflict in self._trial.hub.conflicts():
                 if conflict["kind"] == "rename":
                     self._answer_about_rename(conflict)
-                elif conflict["kind"] == "deletions":
-                    self._answer_about_deletions(conflict)
+                elif conflict["kind"] in ("deletions", "restore"):
+                    self._answer_about_replacement(conflict)
                 elif question := next((each for each in self._expected if self._is_about(conflict, each)), None):
                     self._answer(conflict, question)
 
@@ -155,11 +155,11 @@ class Questions:
             things += [each.column for each in self._expected if each.column]
             self._resolve(conflict, conflict["sides"][0 if any(names <= set(names_of(e)) for e in things) else 1])
 
-    def _answer_about_deletions(self, conflict):
-        """The hub must not guess why a new table lacks rows.  It may ask once for each replacement."""
-        table = next((each for each in self._may_lack_rows if _mentions(conflict["cause"], each)), None)
+    def _answer_about_replacement(self, conflict):
+        """The hub must not guess why a new table lacks rows, or has earlier values.  It may ask once for each replacement."""
+        table = next((each for each in self._unexplained if _mentions(conflict["cause"], each)), None)
         if table and self._resolve(conflict, conflict["sides"][0]):
-            self._may_lack_rows.remove(table)
+            self._unexplained.remove(table)
 
     def _resolve(self, conflict, side, *options):
         """Return whether the hub has taken the answer."""
