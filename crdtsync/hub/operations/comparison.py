@@ -16,6 +16,7 @@ from crdtsync.hub.kit.spelling import plain_form, split_key
 from crdtsync.hub.operations.listing import Known, Listed, Listing
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.operations.sides import Difference, Side
+from crdtsync.hub.schema.migrations.models import load_model
 from crdtsync.hub.store.links.edit import Version
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.records.merged import Merged
@@ -135,9 +136,29 @@ class Comparison:
             if differences and (waiting := side.waiting_levels(self._store, key, link)):
                 self.waiting.add(key)
                 differences = [each for each in differences if (each.field, each.found) not in waiting.items()]
-            if differences or side.is_news(key, event, link):
+            if differences or self.is_news(key, event, link):
                 found.append(Mismatch(key, event, differences, merged, link))
         return found
+
+    def is_news(self, key: str, event: Event, link: Link) -> bool:
+        """Whether the hub has missed this state of the record.
+
+        A null usually equals a field that the hub has never seen.  But a copy fills such a field with its default.
+        """
+        unseen = (column for column, field in self._added_with_default.items() if link.has_never_seen(field))
+        return self.side.is_news(key, event, link) or any(event.data.get(each, "") is None for each in unseen)
+
+    @cached_property
+    def _added_with_default(self) -> dict[str, str]:
+        """The fields of the columns that a migration has given to a source, by column."""
+        flow = self.side.flow
+        takes_all = (
+            flow.inbound and flow.all_columns and not (flow.table_like or flow.map or flow.transform or flow.where)
+        )
+        if not takes_all or (model := load_model(self._store, flow.system, flow.resource)) is None:
+            return {}
+        added = (each.name for each in model.table.columns if each.name in model.added_at and each.default)
+        return {column: flow.first_name(column) for column in added}
 
     def absent(self, *, with_former_keys: bool = False) -> Iterator[list[Mismatch]]:
         """The records that the system should have and has not listed, except those that changed meanwhile.

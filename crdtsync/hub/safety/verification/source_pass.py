@@ -178,7 +178,7 @@ class SourcePass(Pass):
         return self._comparison.compare([(key, event) for key, event in located if keys.get(id(event)) == key])
 
     def _is_missed(self, mismatch: Mismatch) -> bool:
-        return mismatch.event is not None and self._side.is_news(mismatch.key, mismatch.event, mismatch.link)
+        return mismatch.event is not None and self._comparison.is_news(mismatch.key, mismatch.event, mismatch.link)
 
     def _take_deferred(self) -> None:
         """Of several rows with one key, only one may be inside the flow's filter.  Two would take turns for ever."""
