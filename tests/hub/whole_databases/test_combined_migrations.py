@@ -4,8 +4,9 @@ import pytest
 
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from tests.hub.kinds.conftest import database
-from tests.hub.whole_databases.sites import has, site
+from tests.hub.whole_databases.sites import TWO_WAY, has, site
 from tests.hub.whole_databases.test_lossy_migrations import answer, ends_well, start_with
+from tests.hub.whole_databases.test_migrations import rebuild
 
 __all__ = ["database", "site"]
 
@@ -46,4 +47,35 @@ def test_a_rename_in_the_middle_of_a_look_follows(site, monkeypatch, rename, que
     monkeypatch.setattr(SQLiteCatalogue, "identities", after_rename)
     source.run("CREATE INDEX by_name ON customer (name, id)")
     has(target, query, [(7,), (8,)])
+    ends_well(site)
+
+
+@pytest.mark.parametrize("options", [[], TWO_WAY], ids=["one-way", "two-way"])
+def test_a_null_in_a_new_column_with_a_default_arrives(site, options):
+    """The hub's triggers do not record the column yet."""
+    source, target = start_with(site, SQLITE, "id int PRIMARY KEY, n int", "(1, 7), (2, 8)", options)
+    site.stop()
+    source.run("ALTER TABLE item ADD note text DEFAULT 'none'", "INSERT INTO item VALUES (3, 9, NULL)")
+    site.start()
+    for each in (target, source):
+        has(each, "SELECT note FROM item ORDER BY id", [("none",), ("none",), (None,)])
+    ends_well(site)
+
+
+def test_a_foreign_key_that_changes_is_not_deferred_in_the_copy(site):
+    columns = "id int PRIMARY KEY, owner int, FOREIGN KEY (owner) REFERENCES customer (id) ON DELETE "
+    source, target = start_with(site, SQLITE, columns + "CASCADE", "(1, 1), (2, 1)", [])
+    rebuild(source, "item", columns + "SET NULL", "*")
+    has(target, "SELECT on_delete FROM pragma_foreign_key_list('item')", [("SET NULL",)])
+    assert "DEFERRED" not in target.run("SELECT sql FROM sqlite_master WHERE name = 'item'")[0][0]
+
+
+def test_a_table_that_is_copied_anew_is_no_migration_of_its_former_copy(site):
+    source, target = start_with(site, SQLITE, "id int PRIMARY KEY, n int", "(1, 7), (2, 2)")
+    site.stop()
+    source.run("ALTER TABLE item RENAME n TO amount")
+    rebuild(source, "item", "id int, amount int, place text DEFAULT 'a', PRIMARY KEY (id, place)", "*, 'a'")
+    site.start()
+    assert answer(site, "source")["kind"] == "rename"
+    has(target, "SELECT amount, place FROM item ORDER BY 1", [(2, "a"), (7, "a")])
     ends_well(site)

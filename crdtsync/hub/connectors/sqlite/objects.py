@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from crdtsync.hub.connectors.sql import quote, quoted
@@ -71,17 +71,19 @@ def _table(db: Transaction, name: str) -> Iterator[SQLiteObject]:
     for key in foreign_keys_of(db, name):
         id = ObjectId("foreign key", f"({', '.join(key.columns)}) to {key.table}", name)
         needs = (whole, ObjectId.of_table(key.table), *(ObjectId("column", each, name) for each in key.columns))
-        yield SQLiteObject(id, (), needs, whole, line=_line_of(key))
+        yield SQLiteObject(id, (), needs, whole, line=_line_of(key, lines))
     declared = db.rows('SELECT DISTINCT "table" FROM pragma_foreign_key_list(?)', name)
     for parent in (parent for (parent,) in declared if db.entry(parent) is None):
         yield SQLiteObject(ObjectId("foreign key", f"to {parent}", name), (), (whole, ObjectId.of_table(parent)), whole)
 
 
-def _line_of(key: ForeignKey) -> str:
-    """For a foreign key that is added later."""
+def _line_of(key: ForeignKey, lines: Sequence[str]) -> str:
+    """For a foreign key that is added later.  It is deferred if any in the `lines` of its table may be."""
     parent = f"{quote(key.table)} ({quoted(key.referenced)})"
     actions = f"ON DELETE {key.on_delete} ON UPDATE {key.on_update}"
-    return f"FOREIGN KEY ({quoted(key.columns)}) REFERENCES {parent} {actions} DEFERRABLE INITIALLY DEFERRED"
+    is_deferred = any(find(tokens(line, LEXICON), "DEFERRED") is not None for line in lines)
+    timing = " DEFERRABLE INITIALLY DEFERRED" if is_deferred else ""
+    return f"FOREIGN KEY ({quoted(key.columns)}) REFERENCES {parent} {actions}{timing}"
 
 
 def _index(db: Transaction, name: str, whole: ObjectId, definition: str) -> SQLiteObject:

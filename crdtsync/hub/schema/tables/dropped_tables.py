@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub.kit.catalogue import SchemaRefused, TableDefinition
 from crdtsync.hub.safety.gate.effects import Effect
+from crdtsync.hub.schema.migrations.models import load_model, store_models
 from crdtsync.hub.schema.tables import keys
 from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.questions import Case
@@ -88,6 +89,7 @@ def drop(copies: Copies, case: Case, name: str, saved_as: str = "") -> None:
     _drop_references_to(copies, name)
     copies.alterations.drop_table(name, saved_as, case.detail)
     copies.catalogue.forget()
+    _forget_model(copies, name)
     copies.retained.remove(name)
     if not (is_saved := bool(saved_as and copies.catalogue.table(saved_as))):
         copies.retained.remove(saved_as)
@@ -95,6 +97,15 @@ def drop(copies: Copies, case: Case, name: str, saved_as: str = "") -> None:
     log.log(logging.WARNING if is_saved else logging.INFO, "%s: %s", copies.system, outcome)
     copies.cases.lapse(case, outcome)
     copies.cases.put(replace(case, conflict="", is_done=True))
+
+
+def _forget_model(copies: Copies, name: str) -> None:
+    """The next table of this name would pass for a migration of this one, with its columns renamed."""
+    store = copies.pipeline.state
+    if load_model(store, copies.system, name):
+        copies.worker.context.tracker(copies.system).look(copies.catalogue)  # so that no later look stores it again
+    if model := load_model(store, copies.system, name):
+        store_models(store, copies.system, {name: model}, {})
 
 
 def _drop_references_to(copies: Copies, name: str) -> None:

@@ -101,6 +101,6 @@ def _keeps_values(new: Column, old: Column) -> bool:
         return new.declared == old.declared or (new.type != "binary" and (new.scale or 0) >= (old.scale or 0))
     if old.charset and new.charset:
         return new.type not in ("char", "json")  # which lose spaces
-    widenings = {("float", "double"), ("date", "datetime"), *((name, "decimal") for name in values.INTEGERS)}
+    widenings = {("float", "double"), *((name, "decimal") for name in values.INTEGERS)}
     widenings.add((products.VECTOR_STAND_IN, "vector"))
     return (old.type, new.type) in widenings or (new.type.endswith("blob") and old.type.endswith(("blob", "binary")))
