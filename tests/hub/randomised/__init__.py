@@ -1,7 +1,7 @@
 """A seed invents databases, writes, failures and migrations.  A real hub has to keep all databases like an oracle.
 
 The oracle is a further database of the source's kind, which has no hub and runs every statement.  The hub is a process
-of its own, with the file of `hub init`.  Seeds from 100 on change that file as an operator would, and some end with
+of its own, with the file of `hub init`.  Seeds from 100 to 199 change the file as an operator would, and some end with
 `hub remove`.  At each *agreement*, and at the end, all of this has to come true:
 
 - Every database has the oracle's rows.  Rows are paired by their column `tag`, and a generated id stands for the tag
@@ -11,6 +11,9 @@ of its own, with the file of `hub init`.  Seeds from 100 on change that file as 
 - Every database of the oracle's kind has its schema.  The others have its tables, columns and foreign keys.
 - The status has no problem, warning, conflict, dead letter or backlog.  It may only report past latency.
 - At the end, `hub verify` finds nothing, and the hub's log shows no bug, such as a traceback.
+
+Seeds from 200 to 299 make four or five migrations of any kind, often while the hub is down.  The hub has to ask before
+a copy loses data, and may ask only what `questions` allows.
 
 Seeds from 300 on have interleaved ids, which have to be equal in all databases.
 
@@ -29,6 +32,8 @@ depends on timing, and the comparison exempts no row.
 | `schema`       | what the test knows of its tables                                       |
 | `writes`       | the kinds of write, which are made of `statements`                      |
 | `dialects`     | spells values and definitions for each kind of database                 |
+| `alterations`  | spells the changes of a table, and `retypings` lists those of a type    |
+| `questions`    | what the hub must or may ask about a migration, and the answers         |
 | `application`  | runs each statement in the oracle, and then in one of the `sites`       |
 | `claims`       | keeps the writers apart                                                 |
 | `trial`        | runs a plan, and checks `rows`, `ids`, `catalogues` and the status      |
@@ -39,7 +44,7 @@ Running it
 ----------
 
     pytest tests/hub/randomised                             # the quick seeds
-    pytest tests/hub/randomised -m "long or not long" -n 3  # all ninety
+    pytest tests/hub/randomised -m "long or not long" -n 3  # all
     RANDOMISED_SEEDS=7,100-159 pytest tests/hub/randomised/test_randomised.py
 
 A failure prints what is wrong, the statements, the end of the hub's log, and the command that replays it.  A seed fixes
@@ -68,6 +73,8 @@ Write one function in a module of `events/`, and register it with the decorator,
 - Choose only with `dice`, from `trial.schema` and the oracle, and never from what the hub has done so far.
 - Do nothing if there is nothing to choose, since shrinking may have left any earlier step out.
 - Before a migration, claim what the other sites must not use until they have got it.  Then update `trial.schema`.
+
+A migration for the seeds from 200 on uses the decorator of `events/preparation.py`, which gives it a table to change.
 
 A change of the file has no weight: `plan.py` places it, so that it finds something to change.  It keeps `trial.sites`
 and `trial.writers` in step with the file.

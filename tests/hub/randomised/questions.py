@@ -76,6 +76,11 @@ class Questions:
         lost = {tag: value for tag, value in values.items() if value is not None and is_lost(value)}
         self._expect("type", table, column, lost, column.type.read)
 
+    def allow_about_type(self, table, column):
+        """An UPDATE has made the values fit, but a table that was just replaced may have hidden some from the hub."""
+        if any(each is table for each in self._replaced):
+            self._expect("type", table, column)
+
     def expect_about_key(self, table):
         """The hub asks if the source deletes rows before it has followed, since the copy has more rows then."""
         self._expect("key", table)
@@ -105,10 +110,19 @@ class Questions:
             is_required = each.is_required or (
                 each.topic == "type" and each.site.kind != SQLITE and self._at_stake(each)
             )
-            if is_required and not each.answered and (each.site, each.topic) not in self._always:
+            if (
+                is_required
+                and not (each.answered or self._is_copied_anew(each))
+                and (each.site, each.topic) not in self._always
+            ):
                 yield f"{each} has not been asked about"
             if each.is_kept or each.saved:
                 yield f"{each} has been answered, but the hub has not acted on that"
+
+    def _is_copied_anew(self, question):
+        """After the answer about a key, the whole table is saved.  That covers its columns."""
+        keys = (each for each in self._expected if each.topic == "key" and each.answered)
+        return any(each.site is question.site and each.table is question.table for each in keys)
 
     def attend(self):
         """Answer the open questions, and clear away what earlier answers have left in the copies."""
@@ -156,7 +170,7 @@ class Questions:
             self._resolve(conflict, conflict["sides"][0 if any(names <= set(names_of(e)) for e in things) else 1])
 
     def _answer_about_replacement(self, conflict):
-        """The hub must not guess why a new table lacks rows, or has earlier values.  It may ask once for each replacement."""
+        """The hub must not guess why a new table lacks rows or has earlier values.  It may ask once about each."""
         table = next((each for each in self._unexplained if _mentions(conflict["cause"], each)), None)
         if table and self._resolve(conflict, conflict["sides"][0]):
             self._unexplained.remove(table)

@@ -19,6 +19,7 @@ STEADY_FILE, CHANGING_FILE, MIGRATING = range(60), range(100, 130), range(200, 2
 INTERLEAVED = range(300, 330)
 SEEDS = [*STEADY_FILE, *CHANGING_FILE, *MIGRATING, *INTERLEAVED]
 QUICK = (7, 33)
+HAVE_FAILED = (225, 257)  # and have no test of their own
 PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))
 SHRINK_SECONDS = float(os.environ.get("RANDOMISED_SHRINK", "0"))
 
@@ -31,7 +32,8 @@ def numbers(text):
 
 def seeds():
     chosen = numbers(os.environ.get("RANDOMISED_SEEDS", ""))
-    share = sorted({*QUICK, *STEADY_FILE, *long_share(INTERLEAVED, at_least=2), *long_share(CHANGING_FILE, at_least=6)})
+    later = [*long_share(CHANGING_FILE, at_least=6), *long_share(MIGRATING), *long_share(INTERLEAVED, at_least=2)]
+    share = sorted({*QUICK, *STEADY_FILE, *later, *HAVE_FAILED})
     return chosen or [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
 
 

@@ -59,6 +59,7 @@ def _convert(trial, dice, table, column, retyping):
             trial.questions.expect_about_type(table, column, retyping.is_lost)
         _retype(trial, table, column, retyping.new, formula)
     elif retyping.is_update_first:
+        trial.questions.allow_about_type(table, column)
         _update_all(trial, table, column, formula)
         _retype(trial, table, column, retyping.new)
     else:

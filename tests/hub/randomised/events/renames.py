@@ -3,7 +3,7 @@
 from tests.hub.randomised import alterations, dialects, shapes
 from tests.hub.randomised.dialects import quoted
 from tests.hub.randomised.events.preparation import migration
-from tests.hub.randomised.setups import POSTGRES, SQLITE
+from tests.hub.randomised.setups import MARIADB, POSTGRES, SQLITE
 
 FIXED_NAMES = ("id", "tag", "order")  # the test's own statements have them
 
@@ -24,7 +24,10 @@ def rename_column(trial, dice, table, column):
     trial.reserve(("column", table.name, old))
     table.rename_column(column, new)
     trial.application.claims.rename(old, new)
-    trial.migrate([f"ALTER TABLE {quoted(table.name)} RENAME COLUMN {quoted(old)} TO {quoted(new)}"])
+    clause = f"RENAME COLUMN {quoted(old)} TO {quoted(new)}"
+    if trial.source.kind == MARIADB and column.type.declared(MARIADB) == "json":  # the server can lose its check's name
+        clause = f"CHANGE {quoted(old)} {dialects.column_definition(column, MARIADB)}"
+    trial.migrate([f"ALTER TABLE {quoted(table.name)} {clause}"])
 
 
 @migration(lambda trial, table: [table] * trial.schema.is_leaf(table), is_exclusive=True)

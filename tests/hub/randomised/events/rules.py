@@ -57,11 +57,16 @@ def _other_actions(trial, table):
 def drop_cascade(trial, dice, table, choice):
     old, action = choice
     trial.claim(("table", table.name), ("table", old.parent))
-    new = table.references[table.references.index(old)] = replace(old, on_delete=action)
-    before, after = (dialects.foreign_key(each, trial.schema) for each in (old, new))
-    clause = f"{dropping(trial, table, 'FOREIGN KEY', old.columns)}, ADD CONSTRAINT {dice.name('key')} {after}"
+    before, new = _foreign_keys(trial, table), replace(old, on_delete=action)
+    table.references = [*(each for each in table.references if each != old), new]
+    after, line = _foreign_keys(trial, table), dialects.foreign_key(new, trial.schema)
+    clause = f"{dropping(trial, table, 'FOREIGN KEY', old.columns)}, ADD CONSTRAINT {dice.name('key')} {line}"
     alter(trial, table, postgres=clause, mariadb=clause, sqlite=(before, after))
     _delete_some(trial, dice, trial.schema[old.parent], _parents(trial, table, new))
+
+
+def _foreign_keys(trial, table):
+    return ", ".join(dialects.foreign_key(each, trial.schema) for each in table.references)
 
 
 def _parents(trial, table, reference):
