@@ -43,6 +43,15 @@ def test_a_change_made_by_another_trigger_is_not_undone(db):
     assert next(stream).events[-1].data["name"] == "Hat"
 
 
+def test_a_backlog_is_no_younger_than_its_change_whose_time_was_rounded_up(db, monkeypatch):
+    position = next(db.connector().stream(None)).position
+    db.run("INSERT INTO products (sku) VALUES ('A')")
+    db.run(f"UPDATE crdtsync_{db.connector().system.name}_changes SET at = 1000.001")
+    connector = db.connector()
+    monkeypatch.setattr(connector.clock, "time", lambda: 1000.0006)
+    assert next(connector.stream(position)).backlog.seconds > 0
+
+
 def prune_at_once(monkeypatch):
     monkeypatch.setattr(follower, "PRUNE_SECONDS", 0)
     monkeypatch.setattr(housekeeping, "WAIT_SECONDS_MAX", 0)

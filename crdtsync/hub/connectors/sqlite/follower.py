@@ -21,6 +21,7 @@ from crdtsync.support.clock import Clock
 
 PRUNE_SECONDS = 1.0  # between two looks at whether the table can be pruned
 URGENT_CHANGES = 100_000  # from so many on, pruning is urgent
+TIME_PRECISION = 0.001  # seconds.  A change can be so much older than its time says
 LOG_REMOVED = "change table removed"  # a note: `hub remove` has done that, so the file has not been restored
 
 
@@ -163,7 +164,7 @@ class Follower:
             return Backlog(0)
         # A gap has the time at which it was noticed, but stands for earlier changes.
         at = changes.time_after(position.seq) if position.seq >= self._last_gap else None
-        return Backlog(size, seconds=None if at is None else max(self._clock.time() - at, 0))
+        return Backlog(size, seconds=None if at is None else max(self._clock.time() - at, 0) + TIME_PRECISION)
 
     def _prune(self, acknowledgements: Acknowledgements[Position]) -> None:
         """Delete the changes that the hub and its standbys have, at a moment when that disturbs nobody."""
