@@ -82,10 +82,13 @@ def test_the_change_table_of_an_application_that_never_rests_is_pruned_too(site,
 
 
 def test_deliveries_to_a_busy_application_are_soon_followed_by_a_mark(site, application, monkeypatch):
-    monkeypatch.setattr(housekeeping, "URGENT_PATIENCE_SECONDS", 5)
+    monkeypatch.setattr(housekeeping, "URGENT_WAIT_SECONDS_MAX", 5)
     mark = one(application, MARK)
-    site.target.run("INSERT INTO note (words) VALUES ('from the branch')")
-    for _ in range(5):
-        save(application)
-        clock.sleep(2)
-    assert one(application, MARK) > mark
+    with closing(site.source.connect()) as backup:
+        backup.execute("BEGIN")
+        one(backup, CHANGES)
+        site.target.run("INSERT INTO note (words) VALUES ('from the branch')")
+        for _ in range(5):
+            save(application)
+            clock.sleep(2)
+        assert one(application, MARK) > mark

@@ -20,9 +20,9 @@ from crdtsync.support.clock import Clock
 
 QUIET_SECONDS = 10.0  # without a write by the application
 PAUSE_SECONDS = 60.0  # between two runs of a chore that is not urgent
-# After a chore has waited so long, any moment between two transactions will do.
-PATIENCE_SECONDS, URGENT_PATIENCE_SECONDS = 600.0, 60.0
+PATIENCE_SECONDS = 600.0  # after a chore has waited so long, any moment between two transactions will do
 WAIT_SECONDS_MAX = 3600.0  # and after this any moment at all, since some backup tools always have a transaction open
+URGENT_WAIT_SECONDS_MAX = 60.0  # the same for an urgent one
 
 # The bytes that SQLite locks during a transaction: of the write-ahead log's index, and without one of the file itself.
 INDEX_LOCKS, FILE_LOCKS = range(120, 128), range(1 << 30, (1 << 30) + 512)
@@ -88,10 +88,10 @@ class Chore:
         now = self._clock.monotonic()
         self._due_at = min(self._due_at, now)
         waited = now - self._due_at
-        if waited >= WAIT_SECONDS_MAX:
+        if waited >= WAIT_SECONDS_MAX or (self.is_urgent and (is_last_chance or waited >= URGENT_WAIT_SECONDS_MAX)):
             return False
         is_good_moment = self._activity.is_quiet() and (self.is_urgent or now >= self._done_at + PAUSE_SECONDS)
-        is_overdue = is_last_chance or waited >= (URGENT_PATIENCE_SECONDS if self.is_urgent else PATIENCE_SECONDS)
+        is_overdue = is_last_chance or waited >= PATIENCE_SECONDS
         return not (is_good_moment or is_overdue) or has_open_transaction(self._activity.path)
 
     def note_done(self) -> None:
