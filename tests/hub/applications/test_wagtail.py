@@ -16,8 +16,6 @@ from tests.hub.whole_databases.databases import init, status_of
 
 pytestmark = [pytest.mark.long, pytest.mark.threads, pytest.mark.timeout(1800)]
 PATIENCE = 240
-# The upgrade drops these, and a copy keeps an ordinary index.
-KEPT_INDEXES = ["wagtailcore_pagerevision_page_id_d421cc1d", "wagtailcore_workflowstate_page_id_6c962862"]
 
 
 def warnings_of(status):
@@ -38,9 +36,6 @@ def settle(running, main, branch):
             assert question["kind"] == flow_conflicts.DROPPED, question
             actions.resolve(store, question["id"], by="test", reason="the upgrade", side="main", wait=0)
         status = status_of(running)
-        for name in KEPT_INDEXES:
-            if any(name in text and "Drop it yourself" in text for text in status["warnings"]):
-                branch.run(f"DROP INDEX IF EXISTS {name}")
         left = status["problems"] or warnings_of(status) or objects_of(main) ^ objects_of(branch)
         if not left:
             break

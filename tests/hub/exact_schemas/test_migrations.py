@@ -130,21 +130,19 @@ def test_rows_that_come_before_their_enum_value_or_partition_arrive(copied, monk
 
 
 @long
-def test_only_rules_are_dropped_and_a_warning_names_what_is_left(copied):
+def test_rules_and_indexes_are_dropped_and_a_warning_names_what_is_left(copied):
     source, target, running = copied(more="ALTER TABLE person ADD number int GENERATED ALWAYS AS IDENTITY")
-    dropping = (
-        "DROP VIEW initials; DROP INDEX visit_day_idx; ALTER TABLE person DROP CONSTRAINT person_age_check, DROP number"
-    )
     source.run(
-        dropping,
+        "DROP VIEW initials; DROP INDEX visit_day_idx",
+        "ALTER TABLE person DROP CONSTRAINT person_age_check, DROP number",
         "INSERT INTO person (name, age) VALUES ('Old', 120)",
     )
-    left = ["view public.initials", "index visit_day_idx of visit"]
-    until(lambda: all(f"The {each} is no longer in" in warnings_of(running) for each in left))
+    until(lambda: "The view public.initials is no longer in" in warnings_of(running))
+    has(target, "SELECT to_regclass('visit_day_idx')", [(None,)])
     until(lambda: "the column 'number'" in " ".join(status_of(running)["notes"]))
-    assert warnings_of(running).count("is no longer in") == 2
+    assert warnings_of(running).count("is no longer in") == 1
     until(lambda: target.run("SELECT count(*) FROM initials") == [(3,)])
-    target.run(dropping.replace("DROP CONSTRAINT person_age_check, ", ""))
+    target.run("DROP VIEW initials; ALTER TABLE person DROP number")
     in_step(source, target, running)
 
 

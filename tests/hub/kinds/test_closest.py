@@ -118,7 +118,7 @@ def test_the_copy_answers_and_refuses_like_its_source(database, connect, first, 
         for pair in [("postgres", "sqlite"), ("postgres", "mysql"), ("postgres", "mariadb"), ("mariadb", "postgres")]
     ],
 )
-def test_indexes_checks_and_enum_values_follow_and_nothing_is_dropped(database, connect, first, second):
+def test_indexes_checks_and_enum_values_follow(database, connect, first, second):
     source, target = accounts(database, first), database(second)
     running = connect(source, target)
     has(target, "SELECT nick FROM account", [("Ida",)])
@@ -139,10 +139,7 @@ def test_indexes_checks_and_enum_values_follow_and_nothing_is_dropped(database, 
         assert target.run("SELECT plan FROM account ORDER BY plan") == [("solo",), ("big",)]
 
     source.run("DROP INDEX by_share" + ("" if first == "postgres" else " ON account"))
-    until(lambda: "still has the index account_by_share" in " ".join(status_of(running)["warnings"]))
-    (name,) = [word.rstrip(",") for word in " ".join(status_of(running)["warnings"]).split() if "by_share" in word]
-    target.run(f"DROP INDEX {name}" + (" ON account" if isinstance(target, MariaDB) else ""))
-    until(lambda: is_healthy(running))
+    until(lambda: not has_index_on(target, "share") and is_healthy(running))
 
 
 @long

@@ -124,7 +124,8 @@ def test_migrations_follow_on_a_server(database, connect, kind):
     has(source, "SELECT weight, stock FROM item", [(4, 1)])
     until(lambda: is_healthy(running))
     source.run("DROP VIEW best", "DROP INDEX by_weight ON item")
-    until(lambda: sum("is no longer in" in text for text in status_of(running)["warnings"]) == 2)
+    has(target, "SHOW INDEX FROM item WHERE key_name = 'by_weight'", [])
+    until(lambda: sum("is no longer in" in text for text in status_of(running)["warnings"]) == 1)
     assert target.run("SELECT * FROM best") == [("a", 4)]
 
 

@@ -94,7 +94,9 @@ class MySQLAlterations(Alterations):
         if kind == "trigger":
             alter(self._db, [f"DROP TRIGGER IF EXISTS {quote(name)}"])
         elif kind == "index":
-            self._alter(table, *_dropping_index(self._table(table), quote(name)))
+            # The server drops the index that it has made for a foreign key as soon as another can serve.
+            if f"KEY {quote(name)} " in (found := self._table(table)).definition:
+                self._alter(table, *_dropping_index(found, quote(name)))
         elif constraint := details.CONSTRAINT.match(present.line):
             self._alter(table, f"DROP {'FOREIGN KEY' if kind == 'foreign key' else 'CONSTRAINT'} {constraint[1]}")
         else:

@@ -97,7 +97,7 @@ class Rules:
             present = catalogue.detailed(table).rules if wanted.keys() != known.rules.keys() else ()
             for name in sorted(known.rules.keys() - wanted.keys()):
                 rule = next((each for each in present if each.name.lower() == name.lower()), None)
-                if not self._drop(catalogue, likeness, name, rule, wanted.values(), now):
+                if not self._drop(catalogue, likeness, name, rule, now):
                     added[name] = known.rules[name]
             exact = [rule for rule in present if known.is_exact and rule.name not in known.rules]
             for name, rule in wanted.items():
@@ -113,20 +113,15 @@ class Rules:
         self._passes[flow.name] = now
         return now.has_changed_table
 
-    def _drop(
-        self, catalogue: Catalogue, likeness: Likeness, name: str, rule: Rule | None, wanted: Iterable[Rule], now: _Pass
-    ) -> bool:
-        """Returns whether it is gone.  An ordinary index stays, unless it was renamed or its column dropped."""
+    def _drop(self, catalogue: Catalogue, likeness: Likeness, name: str, rule: Rule | None, now: _Pass) -> bool:
+        """Returns whether it is gone.  No row waits for an ordinary index."""
         flow = likeness.flow
         leftover = f"The table {flow.resource} in {flow.system} still has {rule or name}, which it no longer gets from"
-        is_needless = rule is not None and any(likeness.is_dropped(flow.first_name(each)) for each in rule.columns())
-        if rule is not None and rule.kind == "index" and not (is_needless or _is_among(rule, wanted)):
-            now.warnings.append(f"{leftover} {flow.table_like}. Drop it yourself once nothing needs it.")
-            return False
         try:
             alterations_of(catalogue).drop_rule(flow.resource, name)
         except SchemaRefused as error:
-            now.retry_at, now.is_blocked = 0.0, True
+            now.retry_at = 0.0
+            now.is_blocked |= rule is None or rule.kind != "index"
             now.warnings.append(f"{leftover} {flow.table_like}, and cannot lose it: {error}. Drop it yourself.")
             return False
         now.has_changed_table = True

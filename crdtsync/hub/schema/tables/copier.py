@@ -105,6 +105,7 @@ class Copier:
         self._held: dict[ObjectId, ObjectId] = {}
         self._settled: tuple[Scope, set[str]] | None = None  # of the last pass, unless a schema has changed since
         self._undropped: dict[ObjectId, SchemaRefused] = {}  # the rules that the model has given up
+        self._has_unwanted_index = False  # which the copy has refused to drop
         self.converted: set[ObjectId] = set()  # the columns that `conversions` sees to, whose refusals are expected
         self._warnings: list[str] = []
         self.notes: list[str] = []  # for the status, about what needs nobody's attention
@@ -183,7 +184,9 @@ class Copier:
 
         `finish` is called before others can see new tables and sequences.
         """
-        if self._settled == (scope, unfilled) and not (self.is_retry_due or self._undropped):
+        if self._settled == (scope, unfilled) and not (
+            self.is_retry_due or self._undropped or self._has_unwanted_index
+        ):
             return []
         removed = self._follow_leftovers(catalogue, scope)
         present = self._target.objects
@@ -206,9 +209,10 @@ class Copier:
         absent: dict[ObjectId, str | None] = {id: None for id in self._refusals if id not in present}
         absent |= {id: STAND_IN for id in new if id.kind == "column" and id in work.held}
         self._copied.note(absent | {id: _digest(self._model.objects[id]) for id in work.made})
+        removed += self._drop_ordinary_indexes(catalogue, scope)
         self._held, self._settled = work.held, (replace(scope), unfilled)
         self._warnings = list(self._about_namesakes(choice))
-        self._warnings += [*self._about_triggers(choice, scope), *self._about_leftovers(scope)]
+        self._warnings += [*self._about_triggers(choice, scope), *self._about_leftovers(scope, removed)]
         self.notes = list(self._about_omissions(choice))
         if work.made:
             log.info("%s: copied from %s: %s", self._system, self._model_system, summary(work.made))
@@ -227,6 +231,20 @@ class Copier:
         if dropped := self._drop(catalogue, list(self._leftovers(scope).given_up())):
             self._read_target(catalogue)
         return [*renamed, *dropped]
+
+    def _drop_ordinary_indexes(self, catalogue: Catalogue, scope: Scope) -> list[ObjectId]:
+        """They go after the new ones have come, which may replace them.  No row waits if the copy refuses."""
+        indexes, dropped, self._has_unwanted_index = self._leftovers(scope).ordinary_indexes(), [], False
+        for each in indexes:
+            try:
+                catalogue.forget()
+                alterations_of(catalogue).drop_object(each)
+                dropped.append(each.id)
+            except SchemaRefused:
+                self._has_unwanted_index = True
+        if dropped:
+            log.info("%s: dropped as in %s: %s", self._system, self._model_system, summary(dropped))
+        return dropped
 
     def _leftovers(self, scope: Scope) -> Leftovers:
         return Leftovers(self._model.objects, self._target.objects, list(self._copied.digests), scope)
@@ -335,7 +353,7 @@ class Copier:
                     "file, or create it there."
                 )
 
-    def _about_leftovers(self, scope: Scope) -> Iterator[str]:
+    def _about_leftovers(self, scope: Scope, removed: Collection[ObjectId]) -> Iterator[str]:
         """The keeper sees to columns, and removes NOT NULL.  What needs another leftover goes with that.
 
         So does the sequence of a column that is kept.
@@ -343,7 +361,7 @@ class Copier:
         present = self._target.objects
         left = {id for id in self._copied.digests if id in present and id not in self._model.objects}
         of_kept = {need for id in left if id.kind == "column" for need in present[id].needs if need.kind == "sequence"}
-        for id in sorted(left - of_kept):
+        for id in sorted(left.difference(of_kept, removed)):
             is_in_scope = id.kind not in ("column", NOT_NULL) and (not id.table or id.table in scope.exact)
             if error := self._undropped.get(id):
                 if not error.is_passing:

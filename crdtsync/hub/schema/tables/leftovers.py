@@ -67,6 +67,10 @@ class Leftovers:
             if likeness and present and is_rule(present) and not self._still_holds(present, likeness):
                 yield present
 
+    def ordinary_indexes(self) -> list[SchemaObject]:
+        indexes = (each for each in self._gone if each.id.kind == "index" and not is_rule(each))
+        return [each for each in indexes if each.id.table in self._scope.exact]
+
     def _still_holds(self, present: SchemaObject, likeness: Likeness) -> bool:
         """For a table with other names than its model, which gets new rules as between kinds.  `keys` sees to keys."""
         if present.id.kind in ("foreign key", "unique constraint") or present.definition.upper().startswith("UNIQUE ("):
