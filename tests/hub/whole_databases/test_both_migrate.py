@@ -207,6 +207,27 @@ def test_refused_rows_arrive_once_the_other_has_dropped_its_rules_too(site, kind
     both_have(site, "SELECT count(*) FROM note", [(4,)])
 
 
+@pytest.mark.parametrize("first", ["main", "branch"])
+@pytest.mark.parametrize("is_loosened", [True, False], ids=["dropped", "added"])
+def test_rows_that_not_null_or_a_unique_key_refuses_arrive_without_a_person(site, first, is_loosened):
+    """A migration that adds the rules corrects the rows that break them."""
+    early, late = with_notes(site, first)
+    loose = {"body": "body varchar(20)", "one_tag": ""}
+    for each in (early,) if is_loosened else (early, late):
+        alter(each, **loose)
+    if not is_loosened:
+        clock.sleep(APART_SECONDS)
+        alter(early)
+    (early if is_loosened else late).run("INSERT INTO note VALUES (2, NULL, 'y', 1), (3, 'c', 'x', 1)")
+    (early if is_loosened else late).run("INSERT INTO line VALUES (2, 2), (3, 3)")
+    until(lambda: len(rows(site.running, state.DEAD_LETTERS)) >= 2, 60)
+    clock.sleep(APART_SECONDS)
+    if not is_loosened:
+        late.run("UPDATE note SET body = '' WHERE body IS NULL", "UPDATE note SET tag = 'z' WHERE id = 3")
+    alter(late, **(loose if is_loosened else {}))
+    both_have(site, "SELECT note.id FROM note JOIN line ON note = note.id ORDER BY 1", [(1,), (2,), (3,)])
+
+
 def test_a_new_table_gets_the_rows_from_between(site):
     early, late = with_notes(site, "branch")
     for each, id in ((early, 1), (late, 2)):
