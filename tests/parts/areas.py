@@ -33,7 +33,7 @@ AREAS = {
         servers="mysql mysql9 oscar postgis",
     ),
     "mistakes": Area(under("tests/hub", "careless gate identity kept losses mistakes plan"), servers="mysql"),
-    "applications": Area(["tests/hub/applications"], servers="drf oscar tryton wagtail"),
+    "applications": Area(["tests/hub/applications"], servers="drf mediawiki oscar tryton wagtail wordpress"),
     "randomised": Area(["tests/hub/randomised"]),
     "hub-simulator": Area(["tests/devtools/hub_sim"]),
 }
