@@ -238,20 +238,22 @@ def test_a_row_with_an_unknown_type_waits_until_the_file_names_it(database, conn
 
 
 @pytest.mark.long
-def test_the_status_warns_of_what_init_could_not_declare(database, connect, hub, tmp_path):
+def test_the_status_warns_of_each_likely_reference_until_the_file_settles_it(database, connect, hub, tmp_path):
     office, branch = database("sqlite"), database("sqlite")
     create(office, posts="ID, name text", comments="ID, post_id int, stripe_id int, paid int, name text")
     office.run(f"INSERT INTO comments (post_id, stripe_id) VALUES ({add(office, 'posts', 'Eve')}, 77), (0, 78)")
     running = connect(office, branch, options=["--two-way"])
     has(branch, "SELECT post_id FROM comments ORDER BY id", [(1,), (0,)])
     until(lambda: status_of(running)["warnings"])
-    (warning,) = status_of(running)["warnings"]
-    assert "comments.stripe_id" in warning and "stripe_id = false" in warning
+    about_post, about_stripe = sorted(status_of(running)["warnings"])
+    assert 'post_id = { entity = "posts" }' in about_post and "stripe_id = false" in about_stripe
+    text = (tmp_path / "hub.toml").read_text()
+    assert "post_id" not in text
     running.stop()
     for db, name in ((office, "Ida"), (branch, "Tom")):
         db.run(f"INSERT INTO comments (post_id, name) VALUES ({add(db, 'posts', name)}, '{name}')")
-    declared = 'foreign_keys.post_id = { entity = "posts" }\n'
-    running = hub((tmp_path / "hub.toml").read_text().replace(declared, f"{declared}foreign_keys.stripe_id = false\n"))
+    declared = 'foreign_keys = { post_id = { entity = "posts" }, stripe_id = false }\n'
+    running = hub(text.replace("[entities.comments]\n", f"[entities.comments]\n{declared}"))
     for db in (office, branch):
         has(
             db,
@@ -290,10 +292,48 @@ def test_the_names_that_look_like_references():
 
     names = ["personId", "categoryid", "parent_id", "post_author", "item_id", "item_type", "paid", "position"]
     found = undeclared_references([table("people"), table("categories"), table("posts", *names)])
-    assert [each[1:] for each in found] == [
+    assert [each[1:4] for each in found] == [
         ("personId", ["people"], ""),
         ("categoryid", ["categories"], ""),
         ("parent_id", ["posts"], ""),
         ("post_author", [], ""),
         ("item_id", [], "item_type"),
     ]
+
+
+@pytest.mark.parametrize(
+    ("schema", "expected"),
+    [
+        ("st_ware ware_id; st_bundle_ware bundle_ware_id ware_id; st_review review_id ware_id", "st_ware"),
+        ("st_ware id; st_bundle_ware id ware_id; st_bundle_item id ware_id", "st_ware"),
+        ("buyer id_buyer; purchase id_purchase id_buyer", "buyer"),
+        ("ps_address id_address; ps_cart id_cart id_address_delivery", "ps_address"),
+        ("buyer idbuyer; purchase idpurchase idbuyer", "buyer"),
+        ("llx_buyer rowid; llx_purchase rowid fk_buyer", "llx_buyer"),
+        ("page page_id; revision rev_id rev_page", "page"),
+        ("node nid; comment cid nid", "node"),
+        ("buyers id; purchases id buyer", "buyers"),
+        ("buyers id; purchases id buyer_ref", "buyers"),
+        ("issue_categories id; issues id category_id", "issue_categories"),
+        ("categories id; issue_categories id; issues id category_id", "unclear"),
+        ("return_type id; wares id type_id", "unclear"),
+        ("images id; posts id image_ids", "within"),
+        ("posts id; postmeta id post_id meta_key meta_value", "within"),
+        ("orders id; wares id sort_order", None),
+        ("comments id; posts id comments", None),
+        ("settings id name value", None),
+    ],
+)
+def test_what_the_last_column_is_taken_for(schema, expected):
+    def table(name, key, *columns):
+        others = (
+            Column(each, "text" if each.endswith(("name", "key", "value", "ids")) else "integer") for each in columns
+        )
+        return TableDefinition(name, (Column(key, "integer", generated=True), *others), (key,))
+
+    tables = [table(*each.split()) for each in schema.split(";")]
+    verdicts = {
+        each[:2]: "within" if each.is_within_value else each.parents[0] if each.is_clear else "unclear"
+        for each in undeclared_references(tables)
+    }
+    assert verdicts.get((tables[-1].name, tables[-1].columns[-1].name)) == expected

@@ -1,4 +1,7 @@
-"""Declares the references that have no foreign key, where the source's rows show them beyond doubt."""
+"""Declares the references whose type column names their tables, and tells a person of all other likely ones.
+
+The name of a column is only a guess, and its values do not confirm it: most small numbers are ids in every table.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +12,13 @@ from crdtsync.hub.connectors.numbering import Numbering
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.operations.setup import entities
 from crdtsync.hub.operations.setup.entities import Subject
+from crdtsync.hub.operations.setup.names import listed
 from crdtsync.hub.schema.ids.keys import as_id
 from crdtsync.hub.schema.ids.types import TableNames, type_names
 from crdtsync.hub.schema.ids.undeclared import Undeclared, is_suspect, undeclared_references
 from crdtsync.hub.spec import LooseKey
 
 SAMPLE = 1000  # different values of a column
-FOUND_MIN = 0.9  # the share of them that must be ids of the table that the column's name suggests
 DJANGO_TYPE_NAMES = ["app_label", "model"]
 
 
@@ -34,7 +37,7 @@ def declare(
         if among is not None and (found.table, found.column) not in among:
             continue
         subject = finder.subjects[found.table]
-        if key := finder.typed(subject, found) if found.type_column else finder.plain(found):
+        if found.type_column and (key := finder.typed(subject, found)):
             subject.loose_keys[found.column] = key
     entities.link(subjects)
 
@@ -58,9 +61,10 @@ def _notes(subjects: Sequence[Subject]) -> Iterator[str]:
     unsure = [each for each in found if is_suspect(each, ids) and each.column not in by_table[each.table].loose_keys]
     if unsure:
         yield (
-            "These columns may hold local ids, and would then name the wrong rows: "
-            f"{', '.join(f'{each.table}.{each.column}' for each in unsure)}. The status warns of each until its "
-            "entity's `foreign_keys` says what it is."
+            "Local ids are unsafe here. Once two databases insert rows, a row's id differs between them, and these "
+            "columns may hold ids without a foreign key, which would then name the wrong rows: "
+            f"{listed([f'{each.table}.{each.column}' for each in unsure])}. The status is degraded until "
+            "`foreign_keys` declares or dismisses each, and `crdtsync hub check` prints the lines for that."
         )
 
 
@@ -68,13 +72,6 @@ class _Finder:
     def __init__(self, subjects: Sequence[Subject], tables: Sequence[TableDefinition], db: Numbering) -> None:
         self.subjects, self._db = {subject.table.name: subject for subject in subjects}, db
         self._names = TableNames({table.name: [table.name] for table in tables})
-
-    def plain(self, found: Undeclared) -> LooseKey | None:
-        if len(found.parents) != 1 or not (parent := self.subjects[found.parents[0]]).is_numbered:
-            return None
-        values = self._values(found.table, found.column, f"{self._db.quote(found.column)} > 0")
-        is_sure = bool(values) and self._count(parent, values) >= FOUND_MIN * len(values)
-        return LooseKey(entity=parent.name) if is_sure else None
 
     def typed(self, subject: Subject, found: Undeclared) -> LooseKey | None:
         """Every type has to name a table.  Without rows, only Django's table of types shows what the columns are."""

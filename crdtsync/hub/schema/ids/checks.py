@@ -17,8 +17,8 @@ from crdtsync.hub.config.ids import (
 from crdtsync.hub.connector import Connector, Problem
 from crdtsync.hub.connectors.numbering import NumbersRows, pair_table_name
 from crdtsync.hub.kit.catalogue import TableDefinition
-from crdtsync.hub.schema.ids.undeclared import is_suspect, undeclared_references
-from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.schema.ids.undeclared import Undeclared, is_suspect, undeclared_references
+from crdtsync.hub.spec import Entity, Flow, HubConfig
 
 
 def obstacle(config: HubConfig, table: IdColumns, definition: TableDefinition) -> str:
@@ -89,17 +89,29 @@ def undeclared_problems(config: HubConfig, system: str, tables: Sequence[TableDe
         if not name or name in entity.foreign_keys or name in entity.loose_keys:
             continue
         parents = [entities[table].name for table in found.parents if ids.get(table) == "local"]
-        value = f'{{ entity = "{parents[0] if parents else "ENTITY"}" }}'
-        if found.type_column:
-            type_field = field_of(flow, found.type_column) or found.type_column
-            names = ', type_names = ["app_label", "model"]' if type_field in entity.foreign_keys else ""
-            value = f'{{ type_column = "{type_field}"{names} }}'
-        message = (
-            f"{found.table}.{found.column} in {system} looks like a reference to local ids, but is copied as a number, "
-            f"which can name another row elsewhere. To `foreign_keys` in [entities.{entity.name}], add "
-            f"{name} = {value}, or {name} = false if it is none."
+        yield Problem(_advice(found, flow, entity, parents), flow, "resource", warning=True)
+
+
+def _advice(found: Undeclared, flow: Flow, entity: Entity, parents: list[str]) -> str:
+    """It fills in an entity only where the name leaves no choice."""
+    place, name = f"{found.table}.{found.column} in {flow.system}", field_of(flow, found.column)
+    keys = f"`foreign_keys` in [entities.{entity.name}]"
+    if found.is_within_value:
+        return (
+            f"{place} may hold local ids in its values, which the hub cannot translate. They can name other rows "
+            f"elsewhere once two databases insert rows. If it holds none, or you accept that, add {name} = false "
+            f"to {keys}."
         )
-        yield Problem(message, flow, "resource", warning=True)
+    value = f'{{ entity = "{parents[0] if found.is_clear else "ENTITY"}" }}'
+    if found.type_column:
+        type_field = field_of(flow, found.type_column) or found.type_column
+        names = ', type_names = ["app_label", "model"]' if type_field in entity.foreign_keys else ""
+        value = f'{{ type_column = "{type_field}"{names} }}'
+    guess = f" Judging only by its name, it may refer to {' or '.join(parents[:3])}." if parents else ""
+    return (
+        f"{place} looks like a reference to local ids, but is copied as a number, which can name another row "
+        f"elsewhere.{guess} To {keys}, add {name} = {value}, or {name} = false if it is none."
+    )
 
 
 def _with_hub_keys(config: HubConfig, flow: Flow, translated: set[str]) -> dict[str, str]:
