@@ -67,7 +67,7 @@ def test_two_ways_get_local_ids_and_follow_them_through_other_keys(database, tmp
     }
 
 
-def test_a_column_without_a_foreign_key_is_declared_if_its_rows_show_the_parent_and_named_otherwise(database, tmp_path):
+def test_a_column_without_a_foreign_key_is_named_and_not_declared_on_a_guess(database, tmp_path):
     source, target = database("sqlite", "main"), database("sqlite")
     source.run(
         "CREATE TABLE wp_posts (ID INTEGER PRIMARY KEY, stripe_user_id TEXT)",
@@ -83,9 +83,9 @@ def test_a_column_without_a_foreign_key_is_declared_if_its_rows_show_the_parent_
     done = init(tmp_path, source, target, options=["--two-way"])
     entities = crdtsync.hub.load(tmp_path / "hub.toml").entities
     assert all(each.ids == "local" for each in entities.values())
-    assert entities["notes"].foreign_keys == {"user_id": "users", "note_post_ID": "wp_posts"}
-    assert "which the hub translates: notes.note_post_ID." in done.err
-    assert "the wrong rows: notes.CategoryId, notes.object_id, pages.parent_id." in done.err
+    assert entities["notes"].foreign_keys == {"user_id": "users"}
+    assert done.code == 0 and "Local ids are unsafe here." in done.err
+    assert "the wrong rows: notes.note_post_ID, notes.CategoryId, notes.object_id, pages.parent_id" in done.err
 
 
 def test_a_target_that_cannot_take_a_table_gets_none_that_holds_its_ids(database, tmp_path):

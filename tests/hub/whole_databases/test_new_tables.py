@@ -363,6 +363,10 @@ def test_new_references_without_a_foreign_key_are_found_as_by_init(site):
     site.start()
     everybody = [("ann",), ("bob",), ("eve",)]
     has(target, "SELECT name FROM photo JOIN customer ON id = subject_id AND name = title ORDER BY 1", everybody)
+    until(lambda: "desk.customer_id" in " ".join(status_of(site.running)["warnings"]))
+    site.stop()
+    site.edit("[entities.desk]\n", '[entities.desk]\nforeign_keys.customer_id = { entity = "customer" }\n')
+    site.start()
     has(target, "SELECT name FROM desk JOIN customer ON id = customer_id AND name = code ORDER BY 1", everybody)
     site.becomes_healthy()
 
