@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Sequence
-from typing import Any, ClassVar, Protocol, runtime_checkable
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, ClassVar, NamedTuple, Protocol, runtime_checkable
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
@@ -22,6 +22,14 @@ def look_up_statement(select: str, column: str, values: Sequence[str], spans: Se
     conditions = [f"IN ({', '.join(values)})"] if values else []
     conditions += [f"BETWEEN {first} AND {last}" for first, last in spans]
     return " UNION ALL ".join(f"{select} {column} {condition}" for condition in conditions)
+
+
+class Drawn(NamedTuple):
+    """The answer of `Numbering.draw_up_to`."""
+
+    ids: range  # which only the hub has got.  It starts after the last that anybody else may have, even if it is empty
+    counter: str = ""  # with a `server_start`, the name of what has given them.  Tables can share that
+    server_start: str = ""  # changes with a restart.  Empty if a rollback returns the ids to the counter
 
 
 class Numbering(ABC):
@@ -63,6 +71,13 @@ class Numbering(ABC):
         """Have the database number new rows above `highest`.  It is called outside a transaction.
 
         Returns the highest id that it has handed out before, or 0.  The ids in between are the hub's.
+        """
+
+    @abstractmethod
+    def draw_up_to(self, flow: Flow, highest: int, rows: Sequence[Mapping[str, Any]]) -> Drawn:
+        """Use up the table's next ids until `highest`, if it can.  Unlike `reserve`, it is called in a transaction.
+
+        `rows` have the values of some new rows, for a database that draws ids only as it inserts.
         """
 
     def obstacle_to_table(self) -> str:

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, closing
 from typing import Any
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.mysql import horizon
 from crdtsync.hub.connectors.mysql.database import quote, table_name, text_literal, unavailable_on_error
+from crdtsync.hub.connectors.mysql.drawing import Drawer
 from crdtsync.hub.connectors.mysql.inserter import Inserter
 from crdtsync.hub.connectors.mysql.rows import version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import last_id
-from crdtsync.hub.connectors.numbering import Numbering, look_up_statement
+from crdtsync.hub.connectors.numbering import Drawn, Numbering, look_up_statement
 from crdtsync.hub.spec import Flow
 
 CALLED_SEQUENCE = re.compile(r"\bnextval\(((?:`(?:[^`]|``)+`\.?)+)\)")
@@ -66,6 +67,10 @@ class MySQLNumbering(Numbering):
                 if (given := last_id(db, table)) < highest:
                     db.run([f"ALTER TABLE {table.sql} AUTO_INCREMENT = {highest + 1}"])
             return given
+
+    def draw_up_to(self, flow: Flow, highest: int, rows: Sequence[Mapping[str, Any]]) -> Drawn:
+        with self._inserter_for(flow) as inserter:
+            return Drawn(Drawer(inserter).draw_up_to(highest, rows), inserter.table.sql, self._db.running_process())
 
     def insert(self, flow: Flow, writes: Sequence[Write]) -> list[tuple[int | None, Result]]:
         with self._inserter_for(flow) as inserter:

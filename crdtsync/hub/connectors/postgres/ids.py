@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from bisect import bisect_right
 from collections import abc
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 import psycopg2
@@ -17,7 +17,7 @@ from psycopg2 import errors
 
 from crdtsync.hub.connector import Problem, Unavailable, Write
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.numbering import Numbering
+from crdtsync.hub.connectors.numbering import Drawn, Numbering
 from crdtsync.hub.connectors.postgres.advice import Advisor
 from crdtsync.hub.connectors.postgres.database import Database, table_name, unavailable_on_error
 from crdtsync.hub.connectors.postgres.rows import version_at
@@ -219,6 +219,16 @@ class PostgresNumbering(Numbering):
             given = sequence.advance(self._db, highest)
             # A sequence with START 1000 has not handed out the numbers below that.
             return 0 if was_unused and (given < sequence.start or highest < sequence.start) else max(given, 0)
+
+    def draw_up_to(self, flow: Flow, highest: int, rows: abc.Sequence[Mapping[str, Any]]) -> Drawn:
+        with unavailable_on_error():
+            sequence = self._sequence(flow)
+            given = last = sequence.last(self._db)
+            is_within = last < highest <= (last + sequence.maximum) // 2  # it keeps half of its numbers
+            if is_within and (sequence.may_set or sequence.is_near(self._db, highest)):
+                given, last = sequence.advance(self._db, highest), highest
+            server_start = self._db.one("SELECT pg_postmaster_start_time()::text")
+            return Drawn(range(given + 1, last + 1), str(sequence.oid), server_start)
 
     def take(self, flow: Flow, count: int, above: int) -> list[int]:
         with unavailable_on_error():

@@ -7,11 +7,11 @@ that happens, so that the new row becomes a new record.  A row that is inserted 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.numbering import Numbering
+from crdtsync.hub.connectors.numbering import Drawn, Numbering
 from crdtsync.hub.connectors.sql import literal, quote
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
@@ -50,6 +50,11 @@ class SQLiteNumbering(Numbering):
                 name = "SELECT name FROM sqlite_master WHERE type = 'table' AND name = ? COLLATE NOCASE"
                 db.execute(f"INSERT INTO sqlite_sequence VALUES (({name}), ?)", (flow.resource, highest))
             return counted or 0
+
+    def draw_up_to(self, flow: Flow, highest: int, rows: Sequence[Mapping[str, Any]]) -> Drawn:
+        ((highest_row,),) = self.query(f"SELECT max({quote(sql.key_columns(flow)[0])}) FROM {quote(flow.resource)}")
+        given = max(self.reserve(flow, highest), highest_row or 0, self.highest_freed(flow))
+        return Drawn(range(given + 1, highest + 1))
 
     def take(self, flow: Flow, count: int, above: int) -> list[int]:
         with self._database.reading() as db:

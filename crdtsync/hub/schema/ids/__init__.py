@@ -23,7 +23,8 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `columns`    | reads and replaces single columns of packed events                   |
 | `restores`   | tells a new row from a lost one that had its id                      |
 | `writing`    | translates writes, and gives ids to new rows                         |
-| `equal_ids`  | chooses those ids so that databases with ranges agree on them        |
+| `original_ids` | chooses for them the ids that they have where they were made       |
+| `equal_ids`  | does that job beside databases with ranges, which agree on every id  |
 | `translator` | the wrapper                                                          |
 | `types`      | finds the entity of a reference that depends on a type column        |
 | `loose`      | writes such references, and those that outlast their rows            |

@@ -32,6 +32,7 @@ ID_MAX = 2**63 - 1
 LOCK = -1  # the mark that every writer locks, under an empty resource
 SET_UP = -2  # a table's existing rows are paired.  It has the key of the id 1, as a sample of the spelling
 KEPT = -3  # the range of the ids that a table's first copy keeps
+DRAWN = -4  # the range of the ids that only the hub has drawn; see `original_ids`
 # Follows that sample once the table has blocks.  Release 0.3 would overlook them.  It refuses the sample, and shows it.
 HAS_BLOCKS = " (but the cause is that a later version of crdtsync has written this table: just upgrade this hub)"
 
@@ -91,6 +92,11 @@ class PairTable:
 
     def set_mark(self, resource: str, kind: int, text: str) -> None:
         self.insert(resource, [(0, kind, text)])
+
+    def replace_mark(self, resource: str, kind: int, text: str) -> None:
+        """Call it within a transaction."""
+        self.delete(resource, [(0, kind, "")])
+        self.set_mark(resource, kind, text)
 
     def select(
         self, resource: str, column: str, values: Sequence[str], spans: Sequence[tuple[int, int]] = ()

@@ -13,6 +13,7 @@ from crdtsync.hub.config.ids import IdColumns, holds_rows, id_columns
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.extension import extension_of
+from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.safety.identity.checks import known_connector
 from crdtsync.hub.schema.ids import apis, origins, twins
 from crdtsync.hub.schema.ids.checks import obstacle
@@ -30,6 +31,7 @@ from crdtsync.hub.schema.ids.existing import (
 )
 from crdtsync.hub.schema.ids.former_copies import DeliveredIds
 from crdtsync.hub.schema.ids.keys import Spelling
+from crdtsync.hub.schema.ids.original_ids import OriginalIds
 from crdtsync.hub.schema.ids.pairs import HAS_BLOCKS, KEPT, SET_UP, Pair, Pairs, PairTable, lost
 from crdtsync.hub.schema.ids.reading import Reader
 from crdtsync.hub.schema.ids.types import Types
@@ -83,6 +85,7 @@ class Tables:
         self.columns = id_columns(config, self._system)  # by resource
         self.local = {table.flow.entity: table for table in self.columns.values() if table.id}  # by entity
         self.generated: set[str] = set()  # the entities whose ids the database generates
+        self._id_columns: dict[str, Column] = {}  # by entity
         self._pairs: dict[str, Pairs | None] = {}  # by entity
         self._kept: dict[str, range] = {}  # by entity
 
@@ -216,6 +219,7 @@ class Tables:
         if reason := obstacle(self._config, table, definition):
             raise Unavailable(reason)
         (column,) = (column for column in definition.columns if column.name == table.id)
+        self._id_columns[flow.entity] = column
         if column.generated:
             self.generated.add(flow.entity)
         return column.kind == "integer"
@@ -368,6 +372,10 @@ class Tables:
         if not gets_equal_ids(self._config, self.local[entity]):
             return None
         return EqualIds(self._config, self._store, pairs, self._origins(entity).first)
+
+    def original_ids(self, pairs: Pairs) -> OriginalIds:
+        entity = pairs.flow.entity
+        return OriginalIds(self._config, self._store, pairs, self._id_columns[entity], self._origins(entity).first)
 
     def note_highest_id(self, entity: str) -> None:
         pairs = self.pairs(entity)

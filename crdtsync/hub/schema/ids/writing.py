@@ -258,7 +258,7 @@ class Writer:
         ids = self._kept_ids(pairs, places)
         rest = self._in_order_of_keys([place for place in places if place not in ids])
         if rest and self._takes_ids(pairs):
-            ids |= self._new_ids(pairs, rest)
+            ids |= self._new_ids(pairs, rest, ids)
             rest = []
         self._apply(list(ids), ids)
         if rest:
@@ -288,7 +288,7 @@ class Writer:
         waiting.clear()
         ids = self._kept_ids(pairs, chains)
         if len(ids) < len(chains) and self._takes_ids(pairs):
-            ids |= self._new_ids(pairs, self._in_order_of_keys([place for place in chains if place not in ids]))
+            ids |= self._new_ids(pairs, self._in_order_of_keys([place for place in chains if place not in ids]), ids)
         if len(ids) == len(chains):
             known |= {keys[place]: id for place, id in ids.items()}
             with suppress(BrokenReference):
@@ -321,7 +321,7 @@ class Writer:
         new = [place for place in new if not self._writes[place].deleted and self._needs_own_id(place)]
         ids = self._kept_ids(pairs, new)
         if rest := [place for place in new if place not in ids]:
-            ids |= self._new_ids(pairs, rest) if self._takes_ids(pairs) else self._drawn_ids(pairs, rest)
+            ids |= self._new_ids(pairs, rest, ids) if self._takes_ids(pairs) else self._drawn_ids(pairs, rest)
         self._pair(pairs, ids)
 
     def _needs_own_id(self, place: int) -> bool:
@@ -349,10 +349,25 @@ class Writer:
 
     def _kept_ids(self, pairs: Pairs, places: Places) -> Ids:
         """The ids that these rows have in another database, as far as this one can take them."""
-        if self._equal_ids is None:
-            return self._reserved_ids(pairs, places)
-        by_key = {self._own_keys[place]: place for place in self._in_order_of_keys(places)}
-        return {by_key[key]: id for key, id in self._equal_ids.free_ids(list(by_key)).items()}
+        ids = self._reserved_ids(pairs, places) if self._equal_ids is None else {}
+        by_key = {self._own_keys[place]: place for place in self._in_order_of_keys(places) if place not in ids}
+        if not by_key:
+            return ids
+        if self._equal_ids is not None:
+            found = self._equal_ids.free_ids(list(by_key))
+        else:
+            reserved = self._tables.kept(self._flow.entity)
+            found = self._tables.original_ids(pairs).free_ids(by_key, reserved, lambda key: self._sample(by_key[key]))
+        return ids | {by_key[key]: id for key, id in found.items()}
+
+    def _sample(self, place: int) -> dict[str, Any]:
+        """A new row's values for a trial.  A reference that has no id yet is 0."""
+        data = dict(self._writes[place].data)
+        for column, entity in self._references.items():
+            if (key := self._parents[column][place]) is not None:
+                data[column] = self._ids[entity].get(key, 0)
+        data.pop(self._table.id, None)
+        return data
 
     def _reserved_ids(self, pairs: Pairs, places: Places) -> Ids:
         """The ids of a first copy that no other row has had.  No database generates 0 or less."""
@@ -371,11 +386,13 @@ class Writer:
         """Whether a row's id is known before it is inserted."""
         return pairs.db.takes_ids or self._flow.entity not in self._tables.generated
 
-    def _new_ids(self, pairs: Pairs, places: Places) -> Ids:
+    def _new_ids(self, pairs: Pairs, places: Places, chosen: Ids) -> Ids:
+        """`chosen` are those of other rows that are about to be inserted."""
         entity = self._flow.entity
         if self._equal_ids is not None and self._equal_ids.has_range:  # the highest ids may be from another range
             return dict(zip(places, pairs.db.take(self._flow, len(places), -ID_MAX), strict=True))
         above = max(pairs.highest_row() or 0, pairs.highest_paired(), self._tables.kept(entity).stop - 1)
+        above = max([above, *chosen.values()])
         if entity in self._tables.generated:
             return dict(zip(places, pairs.db.take(self._flow, len(places), above), strict=True))
         return {place: id for id, place in enumerate(places, above + 1)}  # in a table that only the hub writes

@@ -1,0 +1,94 @@
+"""Draws ids from AUTO_INCREMENT without keeping a row.
+
+An insert with an explicit id just above the counter would be simpler.  But if the application has drawn that id a
+moment before, its own insert fails.  So the hub inserts a row and rolls it back, which returns no id to the counter.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+import pymysql
+
+from crdtsync.hub.connectors.mysql import refusals, values
+from crdtsync.hub.connectors.mysql.database import error_number, quote, text_literal
+from crdtsync.hub.connectors.mysql.tables import last_id
+from crdtsync.hub.connectors.mysql.writer import Writer
+
+COUNTED_MAX = 2000  # ids that are drawn by their number.  The application cannot reach a higher one in a moment
+FAILING_VALUE = "(SELECT 1 UNION ALL SELECT 2)"
+FAILURE = 1242  # its error number
+INSERT_TRIGGERS = """
+    SELECT action_timing, action_statement FROM information_schema.triggers
+    WHERE event_object_schema = {database} AND event_object_table = {table} AND event_manipulation = 'INSERT'
+"""
+WITHOUT_TRANSACTIONS = """
+    SELECT 1 FROM information_schema.tables t JOIN information_schema.engines e ON e.engine = t.engine
+    WHERE table_schema = {database} AND e.transactions = 'NO' LIMIT 1
+"""
+
+
+class _Undo(Exception):
+    """Rolls the trial row back."""
+
+
+class Drawer:
+    """For the table of a writer, within its transaction."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer, self._db, self._table, self._id = writer, writer.db, writer.table, writer.key.names[0]
+
+    def draw_up_to(self, highest: int, rows: Sequence[Mapping[str, Any]]) -> range:
+        """See `Numbering.draw_up_to`."""
+        given = last = last_id(self._db, self._table)
+        if given >= highest:
+            return _none_after(given)
+        ((step, lock_mode),) = self._db.query("SELECT @@auto_increment_increment, @@innodb_autoinc_lock_mode")
+        if not lock_mode or self._has_harmful_trigger():  # in the mode 0, a statement draws its ids one by one
+            return _none_after(given)
+        count = (highest - given + step - 1) // step
+        is_far = count > COUNTED_MAX
+        for row in rows:
+            self._try(row, str(highest) if is_far else "NULL", 1 if is_far else count)
+            if (last := last_id(self._db, self._table)) != given:
+                break
+        has_all = last >= highest and (is_far or last - given < (count + 1) * step)
+        ids = range(given + 1, (highest if is_far else last) + 1)
+        return ids if has_all and not self._has_row_in(ids) else _none_after(last)
+
+    def _try(self, row: Mapping[str, Any], id: str, count: int) -> None:
+        """A statement draws the ids of all its rows when it inserts the first.  The second one ends it."""
+        with suppress(_Undo, values.Unfit, UnicodeError):
+            literals = self._writer.literals(row) | {self._id: id}
+            filler = ["0"] * len(literals)
+            tuples = [", ".join(literals.values()), ",".join([FAILING_VALUE, *filler[1:]])][:count]
+            tuples += [",".join(filler)] * (count - len(tuples))
+            statement = f"INSERT INTO {self._table.sql} ({self._table.quoted(literals)}) VALUES ({'),('.join(tuples)})"
+            try:
+                with self._db.transaction():
+                    self._db.run([refusals.sendable(statement, self._db.server)])
+                    raise _Undo
+            except pymysql.MySQLError as error:
+                if error_number(error) != FAILURE and not refusals.blames_the_row(error):
+                    raise
+
+    def _has_harmful_trigger(self) -> bool:
+        """Whether one may choose the id itself, or do something that a rollback leaves."""
+        database, table = map(text_literal, self._table.full_name)
+        triggers = self._db.texts(INSERT_TRIGGERS.format(database=database, table=table))
+        sets_id = re.compile(rf"\bnew`?\s*\.\s*[`\"]?{re.escape(self._id)}\b", re.IGNORECASE)
+        if any(timing == "BEFORE" and sets_id.search(body or "") for timing, body in triggers):
+            return True
+        return bool(triggers and self._db.query(WITHOUT_TRANSACTIONS.format(database=database)))
+
+    def _has_row_in(self, ids: range) -> bool:
+        """The lock also finds one that is not committed yet."""
+        where = f"{quote(self._id)} BETWEEN {ids.start} AND {ids.stop - 1}"
+        return bool(self._db.query(f"SELECT 1 FROM {self._table.sql} WHERE {where} LIMIT 1 FOR UPDATE"))
+
+
+def _none_after(last: int) -> range:
+    return range(last + 1, last + 1)
