@@ -8,7 +8,7 @@ These modules write a new file:
 | `selection`  | chooses the tables                                                |
 | `entities`   | makes an entity of each                                           |
 | `interleaving` | chooses between ranges, interleaved ids and local ids           |
-| `references` | declares the references that the rows show without a foreign key  |
+| `references` | declares the references whose table a type column names           |
 | `targets`    | finds or names the table of each entity in a target               |
 | `migrations` | knows the tables in which frameworks note their migrations        |
 | `existing_rows` | compares a target's rows with the source's, and chooses `ids`  |
