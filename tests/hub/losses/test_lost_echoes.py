@@ -258,6 +258,28 @@ def test_an_edit_that_a_restored_hub_finds_in_its_backfill_beats_the_echo_of_an_
 
 
 @pytest.mark.long
+def test_a_restored_hub_asks_about_a_value_that_an_update_of_another_column_shows(site):
+    erp, branch = site.database("erp"), site.database("branch")
+    flows = flow("erp") + flow("branch")
+    execute(erp, f"INSERT INTO items VALUES {LAMP}")
+    site.start(flows)
+    site.until(lambda: rows(branch) == [LAMP])
+    site.wait(2)
+    backup = site.cluster.backup("a")
+    execute(branch, "UPDATE items SET name = 'Light'")
+    site.wait(5)
+    site.kill("a")
+    execute(erp, "UPDATE items SET name = 'Torch'")
+    erp.lineage.slots["erp"] = len(erp.lineage.log)
+    execute(branch, "UPDATE items SET price = 11")
+    site.cluster.restore("a", backup)
+    site.start(flows)
+    site.wait(20)
+    assert (rows(erp), rows(branch)) == ([("1", "Torch", 11)], [("1", "Light", 11)])
+    assert "cannot order" in str(site.status())
+
+
+@pytest.mark.long
 def test_the_second_of_two_edits_that_a_restored_hub_reads_again_is_no_echo(site):
     erp, branch = site.database("erp"), site.database("branch")
     flows = flow("erp") + flow("branch")

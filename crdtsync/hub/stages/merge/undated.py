@@ -40,8 +40,10 @@ class UndatedEdits:
             return self._may_be_older(record, name, later, earlier)
         if earlier.time > state_time or earlier.time == later.time == state_time:
             return True
-        if later.link not in self._databases or self._was_found_in_row(record, earlier, state_time):
+        if later.link not in self._databases:
             return False
+        if self._was_found_in_row(record, earlier, state_time):
+            return self._may_repeat_hidden_edit(record, name, later, state_time)
         return self._was_read_since(record, name, earlier, state_time)
 
     def _was_found_in_row(self, record: Record, edit: Candidate, state_time: float) -> bool:
@@ -52,6 +54,12 @@ class UndatedEdits:
         if (route := self._databases.get(edit.link)) is None or edit.time != state_time:
             return False
         return edit.after == NEVER or record.links[route.link_prefix].correlation == verifications.CORRELATION
+
+    def _may_repeat_hidden_edit(self, record: Record, name: str, edit: Candidate, state_time: float) -> bool:
+        """Whether a logged update may have set only another field, and shows this one as the lost time has left it."""
+        link = record.links[self._databases[edit.link].link_prefix]
+        has_other_edit = any(other != name and each.time >= edit.time for other, each in link.edits.items())
+        return has_other_edit and edit.after < state_time and not link.is_forgotten_write(name)
 
     def _was_read_since(self, record: Record, name: str, edit: Candidate, state_time: float) -> bool:
         """Whether a log may have brought an edit only after the restore.  The hub's last heartbeat is no bound for it.
