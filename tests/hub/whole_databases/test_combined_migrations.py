@@ -79,3 +79,12 @@ def test_a_table_that_is_copied_anew_is_no_migration_of_its_former_copy(site):
     assert answer(site, "source")["kind"] == "rename"
     has(target, "SELECT amount, place FROM item ORDER BY 1", [(2, "a"), (7, "a")])
     ends_well(site)
+
+
+def test_a_text_that_becomes_an_integer_keeps_its_place_in_the_table(site):
+    source, target = start_with(site, POSTGRES, "id int PRIMARY KEY, size text, n int", "(1, 'big', 7), (2, '5', 8)")
+    source.run("ALTER TABLE item ALTER size TYPE int USING length(size)")
+    answer(site, "source")
+    for each in (target, source):
+        has(each, "SELECT * FROM item ORDER BY id", [(1, 3, 7), (2, 1, 8)])
+    ends_well(site)

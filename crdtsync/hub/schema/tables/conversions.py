@@ -39,6 +39,7 @@ from crdtsync.hub.store.records.work import Work
 log = logging.getLogger("crdtsync.hub")
 
 OUTDATED_SECONDS = 60.0  # after which values that still do not fit are a warning
+INTEGER_CHARACTERS_MAX = 20
 
 
 class _Change(NamedTuple):
@@ -152,7 +153,7 @@ class Conversions:
                 copies.cases.put(msgspec.structs.replace(case, is_done=True))
                 self._noticed.pop((flow.entity, change.field, change.declared))
                 since = copies.pipeline.clock.time()
-        if case.answer and change.old.kind != change.new.kind and not _is_in_a_key(change):
+        if case.answer and not (_takes_new_values(change.old, change.new) or _is_in_a_key(change)):
             _replace(copies, change, case)
         elif wider := _holding_both(change.old, change.new):
             _widen(copies, change, wider)
@@ -196,6 +197,12 @@ def _is_replaced_in_model(copies: Copies, change: _Change, key: str) -> bool:
     except ValueError:
         return False
     return survives(value, change.old, change.new) or (isinstance(value, list | dict) and change.new.kind == "json")
+
+
+def _takes_new_values(old: Column, new: Column) -> bool:
+    """Whether the column can get the model's values before it is converted, and so keep its place in the table."""
+    is_roomy_text = old.kind == "text" and not old.labels and (old.size is None or old.size >= INTEGER_CHARACTERS_MAX)
+    return old.kind == new.kind or (is_roomy_text and new.kind == "integer")
 
 
 def _is_in_a_key(change: _Change) -> bool:
