@@ -151,6 +151,7 @@ def _operate(world: World, scenario: Scenario) -> Steps[None]:
                 world.trace(f"the operator deletes {letter['entity']}:{letter['key']}")
                 world.count("record deleted by the operator")
                 state.bucket.delete(f"{letter['entity']}:{letter['key']}")
+            scenario.correct(letter, state)
         for conflict in conflicts:
             if (answer := scenario.answer(conflict)) is not None:
                 world.trace(f"the operator answers {conflict['kind']} {conflict['id']} with {answer}")

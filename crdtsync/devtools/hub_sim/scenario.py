@@ -76,6 +76,9 @@ class Scenario(ABC):
         """Whether the operator deletes a dead letter's record from the store.  The same applies."""
         return False
 
+    def correct(self, letter: Mapping[str, Any], state: State) -> None:  # noqa: B027
+        """Let the operator correct a dead letter's row in a system.  It is called only while no conflict is open."""
+
     @abstractmethod
     def differences(self) -> list[str]:
         """What keeps the systems from their final state.  The run fails if any remain.  It is asked often."""

@@ -13,7 +13,7 @@ from crdtsync.devtools.hub_sim.plan import Action, Plan
 from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Scenario, Violation
 from crdtsync.devtools.hub_sim.scenarios.tables.application import Write
 from crdtsync.devtools.hub_sim.scenarios.tables.copies import last_messages
-from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, present_rows, steps_by_tag
+from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, overwritten_move, present_rows, steps_by_tag
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, FEED, PARENTS, REFERENCE, SOURCE, Layout
 from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Decisions, Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
@@ -84,6 +84,7 @@ class Tables(Scenario):
         self.servers = {**self.databases, CACHE: self.cache, FEED: self.feed}
         self.unfinished = 0  # actions that wait for a lock, and faults that have yet to end
         self._decisions = Decisions()
+        self._is_healed = False
         for name, server in self.servers.items():
             world.network[name], server.page_rows = server, layout.page_rows
         for name in [SOURCE, *(layout.systems("both")[1:] if layout.is_prefilled else ())]:
@@ -176,6 +177,7 @@ class Tables(Scenario):
         self.world.wait(lambda: not self.unfinished, self.patience)
         for server in self.servers.values():
             server.clear_faults()
+        self._is_healed = True
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """The operator knows what has really happened."""
@@ -217,6 +219,28 @@ class Tables(Scenario):
         if is_kept:
             self._decisions.deletions.setdefault(record["tag"], self.world.clock.time())
         return is_kept
+
+    def correct(self, letter: Mapping[str, Any], state: State) -> None:
+        """The limit: "a database deletes a parent, while another gives it a child", and the cascade misses the child.
+
+        The operator changes the reference, as the letter advises.  That comes last, when the applications have
+        finished and the databases agree, so that it cannot hide a write which the hub still owes.
+        """
+        table = letter["entity"]
+        if not self._is_healed or letter["kind"] != "delivery" or table not in PARENTS:
+            return
+        record = state.bucket.get(f"{table}:{letter['key']}")
+        if not record or state.bucket.get(f"{PARENTS[table]}:{record[REFERENCE]}") or any(self._unequal()):
+            return
+        move = overwritten_move(steps_by_tag(self.databases), record["tag"])
+        if move is None or self.databases[move.system].is_locked:
+            return
+        with self.databases[move.system].transaction() as transaction:
+            for row in (row for row in transaction.rows(table) if row["tag"] == record["tag"]):
+                if others := [each["id"] for each in transaction.rows(PARENTS[table]) if each["id"] != row[REFERENCE]]:
+                    self.world.trace(f"the operator gives {row['tag']} another parent in {move.system}")
+                    self.world.count("reference changed by the operator")
+                    transaction.update(table, {"id": row["id"]}, {REFERENCE: others[0]})
 
     def _delete_leftovers(self, copy: Database, table: str) -> dict[str, Any] | None:
         """A restored hub names the rows that it cannot know it has written, and that no source has any more."""

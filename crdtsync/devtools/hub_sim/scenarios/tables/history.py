@@ -69,6 +69,28 @@ def _steps(system: str, database: Database) -> Iterator[Step]:
             yield Step(system, row["tag"], before, after, *fate)
 
 
+def overwritten_move(steps: Mapping[str, list[Step]], tag: str) -> Step | None:
+    """Return a row's last move, if the hub has overwritten it with an earlier one and its parent is deleted.
+
+    The earlier move and the deletion both have to come from other databases, and that of the deletion must not have
+    got the last move.
+    """
+    moves = [step for step in steps[tag] if step.alters(REFERENCE)]
+    if not (by_applications := [step for step in moves if step.by == "application"]):
+        return None
+    *earlier, last = by_applications
+    by_hub = [step for step in moves if step.by == "hub" and step.time >= last.time]
+    parent, rivals = _parent(last), {_parent(step) for step in earlier if step.system != last.system}
+    is_overwritten = any(step.system == last.system and _parent(step) in rivals - {parent} for step in by_hub)
+    informed = {last.system} | {step.system for step in by_hub if _parent(step) == parent}
+    deleters = {step.system for step in steps.get(parent, ()) if step.by == "application" and step.after is None}
+    return last if is_overwritten and deleters - informed else None
+
+
+def _parent(step: Step) -> Any:
+    return (step.after or {})[REFERENCE]
+
+
 def present_rows(database: Database, tables: list[str]) -> dict[str, list[Row]]:
     """By tag, with their `table`.  A reference holds the parent's tag."""
     rows: dict[str, list[Row]] = defaultdict(list)
