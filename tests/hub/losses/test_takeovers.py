@@ -60,6 +60,31 @@ def test_an_edit_that_a_node_takes_while_it_is_cut_off_survives_a_rename_by_its_
 
 
 @pytest.mark.long
+def test_a_node_that_is_cut_off_while_keys_change_creates_no_row_that_its_successor_takes_for_another(site):
+    """The branch's log is slow, so the first move stays open, and the successor reads the ERP's changes first."""
+    erp, branch = site.database("erp"), site.database("branch")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.start(flow("erp", "in") + flow("branch"), systems=THREE_NODES, nodes="abc")
+    branch.log_delay = 40
+    execute(erp, "UPDATE items SET id = '5'")
+    site.until(lambda: rows(branch) == [("5", "Lamp", 10)])
+    site.cluster.partition("a")
+    execute(erp, "INSERT INTO items VALUES ('2', 'Desk', 20)")
+    site.until(lambda: site.record("2"))
+    site.wait(1)
+    site.kill("a")
+    execute(erp, "UPDATE items SET id = '3' WHERE name = 'Desk'")
+    execute(erp, "INSERT INTO items VALUES ('2', 'Chair', 30)")
+    site.until(lambda: any("Desk" in row for row in rows(branch)), 60)
+    execute(branch, "UPDATE items SET price = 21 WHERE name = 'Desk'")
+    site.until(lambda: site.record("3"), 60)
+    branch.log_delay = 0
+    site.wait(45)
+    assert rows(branch) == [("2", "Chair", 30), ("3", "Desk", 21), ("5", "Lamp", 10)]
+    assert [site.record(key)["price"] for key in "235"] == [30, 21, 10]
+
+
+@pytest.mark.long
 def test_a_row_that_an_unheard_successor_has_copied_does_not_return_after_its_deletion(site):
     erp, branch = site.database("erp"), site.database("branch")
     flows = flow("erp") + flow("branch")

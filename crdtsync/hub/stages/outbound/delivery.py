@@ -232,6 +232,16 @@ class Delivery:
         if self._mover.freed:
             due.keys = list(dict.fromkeys([*due.keys, *self._mover.freed]))
 
+    def replicate_creations(self, items: list[Item]) -> Steps[None]:
+        """While keys are changing, a new row waits for a standby as a move does.
+
+        A successor may rename the row's record before it reads the echo.  Unless the link says that the row may exist,
+        that leaves no place, and the row and its edits go to the next record with that key.
+        """
+        if self._has_places and self._mover is not None and any(item.intent and item.intent.creates for item in items):
+            with self._blamed():
+                yield from self._mover.replicate()
+
     # -- plan
 
     def plan(

@@ -213,6 +213,7 @@ class DeliveryLoop:
         batch = piece.batch
         yield from self._plan(dues, piece, batch)
         for part in batch.parts.values():
+            yield from part.delivery.replicate_creations(part.items)
             yield from part.delivery.writer.keep_rate(len(part.items))
         self._write(batch)
         again, delay = Piece(), 0.0

@@ -245,6 +245,15 @@ class Mover:
 
     # -- write
 
+    def replicate(self) -> Steps[None]:
+        """In a cluster, wait until a standby has the writes that are planned.  Raises Unavailable if the worker stops.
+
+        A successor that knew nothing of them would take their rows for those of other records.
+        """
+        if not self._pipeline.layouts.standing.alone and self._pipeline.config.partition is None:
+            store, system = self._pipeline.state, self._pipeline.config.systems[self._flow.system]
+            yield from await_standby(store, system, store.bucket.token(), lambda: self._worker.stopping)
+
     def _send(self, batch: dict[str, Item], below: Sequence[CarriedRows]) -> Steps[None]:
         """`batch` is by the rows' present keys."""
         self.notice(list(batch))  # to repeat them if the write fails, and to go on from the keys that it frees
@@ -253,10 +262,7 @@ class Mover:
         new_keys = {key: move.to for key in batch if (move := places.get(key).move) and move.to} if below else {}
         carried = [(rows, rows.expect(self._flow.entity, new_keys)) for rows in below]
         self._pipeline.state.node.sync()  # the moves, and the end of those that have freed their keys
-        if not self._pipeline.layouts.standing.alone and self._pipeline.config.partition is None:
-            # A successor that knew nothing of these moves would take the rows for those of other records.
-            store, system = self._pipeline.state, self._pipeline.config.systems[self._flow.system]
-            yield from await_standby(store, system, store.bucket.token(), lambda: self._worker.stopping)
+        yield from self.replicate()
         results = self._writer.send(list(batch.values()))  # if it fails, the moves stay stored and are repeated
         self._worker.succeeded()
         with self._pipeline.work() as work:
