@@ -380,6 +380,9 @@ class Entity(Table):
     consent: str | dict[str, str] | bool | None = None
     regions: dict[str, str | bool] | bool | None = None  # for each, whose personal fields may go there.  None: likewise
     restriction: Restriction | None = None  # with `sql`: on the records that the query reads
+    # `conflict`: different new rows under one key wait for a person, also if the application has chosen that key
+    key_clash: Literal["merge", "conflict"] = "merge"
+    writer: str = ""  # the only system that should write its records; see `stages/inbound/other_writers.py`
 
     @property
     def has_personal_fields(self) -> bool:

@@ -13,7 +13,8 @@ from crdtsync.hub.config.flow_groups import EVERY_ENTITY, for_each_system
 from crdtsync.hub.spec import Addition, Group
 
 Document = dict[str, Any]  # of a TOML file, or one of its tables
-OF_THE_TABLE = ("resource", "key", "ids", "match", "ask_above", "foreign_keys")  # the keys that a successor has anew
+# The keys that a successor has anew.
+OF_THE_TABLE = ("resource", "key", "ids", "match", "ask_above", "foreign_keys", "key_clash")
 
 
 def wildcard_flows(document: Document) -> list[Document]:

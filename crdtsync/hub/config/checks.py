@@ -167,6 +167,8 @@ def _entity(config: HubConfig, entity: Entity) -> Findings:
     keys = ("entities", entity.name)
     if entity.schema:
         yield from _attempt((*keys, "schema"), load_schema, config.folder / entity.schema)
+    if entity.writer and entity.writer not in config.systems:
+        yield (*keys, "writer"), f"`writer` names {entity.writer!r}, which is not a system of this file."
     for name, rule in entity.rules.items():
         yield from _attempt((*keys, "rules", name), expressions.predicate, rule)
     for name, field in entity.fields.items():

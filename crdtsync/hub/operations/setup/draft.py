@@ -20,9 +20,17 @@ from crdtsync.hub.operations.setup import entities, interleaving, migrations, re
 from crdtsync.hub.operations.setup.addresses import Address, addresses, shop_database
 from crdtsync.hub.operations.setup.connections import connected_to
 from crdtsync.hub.operations.setup.existing_rows import choose_ids
-from crdtsync.hub.operations.setup.notes import GUARDS, about_copied_triggers, about_schemas, about_target, loose_ends
+from crdtsync.hub.operations.setup.notes import (
+    GUARDS,
+    about_copied_triggers,
+    about_locks,
+    about_schemas,
+    about_target,
+    loose_ends,
+)
 from crdtsync.hub.operations.setup.request import Outcome, Request
 from crdtsync.hub.operations.setup.selection import select
+from crdtsync.hub.operations.setup.structures import about_structures
 from crdtsync.hub.operations.setup.targets import target_of
 from crdtsync.hub.operations.setup.text import hub_text, systems_text
 from crdtsync.hub.operations.starter import refuse_to_replace
@@ -70,6 +78,8 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     placed = {each.subject.name for target in targets for each in target.placements}
     subjects = [subject for subject in subjects if subject.name in placed or not subject.is_one_way]
     entities.link(subjects)
+    for subject in subjects:
+        subject.reports_clashes = request.two_way
     written = everything if request.two_way else [each for each in everything[1:] if not each.is_lake]
     ranged = [] if is_interleaved else entities.ranged_systems(everything, earlier, two_way=request.two_way)
     systems = systems_text(everything, insecure=request.insecure, written=written, ranged=ranged)
@@ -91,6 +101,7 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     notes += [note for target in targets for note in about_target(target, two_way=request.two_way)]
     notes += about_schemas(source, targets)
     notes += about_rows
+    notes += [*about_structures(subjects, source.name), *about_locks(written)] if request.two_way else []
     notes += [GUARDS.format(", ".join(each.name for each in written))] if written else []
     return Outcome(notes, passwords)
 

@@ -23,6 +23,7 @@ class Subject:
     loose_keys: dict[str, LooseKey] = field(default_factory=dict)  # by column; see `references`
     ask_above: int | None = None
     is_one_way: bool = False  # also with --two-way
+    reports_clashes: bool = False  # it gets `key_clash` if its keys can clash
 
     @property
     def has_local_ids(self) -> bool:

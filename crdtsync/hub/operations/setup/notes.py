@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.config.ids import is_local
 from crdtsync.hub.connectors.numbering import Numbering
@@ -54,6 +54,15 @@ def about_target(target: Target, *, two_way: bool) -> Iterator[str]:
             yield f"{each.resource} in {name} lacks these columns, which are not copied there: {lacking}."
         if each.resource != table.name and not each.exists:
             yield f"{table.name} is named {each.resource} in {name}."
+
+
+def about_locks(written: Sequence[Address]) -> Iterator[str]:
+    """`written` are the databases to which the hub begins to deliver."""
+    if names := [each.name for each in written if each.type == "sqlite"]:
+        yield (
+            f"An application that writes to {listed(names)} should begin its transactions with BEGIN IMMEDIATE. "
+            'Otherwise one that reads first fails with "database is locked" if the hub delivers a change meanwhile.'
+        )
 
 
 def about_lakes(before: HubConfig, after: HubConfig) -> Iterator[str]:

@@ -18,6 +18,7 @@ from crdtsync.hub.operations.setup.later_subjects import LaterSubjects
 from crdtsync.hub.operations.setup.layout import Layout
 from crdtsync.hub.operations.setup.lookup import address_of
 from crdtsync.hub.operations.setup.selection import Selection
+from crdtsync.hub.operations.setup.structures import can_clash
 from crdtsync.hub.operations.setup.targets import Placement, Target
 from crdtsync.hub.schema.new_tables.placing import flow_keys as keys_of_followed
 from crdtsync.hub.spec import COPIES, Flow
@@ -178,7 +179,11 @@ class Revision:
         changed = {each.name for each in subjects.all if each.ids != subjects.ids_before[each.name]}
         further = [*subjects.followed, *subjects.new]
         parents = changed | {subject.name for subject in further}
+        for subject in further:
+            subject.reports_clashes = bool(self.two_way)
         for subject in subjects.old:
+            if self.gaining and can_clash(subject) and "key_clash" not in written[subject.name]:
+                toml.set(("entities", subject.name, "key_clash"), "conflict")
             if subject.name in changed and subject.ids == "shared":
                 toml.delete(("entities", subject.name, "ids"))
             elif subject.name in changed:

@@ -40,6 +40,7 @@ from crdtsync.hub.operations.setup.names import listed
 from crdtsync.hub.operations.setup.request import Outcome, Request
 from crdtsync.hub.operations.setup.revised_text import Revision
 from crdtsync.hub.operations.setup.selection import Selection, select
+from crdtsync.hub.operations.setup.structures import about_structures
 from crdtsync.hub.operations.setup.targets import Target, target_of
 from crdtsync.hub.safety.identity.checks import identify
 from crdtsync.hub.schema.ids.pairs import PairTable
@@ -309,6 +310,10 @@ class _Steps:
         yield from (notes.COPY_TURNS.format(name) for name in revision.turned if name in self._filled)
         yield from notes.about_lakes(layout.config, config)
         gaining = revision.gaining
+        if revision.two_way:
+            yield from about_structures(subjects.all if gaining else subjects.new, layout.source)
+        if gaining:
+            yield from notes.about_locks([self._source, *(each for each in self._named if each.name in gaining)])
         for name in gaining:
             if copied := [flow.resource for flow in config.flows_of(name) if not config.two_way(flow)]:
                 yield f"Changes of these tables in {name} do not reach {layout.source}: {listed(copied)}."

@@ -160,7 +160,10 @@ class LaterTables:
         subjects = entities.subjects([*old, *new], two_way=self._is_two_way, ids=ids)
         taken = (*config.entities, *config.without_additions.entities, *self._earlier, *self._former_entities())
         names = Names(NAME_LENGTH_MAX, taken)
+        # A file of an earlier release keeps its meaning, and a node of that release may have to read the additions.
+        reports_clashes = any(each.key_clash == "conflict" for each in config.entities.values())
         for subject in subjects:
+            subject.reports_clashes = reports_clashes and self._is_two_way
             if flow := self.flows.get(subject.table.name):
                 subject.name, subject.ids = flow.entity, config.entities[flow.entity].ids
                 subject.key = tuple(sql.key_columns(flow))

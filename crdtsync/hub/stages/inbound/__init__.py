@@ -16,6 +16,7 @@
 | `restarts`    | knows of a restart of the server that the stream has yet to meet    |
 | `brakes`      | tells such a burst from ordinary deletions                          |
 | `quarantine`  | sets aside the events that cannot be applied                        |
+| `other_writers` | reports edits of a table whose `writer` is another system         |
 | `reporting`   | the event log's entries and the statistics of a page                |
 | `remapping`   | adapts a flow's links to fields that it reads in a new way          |
 | `resumption`  | reads a table again that has been a copy, or has left the file      |

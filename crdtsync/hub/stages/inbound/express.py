@@ -60,7 +60,7 @@ class Express:
         self._ways = {
             each.flow.name: Way(each.flow, each.columns, reader)
             for each in mappings
-            if each.columns is not None and isinstance(reader := readers[each.flow.name], RecordReader)
+            if each.columns is not None and isinstance(reader := readers.get(each.flow.name), RecordReader)
         }
         takers = Counter(mapping.flow.resource for mapping in mappings)
         self._streamed = {  # by resource, the flows that have one to themselves

@@ -20,6 +20,7 @@ from crdtsync.hub.stages.edits.stage import find_edits, reader_for
 from crdtsync.hub.stages.inbound.arrivals import arrivals_of
 from crdtsync.hub.stages.inbound.express import Express, Taken
 from crdtsync.hub.stages.inbound.gaps import Gaps
+from crdtsync.hub.stages.inbound.other_writers import OtherWriters
 from crdtsync.hub.stages.inbound.own_effects import AddedNulls, MoveEffects
 from crdtsync.hub.stages.inbound.quarantine import Quarantine
 from crdtsync.hub.stages.inbound.reporting import Reporter, summarise
@@ -61,7 +62,10 @@ class Intake:
         self._quarantine = Quarantine(config, store, system, self.routes, cipher)
         self._reporter = Reporter(config, store, pipeline.stats, system, cipher)
         is_plain = self._reporter.logs_plainly and pipeline.spans is None
-        self._express = Express(self._mappings, self._readers) if is_plain else None
+        self._other_writers = OtherWriters(self.routes)
+        # The shortcut has no findings, from which those reports are made.
+        quick = {name: reader for name, reader in self._readers.items() if name not in self._other_writers.writers}
+        self._express = Express(self._mappings, quick) if is_plain else None
         self._move_effects, self._added_nulls = (
             MoveEffects(self.routes),
             AddedNulls(config, self.routes, pipeline.routes),
@@ -118,6 +122,7 @@ class Intake:
                 self._added_nulls.leave_out(work, readings)
                 with self.resumption.reading(work, readings) if is_resuming else nullcontext():
                     findings = self._page_reader.finish(work, arrivals, find_edits(readings, self._readers, work))
+                self._other_writers.report(work, findings)
                 summaries = summarise(arrivals, findings)
                 self._quarantine.add(work, summaries)
                 has_rereads = any(key.startswith(REREADS) for key in work.late)

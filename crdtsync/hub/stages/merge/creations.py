@@ -1,5 +1,6 @@
 """Two databases have each given a generated key to a new row, before either had the other's.
 
+With `key_clash = "conflict"`, a key that the application has chosen counts too.
 If the rows differ, that is a conflict of the kind `creation` about the whole record.  The record keeps the values that
 it has, and no database is updated.  The conflict ends when a person chooses a row, when the rows become equal, or when
 one of them is deleted or gets another key.  Such a deletion is not passed on, since it is not about the other row.
@@ -12,7 +13,7 @@ Other sources, such as a payment's webhook, use a key to name a record that exis
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import combinations
 from typing import Any, NamedTuple
 
@@ -24,7 +25,7 @@ from crdtsync.hub.stages.mapping.sameness import same
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import COPIED, EXISTS, INITIAL, NEVER, Edit, fields_of
+from crdtsync.hub.store.links.edit import ACCUMULATING, COPIED, EXISTS, INITIAL, NEVER, Edit, fields_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.pii import masked
 from crdtsync.hub.store.records.generated_keys import has_generated_key
@@ -38,6 +39,10 @@ SHOWN_MAX = 500  # characters of a row
 REASON = (
     "Two databases have generated this key for different rows. To keep both, give one of them another id, or insert it "
     'again and delete the old one. Choosing a side overwrites the other row. ids = "local" prevents such conflicts.'
+)
+REASON_FOR_CHOSEN_KEY = (
+    "Two databases have inserted different rows under this key. To keep both, give one of them another key, and check "
+    "the rows that refer to it. Choosing a side overwrites the other row."
 )
 REASON_AT_START = (
     "Two databases had different rows under this key before the hub started. If it is one row that was edited, choose "
@@ -84,7 +89,7 @@ class Creations:
                 self._conflicts.close(record, WHOLE_RECORD, "lapsed", None, reason="The rows have become equal.")
                 return _values(rows[0])
             if is_open or self._collide(work, record, rows):
-                self._open(record, rows)
+                self._open(work, record, rows)
             return None
         if is_open:
             self._conflicts.close(record, WHOLE_RECORD, "lapsed", None, reason="One of the rows has gone.")
@@ -125,13 +130,16 @@ class Creations:
             return True
         if not any(each.route.two_way for each in rows) or not _has_new_row(work, record, rows):
             return False
-        if not any(has_generated_key(work.state, each.route.flow) for each in rows):
+        if not any(_keys_can_clash(work, each.route) for each in rows):
             return False
         if sum(not _is_supplement(each, rows) for each in rows) < 2:
             return False
         if not record.inserted and (_has_received(later, earlier.edit.time) or _has_received(earlier, later.edit.time)):
             return False
-        if _differ(rows):
+        # Under a chosen key, such as a day, both sites may have begun one sum.
+        fields = rows[0].route.flow.fields
+        sums = {name for name, field in fields.items() if field.merge in ACCUMULATING}
+        if _differ(rows, ignored=() if _is_generated(work, rows) else sums):
             return True
         record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", later.edit.time)  # so that it is not asked again
         record.merged_changed = True
@@ -167,17 +175,28 @@ class Creations:
             is_unseen = bool(deleters) and all(
                 each.name in record.inserted and not _has_received(each, row.edit.time) for each in deleters
             )
-        return is_unseen and row.route.two_way and has_generated_key(work.state, row.route.flow)
+        return is_unseen and row.route.two_way and _keys_can_clash(work, row.route)
 
-    def _open(self, record: Record, rows: list[Creator]) -> None:
+    def _open(self, work: Work, record: Record, rows: list[Creator]) -> None:
         systems = [each.route.flow.system for each in rows]
         sides = []
         for system, each in zip(systems, rows, strict=True):
             name = system if systems.count(system) == 1 else each.name
             sides.append(Candidate(name, each.name, each.edit.time, _shown(each), None, NEVER))
         are_old = all(each.edit.time <= INITIAL for each in rows)
-        self._conflicts.open(record, WHOLE_RECORD, URGENT, KIND, sides, REASON_AT_START if are_old else REASON)
+        reason = REASON if _is_generated(work, rows) else REASON_FOR_CHOSEN_KEY
+        self._conflicts.open(record, WHOLE_RECORD, URGENT, KIND, sides, REASON_AT_START if are_old else reason)
         record.merged.conflicts[WHOLE_RECORD].since = rows[-1].edit.time
+
+
+def _is_generated(work: Work, rows: list[Creator]) -> bool:
+    return any(has_generated_key(work.state, each.route.flow) for each in rows)
+
+
+def _keys_can_clash(work: Work, route: Route) -> bool:
+    """Whether a system's new row may be something else than another system's with the same key."""
+    is_declared = route.mapper.fields.entity.key_clash == "conflict" and route.two_way
+    return is_declared or has_generated_key(work.state, route.flow)
 
 
 def _may_choose_keys(work: Work, route: Route) -> bool:
@@ -223,9 +242,10 @@ def _values(creator: Creator) -> dict[str, Any]:
     return {name: value for name, value in fields_of(creator.link.known).items() if name not in ledgers}
 
 
-def _differ(rows: list[Creator]) -> bool:
+def _differ(rows: list[Creator], ignored: Collection[str] = ()) -> bool:
     pairs = combinations(map(_values, rows), 2)
-    return not all(same(one[name], other[name]) for one, other in pairs for name in one.keys() & other.keys())
+    shared = ((one, other, name) for one, other in pairs for name in one.keys() & other.keys())
+    return not all(name in ignored or same(one[name], other[name]) for one, other, name in shared)
 
 
 def _heading(creator: Creator) -> str:

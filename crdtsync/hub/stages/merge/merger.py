@@ -28,6 +28,8 @@ from crdtsync.hub.store.state import LinkInfo
 
 log = logging.getLogger("crdtsync.hub")
 
+SECOND_WRITER = "Only {} should write these records, and two systems have edited the field at the same time."
+
 
 class _MergedLink(NamedTuple):
     prefix: str
@@ -261,6 +263,8 @@ class Merger:
         contested = len(candidates) > 1 and spec.merge not in ACCUMULATING and disagree(candidates, winner)
         is_in_doubt = contested and not replaces_rivals_null(candidates)
         is_manual = spec.merge == "manual" or self._undated.applies(record, name, spec, candidates, is_in_doubt)
+        if self.fields.entity.writer and spec.merge == "lww" and is_in_doubt:
+            is_manual |= candidates[-2].time > INITIAL
         if is_manual and self._waits_for_a_choice(record, name, candidates, winner, contested):
             return None
         if self._waits_for_a_review(record, name, winner):
@@ -284,7 +288,8 @@ class Merger:
         if name not in merged.values:  # both arrived at once: publish the earlier meanwhile
             merged.values[name] = candidates[-2].value
             set_winner(record, name, candidates[-2])
-        self.conflicts.open(record, name, spec, "manual", candidates, "" if spec.merge == "manual" else UNDATED)
+        reason = SECOND_WRITER.format(writer) if (writer := self.fields.entity.writer) else UNDATED
+        self.conflicts.open(record, name, spec, "manual", candidates, "" if spec.merge == "manual" else reason)
         return True
 
     def _waits_for_a_review(self, record: Record, name: str, winner: Candidate) -> bool:

@@ -106,7 +106,8 @@ class TwoWay:
         if wants_events and not self._flow.dry_run:
             spellings.creating(keys)
         # The system may have generated the same key for a row whose event is still on its way.
-        is_guarded = route.exact and guards_creations(work.state, route.reading.flow)
+        may_clash = self._mapper.fields.entity.key_clash == "conflict"
+        is_guarded = route.exact and (may_clash or guards_creations(work.state, route.reading.flow))
         for write in writes:
             write.only_new, write.is_new, write.wants_event = is_guarded, True, wants_events
 
