@@ -1,6 +1,7 @@
 """Pagila and Sakila are left as they were, also by a hub that release 0.4 has set up.  The tables are nearly empty."""
 
 import gzip
+import re
 import subprocess
 from contextlib import ExitStack
 
@@ -107,7 +108,8 @@ def test_a_hub_of_the_release_goes_on_beside_a_new_one_and_gets_its_inventory(da
     lower_stock(office, branch)
     before, file = schema(office), tmp_path / "hub.toml"
     set_up(release, file, office, branch)
-    file.write_text('hub.failover_after = "3s"\n' + file.read_text())
+    two_nodes = re.sub(r"(?m)^\[systems\..*\]$", r"\g<0>\nquorum = false", file.read_text())
+    file.write_text(f'hub.failover_after = "3s"\n{two_nodes}')
     a = Member(tmp_path, "a", file)
     b = Member(tmp_path, "b", file, join=a)
 
