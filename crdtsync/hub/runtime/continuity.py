@@ -21,6 +21,7 @@ from crdtsync.hub.safety.gate.addresses import holds_records
 from crdtsync.hub.safety.gate.claims import UNSURVEYED, Claims, Survey
 from crdtsync.hub.spec import Entity, Flow, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy, Decisions, Holder
 from crdtsync.hub.store.logs import cursors
@@ -155,12 +156,17 @@ class _Noting:
             holder.resumed_at = 0
         elif not holder.is_read:
             is_known = is_table and (holder.was_ever_read or holder.copy is not None)
-            if is_known and holder.was_ever_read and holder.copy is not None:
+            holder.has_old_log = is_table and holder.copy is not None and self._may_have_been_logged(holder)
+            if holder.has_old_log:
                 self._await_next_second()
             holder.resumed_at, holder.is_prepared = self._store.clock.time() if is_known else 0, False
         if writer is not None and reader is None:
             holder.copy = Copy(holder.copy.delivered_until if holder.copy else 0, writer.deletes)
         holder.reader, holder.writer = reader.name if reader else "", writer.name if writer else ""
+
+    def _may_have_been_logged(self, holder: Holder) -> bool:
+        """MySQL's log has every table, so a stream that the hub has followed for other tables is enough."""
+        return holder.was_ever_read or self._store.rows.get(f"{state.POSITIONS}{holder.system}/stream") is not None
 
     def _await_next_second(self) -> None:
         """Only its time tells a write to a one-way copy from a later edit there, and MySQL's log has whole seconds."""

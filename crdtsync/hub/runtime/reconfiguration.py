@@ -218,11 +218,12 @@ def drop_leftovers(pipeline: Pipeline) -> None:
             store.rows.delete(state.DERIVED + name)
     verified = {*routes, *(verified_as(entity) for entity in pipeline.config.entities.values() if entity.sql)}
     divided = {flow.name for flow in pipeline.config.whole.flows if pipeline.config.partition is None} - set(routes)
+    read = {name for name, route in routes.items() if route.flow.inbound}
     scheduled = [route.flow for route in routes.values() if route.flow.schedule]
     for rows, prefix, names in (
         (store.rows, runs.key_of("", "in"), {flow.name for flow in scheduled if flow.inbound}),
         (store.rows, runs.key_of("", "out"), {flow.name for flow in scheduled if flow.outbound}),
-        (store.rows, state.BACKFILLS, {name for name, route in routes.items() if route.flow.inbound}),
+        (store.rows, state.BACKFILLS, read),
         (store.rows, state.BRAKES, set(routes)),
         (store.rows, state.GAPS, verified | divided),
         (store.rows, state.VERIFY_REQUESTS, verified),
@@ -236,6 +237,8 @@ def drop_leftovers(pipeline: Pipeline) -> None:
             continue
         if flow_conflicts.is_about_flow(row) and row["flow"] not in (*routes, *divided):
             flow_conflicts.lapse(store, id, "The flow was removed.")
+        elif row["kind"] in ("deletions", "restore") and row["flow"] in routes.keys() - read:
+            flow_conflicts.lapse(store, id, "The flow no longer reads its system.")
         elif row["kind"] == level_conflicts.KIND and not (doubted_counts.is_doubt(row) or _is_judged(pipeline, row)):
             flow_conflicts.lapse(store, id, "No flow writes this level to the system any more.")
 

@@ -7,6 +7,8 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.editor import FileEditor
+from crdtsync.hub.operations.comparison import Comparison
+from crdtsync.hub.operations.verify import verify_own
 from crdtsync.hub.stages.inbound.streams import PageReader
 from crdtsync.hub.stages.outbound.moves import Mover
 from crdtsync.hub.store import state
@@ -80,6 +82,51 @@ def test_the_old_log_of_a_copy_counts_only_from_a_second_in_which_the_hub_has_no
     store = both.run(two_way).pipeline.state
     (holder,) = (each for each in decisions.load(store, "customer").holders.values() if each.system == "branch")
     assert int(holder.resumed_at) > last_second
+
+
+@pytest.mark.long
+def test_the_old_log_does_not_count_for_a_table_that_was_added_while_its_database_was_a_copy(sites):
+    """MySQL's log has every table, also one that the hub has never read."""
+    both, office, branch = copied(sites, kinds="sqlite mariadb", two_way=True, tables=["colour"])
+    tables = ["colour", "customer"]
+    both.start(branch, two_way=False, tables=tables)
+    both.settle(branch, tables=tables)
+    both.stop()
+    office.run("UPDATE customer SET city = NULL WHERE name = 'Ada'")
+    branch.run(update("customer", "Bo", city="Nowhere"))
+    both.start(branch, tables=tables)
+    both.rest()
+    both.have(both.all, customer=[("Ada", None), BO, CY])
+
+
+@pytest.mark.long
+def test_a_row_whose_key_changes_during_a_verification_does_not_count_as_missing(sites):
+    both, office, branch = copied(sites, two_way=True, tables=["colour"])
+    list_absent, found = Comparison.absent, []
+
+    def after_a_change_of_key(comparison, **options):
+        if comparison.side.flow.system == "branch" and not found:
+            branch.run("UPDATE colour SET name = 'amber' WHERE name = 'red'")
+            while not office.run("SELECT 1 FROM colour WHERE name = 'amber'"):
+                yield []
+            found.append([each.key for some in list_absent(comparison, **options) for each in some])
+        yield from list_absent(comparison, **options)
+
+    with mock.patch.object(Comparison, "absent", after_a_change_of_key):
+        verify_own(both.running.pipeline.state, "branch", wait=0)
+        assert wait_for(lambda: found)
+    assert found == [[]]
+
+
+@pytest.mark.long
+def test_a_question_about_missing_rows_lapses_when_their_database_becomes_a_copy(sites):
+    both, _, branch = copied(sites, two_way=True, tables=["colour"])
+    both.stop()
+    branch.run("DROP TABLE colour", "CREATE TABLE colour (name varchar(40) PRIMARY KEY, shade integer)")
+    both.start(branch, tables=["colour"])
+    assert wait_for(lambda: rows(both.running, state.OPEN_CONFLICTS))
+    both.start(branch, two_way=False, tables=["colour"])
+    both.settle(branch, tables=["colour"])
 
 
 @pytest.mark.long

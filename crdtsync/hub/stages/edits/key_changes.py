@@ -168,6 +168,16 @@ class KeyChanges:
         for key in places.records_at(location):
             self._advance(work, key, arrival)
 
+    def note_arrival(self, work: Work, key: str, arrival: Arrival) -> None:
+        """A verification must not miss a row that has moved to a key which its listing had already passed.
+
+        An event that changes only the key is no news to the link, which has got its version with the move.
+        """
+        link = self._link(work, key)
+        if link.version == arrival.version and link.synced < arrival.origin.received:
+            link.synced = arrival.origin.received
+            work.record(self._entity, key).dirty[self._route.link_prefix] = self._route.rules
+
     def _advance(self, work: Work, key: str, arrival: Arrival) -> None:
         link = self._link(work, key)
         if not self._route.rules.history and link.version < arrival.version:

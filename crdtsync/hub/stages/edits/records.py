@@ -118,6 +118,8 @@ class RecordReader:
             snapshots.append((work.record(entity, located.rest[0]), located.rest[1]))
         edited = [self._observe(work, record, snapshot, arrival) for record, snapshot in snapshots]
         edited += [self._filter.enter(work, record, arrival) for record, _ in snapshots]
+        if reading.old_key and not gone:
+            self._key_changes.note_arrival(work, records[0].key, arrival)
         return reading.finding(self._outcome(any(edited) or located.is_renamed), [each.name for each, _ in snapshots])
 
     def _outcome(self, edited: bool) -> Outcome:

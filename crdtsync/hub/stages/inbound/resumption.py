@@ -96,7 +96,7 @@ class Resumption:
         since = {
             route.flow.resource: holder.resumed_at
             for name, (route, holder) in self._resumed.items()
-            if name in self._filling and holder.copy is not None and holder.was_ever_read
+            if name in self._filling and holder.has_old_log
         }
         return [each for each in events if each.resource not in since or _is_new(each, since[each.resource])]
 
