@@ -156,7 +156,7 @@ class PageReader:
         tracker = worker.context.tracker(self._system)
         if not tracker.is_used:
             return page
-        if tracker.has_answers():
+        if tracker.has_answers() or self._may_show_rename(page):
             tracker.look(worker.connector.catalogue())
         if tracker.stops_stream:
             raise Migrating
@@ -171,6 +171,15 @@ class PageReader:
             self._note_new_holds(holds.keys() - self._held, page.blocked or {}, worker)
             self._held = holds
         return page
+
+    def _may_show_rename(self, page: Page) -> bool:
+        """Whether the connector has missed a table's rows, perhaps since it was renamed after the last look.
+
+        The stream then reads the page again under the new name.  Stored as it is, the page would leave a gap.
+        """
+        if page.blocked and not page.blocked.keys() <= self._blocked.keys():
+            return True
+        return any(gap.resource and gap.kind == "lost" and not gap.is_log_whole for gap in page.gaps)
 
     def _note_new_holds(self, names: set[str], blocked: Mapping[str, str], worker: Worker) -> None:
         def gaps_of(flows: Iterable[Flow]) -> list[Gap]:
