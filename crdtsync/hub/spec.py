@@ -463,6 +463,7 @@ class Alteration(Struct):
     old_kind: ColumnKind | None = None
     kind: ColumnKind | None = None
     has_zone: bool = False
+    json_type: str = ""  # the dialect and the declared type, such as "postgres jsonb", of whichever of the two is JSON
 
 
 class Naming(Struct):
@@ -496,6 +497,8 @@ class Naming(Struct):
 
     def with_alteration(self, field: str, time: float, old: Column | None = None, new: Column | None = None) -> Naming:
         alteration = Alteration(time, old.kind, new.kind, new.has_zone) if old and new else Alteration(time)
+        for column in (each for each in (old, new) if each and each.kind == "json"):
+            alteration.json_type = f"{column.dialect} {column.declared.lower()}"
         return msgspec.structs.replace(self, altered=self.altered | {field: alteration})
 
     def with_column(self, first: str, name: str) -> Naming:

@@ -9,12 +9,14 @@ the parsed document.
 from __future__ import annotations
 
 import enum
+import re
 from dataclasses import dataclass
 from typing import Any
 
 from crdtsync.hub.kit import jsontext
 
 DEPTH_MAX = 24  # of the lists and dicts that a record can hold
+TRAILING_ZERO = re.compile(r"(?:\.\d+|\d{16}\.)0(?![^,}\]])")  # that a float would lose
 
 
 class JsonNull(enum.Enum):
@@ -52,6 +54,17 @@ def loads_exactly(text: str, *, is_checked: bool = True) -> Any:
     except ValueError:
         return JsonText(text, is_checked)
     if jsontext.dumps(value).decode() != text or "\\u0000" in text or is_too_deep(text, value):
+        return JsonText(text)
+    return JSON_NULL if value is None else value
+
+
+def loads_with_digits(text: str) -> Any:
+    """`loads_exactly` for PostgreSQL's `jsonb`, which keeps no spaces, but all digits of a number."""
+    try:
+        value = jsontext.loads(text)
+    except ValueError:
+        return JsonText(text)
+    if ("." in text and TRAILING_ZERO.search(text)) or is_too_deep(text, value):
         return JsonText(text)
     return JSON_NULL if value is None else value
 

@@ -21,7 +21,7 @@ from crdtsync.hub.connectors.sql import hub_marks, quote, tables
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence, FencedConnection
 from crdtsync.hub.connectors.sql.tables import Index, MissingTable, NotATable, Table
 from crdtsync.hub.kit import jsontext
-from crdtsync.hub.kit.json_null import loads_exactly, loads_with_null
+from crdtsync.hub.kit.json_null import loads_exactly, loads_with_digits, loads_with_null
 from crdtsync.hub.spec import Flow
 
 SERVER_VERSION_MIN = 14_0000  # pgoutput passes on logical messages, which mark the hub's own writes
@@ -155,7 +155,7 @@ class Relation(Table):
         if name in self.json_nulls and of_type is jsontext.loads:
             if not self.json_nulls[name]:
                 return loads_with_null
-            return values.loads_with_digits if self.columns[name].type == "jsonb" else loads_exactly
+            return loads_with_digits if self.columns[name].type == "jsonb" else loads_exactly
         return of_type
 
 

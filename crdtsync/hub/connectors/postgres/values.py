@@ -17,7 +17,7 @@ from uuid import UUID
 import msgspec
 
 from crdtsync.hub.kit import jsontext, stand_ins
-from crdtsync.hub.kit.json_null import JSON_NULL, JsonText, is_too_deep, parsed
+from crdtsync.hub.kit.json_null import JSON_NULL, JsonText, parsed
 from crdtsync.hub.store import compiled
 
 Parser = Callable[[str], Any]  # raises ValueError for what must stay text
@@ -26,7 +26,6 @@ Columns = list[tuple[str, Parser | None]]  # the name and the parser of each; te
 BOOLEAN, NUMERIC = 16, 1700  # the OIDs of the types
 INTERVAL = re.compile(r"P(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")
 ARRAY_TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|([{}]|[^{},]+)', re.DOTALL)
-TRAILING_ZERO = re.compile(r"(?:\.\d+|\d{16}\.)0(?![^,}\]])")  # that a float would lose
 ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
@@ -66,17 +65,6 @@ PARSERS: dict[int, Parser] = {  # by the type's OID
     NUMERIC: compiled.native.parse_numeric if compiled.AVAILABLE else parse_numeric,
     2950: compiled.native.parse_uuid if compiled.AVAILABLE else UUID,
 }
-
-
-def loads_with_digits(text: str) -> Any:
-    """`loads_exactly` for `jsonb`, which keeps no spaces, but all digits of a number."""
-    try:
-        value = jsontext.loads(text)
-    except ValueError:
-        return JsonText(text)
-    if ("." in text and TRAILING_ZERO.search(text)) or is_too_deep(text, value):
-        return JsonText(text)
-    return JSON_NULL if value is None else value
 
 
 def parse(parser: Parser | None, text: str | None) -> Any:

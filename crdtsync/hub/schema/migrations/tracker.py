@@ -23,6 +23,7 @@ from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.schema.migrations import outcomes, questions
 from crdtsync.hub.schema.migrations.changes import Change, Doubt, Kind, changes_between, match_columns, match_tables
+from crdtsync.hub.schema.migrations.documents import as_kept
 from crdtsync.hub.schema.migrations.holds import Hold, HoldReader, Holds, Question, load_holds, store_holds
 from crdtsync.hub.schema.migrations.lost_keys import Migration, SystemKeys, lost_after
 from crdtsync.hub.schema.migrations.models import (
@@ -33,7 +34,7 @@ from crdtsync.hub.schema.migrations.models import (
     store_models,
 )
 from crdtsync.hub.schema.migrations.reading import Reading
-from crdtsync.hub.schema.migrations.values import as_altered
+from crdtsync.hub.schema.migrations.values import logged_as_altered
 from crdtsync.hub.spec import Alteration, Flow, HubConfig, Naming
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
@@ -86,7 +87,7 @@ class Tracker:
         self._questions: list[Question] = []  # those that were open at the last look
         self._columns: dict[str, frozenset[str]] = {}  # by resource
         self._dropped: dict[str, frozenset[str]] = {}  # likewise
-        self._conversions = _conversions(self._flows, config.namings)
+        self._conversions = _conversions(config, self._flows)
         self._screened: dict[str, frozenset[str]] = {}  # by resource, the columns that its events may have
         self.findings: dict[str, Any] | None = None  # the last look's `Findings`, if partitions read the system
         self.has_looked = False  # and has stored what it has found
@@ -119,9 +120,9 @@ class Tracker:
             if known is not None and not known.issuperset(event.data):
                 event.data = {name: value for name, value in event.data.items() if name in known}
         for event in events if self._conversions else ():
-            for column, alteration in self._conversions.get(event.resource, {}).items():
+            for column, (alteration, kept) in self._conversions.get(event.resource, {}).items():
                 if (event.time or 0) < alteration.time and column in event.data:  # it may have the old type
-                    event.data = event.data | {column: as_altered(event.data[column], alteration)}
+                    event.data = event.data | {column: kept(logged_as_altered(event.data[column], alteration))}
         return events
 
     def require_noted(self, flow: Flow, events: Sequence[Event]) -> None:
@@ -387,11 +388,18 @@ class Tracker:
         self.held, self._columns, self._screened = held, columns, screened
 
 
-def _conversions(flows: Sequence[Flow], namings: Sequence[Naming]) -> dict[str, dict[str, Alteration]]:
-    """By resource and column."""
-    altered = ((flow, naming.altered) for flow in flows if (naming := renames.naming_of(flow, namings)))
-    found = {flow.resource: {flow.column_for(n): e for n, e in some.items() if e.kind} for flow, some in altered}
-    return {resource: columns for resource, columns in found.items() if columns}
+def _conversions(
+    config: HubConfig, flows: Sequence[Flow]
+) -> dict[str, dict[str, tuple[Alteration, Callable[[Any], Any]]]]:
+    """By resource and column, each with its `as_kept`."""
+    found: dict[str, dict[str, tuple[Alteration, Callable[[Any], Any]]]] = {}
+    for flow in flows:
+        naming = renames.naming_of(flow, config.namings)
+        for name, alteration in naming.altered.items() if naming else ():
+            if alteration.kind:
+                column = flow.column_for(name)
+                found.setdefault(flow.resource, {})[column] = alteration, as_kept(config, flow, column)
+    return found
 
 
 def _has_personal_fields(flow: Flow) -> bool:

@@ -13,6 +13,7 @@ from uuid import UUID
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.kit.json_null import loads_with_null, parsed
+from crdtsync.hub.schema.migrations import documents
 from crdtsync.hub.spec import Alteration
 from crdtsync.hub.stages.mapping.values import TYPES
 
@@ -38,15 +39,30 @@ def survives(value: Any, old: Column, new: Column) -> bool:
 
 
 def as_altered(value: Any, alteration: Alteration) -> Any:
-    """Return a value in the form that its column has now.  One that has it already, or has none, stays as it is."""
-    if alteration.kind is None or alteration.old_kind is None or (alteration.old_kind == "json" and type(value) is str):
+    """Return a value of the column's old type as it is read now.  One that has no such form stays as it is.
+
+    It cannot be repeated, since the string of a JSON column may itself be the text of a document.
+    """
+    if value is None or alteration.kind is None or alteration.old_kind is None:
         return value
+    old, new = Column("", alteration.old_kind), Column("", alteration.kind, has_zone=alteration.has_zone)
     try:
-        return converted(
-            value, Column("", alteration.old_kind), Column("", alteration.kind, has_zone=alteration.has_zone)
-        )
-    except ValueError:
+        if old.kind == "json":
+            return converted(documents.as_text(value, alteration.json_type), Column("", "text"), new)
+        result = converted(value, old, new)
+        if new.kind == "json" and isinstance(value, str | bytes):
+            return documents.as_read(_text(value, old), alteration.json_type)
+    except (ValueError, ArithmeticError, TypeError, RecursionError):
         return value
+    return result
+
+
+def logged_as_altered(value: Any, alteration: Alteration) -> Any:
+    """`as_altered` for an event, which may have either type.  MySQL's log is read with the present types."""
+    is_parsed = alteration.kind == "json" and alteration.json_type.startswith("mysql")
+    if type(value) is str and (is_parsed or alteration.old_kind == "json"):
+        return value
+    return as_altered(value, alteration)
 
 
 def _require(condition: bool) -> None:

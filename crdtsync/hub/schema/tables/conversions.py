@@ -238,7 +238,9 @@ def _convert(copies: Copies, change: _Change, case: Case) -> None:
         raise
     log.info("%s: gave %s the type %s", flow.system, change.place, change.declared)
     if (change.old.kind, change.old.has_zone) != (change.new.kind, change.new.has_zone):
-        copies.note_altered(flow, change.field, (change.old, change.new))
+        copies.catalogue.forget()
+        table = copies.catalogue.table(flow.resource)  # the model's type may be that of another kind of database
+        copies.note_altered(flow, change.field, (change.old, (table and table.column(change.old.name)) or change.new))
     else:
         copies.changed.append(flow)
     _note_type(copies, flow, change.old.name, change.declared)

@@ -5,7 +5,9 @@ Otherwise the next snapshot would differ from the last in such a field, and coun
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterator
+from itertools import groupby
 from typing import Any
 
 from msgspec import Struct
@@ -86,11 +88,11 @@ def _readings(flow: Flow) -> dict[str, FieldReading]:
 
 
 def linked_keys(store: State, route: Route) -> Iterator[str]:
-    """Of all records that may have the flow's link: in their own row, or in one of the link's without a record."""
+    """In order, of all records that may have the flow's link: in their own row, or in one of the link's."""
     bucket, merged_prefix = store.bucket, state.merged_prefix(route.flow.entity)
-    yield from (key.removeprefix(merged_prefix) for key in bucket.keys(merged_prefix))
+    merged = (key.removeprefix(merged_prefix) for key in bucket.keys(merged_prefix))
     unmerged = (key.removeprefix(route.link_prefix) for key in bucket.keys(route.link_prefix))
-    yield from (key for key in unmerged if merged_prefix + key not in bucket)
+    return (key for key, _ in groupby(heapq.merge(merged, unmerged)))
 
 
 def _remap(link: Link, key: str, fields: Fields, moved: set[str], retyped: set[str]) -> None:

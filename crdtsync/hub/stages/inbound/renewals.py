@@ -13,23 +13,26 @@ from typing import Any
 from crdtsync.hub.config.renames import naming_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.schema.migrations.documents import as_kept
 from crdtsync.hub.schema.migrations.values import as_altered
 from crdtsync.hub.spec import Alteration
+from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
+from crdtsync.hub.stages.inbound.remapping import linked_keys
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import INITIAL, TICK, Rules, next_edit
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.pieces import Reference
-from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
 
 RENEWED = state.ROOT + "renewed/"  # + digest of the link: the returns and alterations to which the links are adapted
+# + digest of the link: by field, the time of its last alteration and the last key whose link is adapted to that
+ADAPTED = state.ROOT + "adapted/"
+SLICE = 25  # records, which are one batch with the progress, however large they are
 
 
 def renew_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
-    """Yields between slices.  It can be repeated."""
+    """Yields between slices.  It goes on where it was interrupted, since a value must be converted only once."""
     naming = naming_of(route.flow, pipeline.config.namings)
     if naming is None or not (naming.returned or naming.altered):
         return
@@ -39,20 +42,31 @@ def renew_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
     altered = {name: each for name, each in naming.altered.items() if alterations.get(name) != each.time}
     if not (returned or altered):
         return
+    conversions = [_Conversion(pipeline, route, name, each) for name, each in altered.items()]
+    progress_key = _progress_key(route.link_prefix)
     for some in chunks(linked_keys(pipeline.state, route), SLICE):
         with pipeline.work() as work:
             for record in work.records(route.flow.entity, some):
                 if (link := work.link(record, route.link_prefix)).exists:
                     for name in returned:
                         _empty(record, link, name)
-                    for name in altered.keys() & link.known.keys():
-                        _alter(link, name, altered[name])
-                        if not route.flow.table_like:
-                            _convert_edits_of_copies(work, record, name, altered[name])
+                    for conversion in conversions:
+                        conversion.adapt(work, record, link)
                     record.dirty[route.link_prefix] = route.rules
                     record.touch(None)
+            progress = {name: tuple(each) for name, each in pipeline.state.rows.get(progress_key, {}).items()}
+            for name, each in altered.items():
+                progress[name] = max(progress.get(name, (0.0, "")), (each.time, some[-1]))
+            work.late[progress_key], work.atomic = progress, True
         yield
-    pipeline.state.rows.put(row_key, (naming.returned, {name: each.time for name, each in naming.altered.items()}))
+    with pipeline.state.bucket.batch():
+        times = {name: each.time for name, each in naming.altered.items()}
+        pipeline.state.rows.put(row_key, (naming.returned, times))
+        pipeline.state.rows.delete(progress_key)
+
+
+def _progress_key(link_prefix: str) -> str:
+    return ADAPTED + state.digest(link_prefix)
 
 
 def _empty(record: Record, link: Link, name: str) -> None:
@@ -69,29 +83,62 @@ def _forget_value(link: Link, name: str) -> None:
     link.pending.pop(name, None)
 
 
-def _alter(link: Link, name: str, alteration: Alteration) -> None:
-    if alteration.kind is None:
-        _forget_value(link, name)
-        return
-    link.assume(name, _in_new_form(link.known[name], alteration))
-    if name in link.pending:
-        link.pending[name] = _in_new_form(link.pending[name], alteration)
-    if (written := link.written.get(name)) is not None:
-        written.value, written.stored = (_in_new_form(each, alteration) for each in (written.value, written.stored))
-    if (edit := link.edits.get(name)) is not None:
-        edit.value = _in_new_form(edit.value, alteration)
+class _Conversion:
+    """Of one field of one flow."""
 
+    def __init__(self, pipeline: Pipeline, route: Route, name: str, alteration: Alteration) -> None:
+        self._route, self._name, self._alteration, self._rows = route, name, alteration, pipeline.state.rows
+        self._as_kept = as_kept(pipeline.config, route.flow, route.flow.column_for(name))
 
-def _convert_edits_of_copies(work: Work, record: Record, name: str, alteration: Alteration) -> None:
-    """In its old form, a text would be written to a JSON column as a string."""
-    layout = work.entity(record.entity).layout
-    for prefix in layout.links if layout.renames else ():  # then this node writes all links
-        edit = work.link(record, prefix).edits.get(name)
-        if edit is not None and (value := _in_new_form(edit.value, alteration)) != edit.value:
-            edit.value = value
-            record.dirty.setdefault(prefix, Rules({}, history=False))
+    def adapt(self, work: Work, record: Record, link: Link) -> None:
+        name = self._name
+        if not (name in link.known or name in link.pending) or self._is_adapted(self._route.link_prefix, record.key):
+            return
+        if self._alteration.kind is None:
+            _forget_value(link, name)
+            return
+        old = link.known.get(name, link.pending.get(name))  # the echo of the row's creation may be unread
+        new = self._in_new_form(record.key, old)
 
+        def renewed(value: Any) -> Any:
+            """The model may have converted a copy's edit already."""
+            return new if value in (old, new) else self._in_new_form(record.key, value)
 
-def _in_new_form(value: Any, alteration: Alteration) -> Any:
-    """A personal or a large value is left to the next reading."""
-    return value if is_sealed(value) or Reference.parse(value) else as_altered(value, alteration)
+        link.assume(name, new)
+        if name in link.pending:
+            link.pending[name] = renewed(link.pending[name])
+        if (written := link.written.get(name)) is not None:
+            written.value, written.stored = renewed(written.value), renewed(written.stored)
+        if (edit := link.edits.get(name)) is not None:
+            edit.value = renewed(edit.value)
+        if not self._route.flow.table_like:
+            self._convert_edits_of_copies(work, record)
+
+    def _convert_edits_of_copies(self, work: Work, record: Record) -> None:
+        """In its old form, a text would be written to a JSON column as a string."""
+        layout = work.entity(record.entity).layout
+        for prefix in layout.links if layout.renames else ():  # then this node writes all links
+            edit = work.link(record, prefix).edits.get(self._name)
+            if edit is None or prefix == self._route.link_prefix or self._is_adapted(prefix, record.key):
+                continue
+            if (value := self._in_new_form(record.key, edit.value)) != edit.value:
+                edit.value = value
+                record.dirty.setdefault(prefix, Rules({}, history=False))
+
+    def _is_adapted(self, link_prefix: str, key: str) -> bool:
+        """To this alteration or a later one, such as that by which a copy has followed it."""
+        _, times = self._rows.get(RENEWED + state.digest(link_prefix), ({}, {}))
+        time, last_key = self._rows.get(_progress_key(link_prefix), {}).get(self._name, (0.0, ""))
+        since = self._alteration.time
+        is_due = time == since if link_prefix == self._route.link_prefix else time >= since
+        is_done = link_prefix != self._route.link_prefix and times.get(self._name, 0.0) >= since
+        return bool(is_done or (is_due and key <= last_key))
+
+    def _in_new_form(self, key: str, stored: Any) -> Any:
+        """A value that cannot be read or typed is left to the next reading."""
+        fields, name = self._route.mapper.fields, self._name
+        try:
+            value = self._as_kept(as_altered(fields.unseal({name: stored})[name], self._alteration))
+            return fields.replaced(key, name, stored, fields.convert({name: value})[name])
+        except (Invalid, ValueError):
+            return stored

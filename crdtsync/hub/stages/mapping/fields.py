@@ -8,11 +8,17 @@ from typing import Any
 from crdtsync.hub.kit.stand_ins import non_finite
 from crdtsync.hub.spec import Entity, Field, location_field
 from crdtsync.hub.stages.core.pages import Invalid
-from crdtsync.hub.stages.mapping.large import RECORD_BYTES_MAX, LargeRecord, LargeValues, may_need_references
+from crdtsync.hub.stages.mapping.large import (
+    RECORD_BYTES_MAX,
+    VALUE_BYTES_MIN,
+    LargeRecord,
+    LargeValues,
+    may_need_references,
+)
 from crdtsync.hub.stages.mapping.values import SIMPLE, converter, plain
 from crdtsync.hub.store import codec
 from crdtsync.hub.store.pieces import MARK, Reference, has_references
-from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.pii import Cipher, is_sealed
 from crdtsync.hub.store.state import State
 
 
@@ -89,6 +95,16 @@ class Fields:
             return sealed
         text = Reference.to(codec.pack(sealed)).text(encrypted=True)
         self._large.store(key, text, sealed, is_held=True)
+        return text
+
+    def replaced(self, key: str, name: str, stored: Any, value: Any) -> Any:
+        """Seal a value that takes the place of a stored one.  A reference stays one, since the record may be large."""
+        sealed = self.seal(key, {name: value})[name]
+        is_large = Reference.parse(stored) and not Reference.parse(sealed) and len(codec.pack(value)) >= VALUE_BYTES_MIN
+        if self._large is None or not is_large:
+            return sealed
+        text = Reference.to(codec.pack(sealed)).text(encrypted=is_sealed(sealed))
+        self._large.store(key, text, sealed, is_held=False)
         return text
 
     def is_placeholder_with_key(self, name: str, stored: Any) -> bool:
