@@ -5,10 +5,11 @@ import pytest
 from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.kit.json_null import JSON_NULL
 from crdtsync.hub.schema.migrations.values import converted
+from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.sites import TWO_WAY, has, site
-from tests.hub.whole_databases.test_lossy_migrations import ends_well, retype
+from tests.hub.whole_databases.test_lossy_migrations import ends_well, retype, start_with
 from tests.hub.whole_databases.test_migrations import KEY, SQLITE, long
 
 __all__ = ["database", "site"]
@@ -50,3 +51,24 @@ def test_a_converted_value_is_no_edit(site, kinds, is_personal, caplog):
     assert "differ" not in caplog.text
     for each in (source, target):
         assert each.run("SELECT CAST(about AS text) FROM item WHERE id = 1") == [('"1"',)]
+
+
+@long
+def test_sqlite_triggers_from_before_the_conversion_record_documents(site, caplog):
+    """The stream renews the triggers, so those of a copy still name the text column until it has run."""
+    caplog.set_level("INFO", "crdtsync.hub")
+    source, target = start_with(site, SQLITE, "id int PRIMARY KEY, about text, n int", "(1, '[]', 0), (2, '[]', 0)")
+    site.stop()
+    source.run("""UPDATE item SET about = '"1"' WHERE id = 1""")
+    target.run("UPDATE item SET about = '1.50' WHERE id = 2")
+    retype(source, "id int PRIMARY KEY, about json, n int")
+    clock.stall("stream/branch")
+    site.start()
+    until(lambda: "gave the column 'about'" in caplog.text, 60)
+    clock.sleep(1)
+    target.run("""INSERT INTO item VALUES (3, '{"a": 1}', 0), (4, '"2"', 0)""")
+    clock.stall()
+    for each in (source, target):
+        has(each, "SELECT about FROM item ORDER BY id", [('"1"',), (1.5,), ('{"a": 1}',), ('"2"',)])
+    ends_well(site)
+    assert "branch.item.item: verification repairs" not in caplog.text

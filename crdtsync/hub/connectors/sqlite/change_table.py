@@ -195,9 +195,11 @@ def _milliseconds(seconds: float | None) -> int:
     return round((seconds or 0) * 1000)
 
 
-def event_of(change: Row) -> Event:
+def event_of(change: Row, kinds: dict[str, str] | None = None) -> Event:
+    """The values are decoded by the given `kinds` of the columns, or else by those that the trigger has recorded."""
     seq, op, at, own, layout, *recorded = change
-    table, columns, keys, kinds = parsed_layout(layout)
+    table, columns, keys, recorded_kinds = parsed_layout(layout)
+    kinds = recorded_kinds if kinds is None else kinds
     data, previous = values.record(columns, recorded, kinds), None
     if op == "update":
         old = values.record(keys, recorded[len(columns) :], kinds)

@@ -10,11 +10,21 @@ from typing import Any
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Notes, Page
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
-from crdtsync.hub.connectors.sqlite.change_table import GAP, NO_GAP, ROW_OPS, ChangeTable, Position, event_of, gap_of
+from crdtsync.hub.connectors.sqlite.change_table import (
+    GAP,
+    NO_GAP,
+    ROW_OPS,
+    ChangeTable,
+    Position,
+    event_of,
+    gap_of,
+    parsed_layout,
+)
 from crdtsync.hub.connectors.sqlite.database import Busy, Database, Row, Transaction
 from crdtsync.hub.connectors.sqlite.file_watch import FileWatch
 from crdtsync.hub.connectors.sqlite.housekeeping import Chore
 from crdtsync.hub.connectors.sqlite.installation import Installation
+from crdtsync.hub.connectors.sqlite.layout import Layout
 from crdtsync.hub.kit.migrations import report_migration
 from crdtsync.hub.spec import Flow
 from crdtsync.support.clock import Clock
@@ -34,7 +44,8 @@ class Follower:
         self._position = self._acknowledged = self._pruned = Position(0)
         self._pruning, self._considered_at = pruning, 0.0
         self._schema = 0  # the version of the catalogue for which the triggers are right
-        self._columns: dict[str, set[str]] = {}
+        self._tables: dict[str, Layout] = {}  # in that version
+        self._kinds: dict[str, dict[str, str]] = {}  # likewise, by the layout that a trigger has recorded
         self._with_unique_keys: set[str] = set()
         self._last_gap = 0
         # The latest change of an earlier snapshot.  Nothing else tells where a transaction ends.
@@ -87,7 +98,7 @@ class Follower:
         installation.renew(note_gaps=relation == "continues" and not is_first)
         self._schema, self._last_gap = db.one("PRAGMA schema_version"), changes.last_gap()
         self._pruned = self._acknowledged = changes.pruned() or Position(0)
-        self._columns = {table: set(triggers.layout.columns) for table, triggers in installation.needed.items()}
+        self._tables, self._kinds = {table: triggers.layout for table, triggers in installation.needed.items()}, {}
         self._with_unique_keys = installation.with_unique_keys
         backlog = self._backlog(changes, position)
         page = Page(position=list(position), backlog=backlog, blocked=installation.blocked)
@@ -150,13 +161,23 @@ class Follower:
         return Page(events, list(self._position), rescan=bool(gaps), gaps=gaps, backlog=backlog, unfinished=unfinished)
 
     def _event(self, change: Row) -> Event:
-        event = event_of(change)
-        for name in event.data.keys() - self._columns.get(event.resource, ()):
+        event = event_of(change, self._present_kinds(change[4]))
+        table = self._tables.get(event.resource)
+        for name in event.data.keys() - (table.columns if table else ()):
             if event.data[name] is None:  # a trigger records that for a column that has been dropped
                 del event.data[name]
         event.shares_key = event.resource not in self._with_unique_keys
         event.replaces = event.previous is not None and not event.shares_key
         return event
+
+    def _present_kinds(self, layout: str) -> dict[str, str]:
+        """After a column has got another type, its triggers record the former one until the hub has renewed them."""
+        if layout not in self._kinds:
+            name, _, _, kinds = parsed_layout(layout)
+            if table := self._tables.get(name):
+                kinds = {column: kind for column, kind in kinds.items() if column not in table.columns} | table.kinds
+            self._kinds[layout] = kinds
+        return self._kinds[layout]
 
     def _backlog(self, changes: ChangeTable, position: Position) -> Backlog:
         size = changes.latest() - position.seq

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -60,6 +60,11 @@ class _Look:
     converted: set[str] = field(default_factory=set)  # likewise
     replaced: list[Flow] = field(default_factory=list)  # that read a field from another column than before
     changes: dict[str, list[Change]] = field(default_factory=dict)  # of the tables with flows, by their earlier names
+
+
+class _Conversion(NamedTuple):
+    alteration: Alteration
+    as_kept: Callable[[Any], Any]
 
 
 class Findings(msgspec.Struct):
@@ -185,6 +190,12 @@ class Tracker:
             yield
         finally:
             self._renaming = ""
+
+    @contextmanager
+    def without_looks(self) -> Iterator[None]:
+        """A stream that meets a migration waits meanwhile, until the caller has noted what it has altered."""
+        with self._lock:
+            yield
 
     def note_followed(self, revisions: Mapping[str, int]) -> None:
         """The copies of these entities have followed these revisions of their models."""
@@ -388,17 +399,15 @@ class Tracker:
         self.held, self._columns, self._screened = held, columns, screened
 
 
-def _conversions(
-    config: HubConfig, flows: Sequence[Flow]
-) -> dict[str, dict[str, tuple[Alteration, Callable[[Any], Any]]]]:
-    """By resource and column, each with its `as_kept`."""
-    found: dict[str, dict[str, tuple[Alteration, Callable[[Any], Any]]]] = {}
+def _conversions(config: HubConfig, flows: Sequence[Flow]) -> dict[str, dict[str, _Conversion]]:
+    """By resource and column."""
+    found: dict[str, dict[str, _Conversion]] = {}
     for flow in flows:
         naming = renames.naming_of(flow, config.namings)
         for name, alteration in naming.altered.items() if naming else ():
             if alteration.kind:
                 column = flow.column_for(name)
-                found.setdefault(flow.resource, {})[column] = alteration, as_kept(config, flow, column)
+                found.setdefault(flow.resource, {})[column] = _Conversion(alteration, as_kept(config, flow, column))
     return found
 
 

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.catalogue import Column
-from crdtsync.hub.kit.json_null import loads_with_null, parsed
+from crdtsync.hub.kit.json_null import JsonText, loads_with_null, parsed
 from crdtsync.hub.schema.migrations import documents
 from crdtsync.hub.spec import Alteration
 from crdtsync.hub.stages.mapping.values import TYPES
@@ -58,10 +58,12 @@ def as_altered(value: Any, alteration: Alteration) -> Any:
 
 
 def logged_as_altered(value: Any, alteration: Alteration) -> Any:
-    """`as_altered` for an event, which may have either type.  MySQL's log is read with the present types."""
-    is_parsed = alteration.kind == "json" and alteration.json_type.startswith("mysql")
+    """`as_altered` for an event of either type.  The logs of MySQL and SQLite are read with the present types."""
+    is_parsed = alteration.kind == "json" and alteration.json_type.startswith(("mysql", "sqlite"))
     if type(value) is str and (is_parsed or alteration.old_kind == "json"):
         return value
+    if is_parsed and alteration.json_type.startswith("sqlite") and type(value) is JsonText and value.is_json:
+        return documents.as_read(value.text, alteration.json_type)  # the column has turned the text 1.50 into 1.5
     return as_altered(value, alteration)
 
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -228,9 +229,18 @@ def _widen(copies: Copies, change: _Change, wider: Column) -> None:
 
 
 def _convert(copies: Copies, change: _Change, case: Case) -> None:
-    flow = change.flow
     if change.old.dialect == "mysql":
         copies.note_keys_at_risk()
+    # SQLite logs each converted row.  Those would be edits if its stream read them before the conversion is noted.
+    tracker = copies.worker.context.tracker(copies.system)
+    with tracker.without_looks() if copies.pipeline.config.systems[copies.system].type == "sqlite" else nullcontext():
+        _alter(copies, change)
+    _note_type(copies, change.flow, change.old.name, change.declared)
+    copies.cases.close(case, "No value would be lost any more.")
+
+
+def _alter(copies: Copies, change: _Change) -> None:
+    flow = change.flow
     try:
         copies.alterations.convert_column(flow.resource, change.new)
     except SchemaRefused as error:
@@ -243,8 +253,6 @@ def _convert(copies: Copies, change: _Change, case: Case) -> None:
         copies.note_altered(flow, change.field, (change.old, (table and table.column(change.old.name)) or change.new))
     else:
         copies.changed.append(flow)
-    _note_type(copies, flow, change.old.name, change.declared)
-    copies.cases.close(case, "No value would be lost any more.")
 
 
 def _replace(copies: Copies, change: _Change, case: Case) -> None:

@@ -36,7 +36,7 @@ def renew_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
     naming = naming_of(route.flow, pipeline.config.namings)
     if naming is None or not (naming.returned or naming.altered):
         return
-    row_key = RENEWED + state.digest(route.link_prefix)
+    row_key = _renewed_key(route.link_prefix)
     returns, alterations = pipeline.state.rows.get(row_key, ({}, {}))
     returned = [name for name, count in naming.returned.items() if returns.get(name) != count]
     altered = {name: each for name, each in naming.altered.items() if alterations.get(name) != each.time}
@@ -63,6 +63,10 @@ def renew_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
         times = {name: each.time for name, each in naming.altered.items()}
         pipeline.state.rows.put(row_key, (naming.returned, times))
         pipeline.state.rows.delete(progress_key)
+
+
+def _renewed_key(link_prefix: str) -> str:
+    return RENEWED + state.digest(link_prefix)
 
 
 def _progress_key(link_prefix: str) -> str:
@@ -92,7 +96,7 @@ class _Conversion:
 
     def adapt(self, work: Work, record: Record, link: Link) -> None:
         name = self._name
-        if not (name in link.known or name in link.pending) or self._is_adapted(self._route.link_prefix, record.key):
+        if not (name in link.known or name in link.pending) or self._is_adapted(record.key):
             return
         if self._alteration.kind is None:
             _forget_value(link, name)
@@ -119,20 +123,26 @@ class _Conversion:
         layout = work.entity(record.entity).layout
         for prefix in layout.links if layout.renames else ():  # then this node writes all links
             edit = work.link(record, prefix).edits.get(self._name)
-            if edit is None or prefix == self._route.link_prefix or self._is_adapted(prefix, record.key):
+            if edit is None or prefix == self._route.link_prefix or self._has_copy_followed(prefix, record.key):
                 continue
             if (value := self._in_new_form(record.key, edit.value)) != edit.value:
                 edit.value = value
                 record.dirty.setdefault(prefix, Rules({}, history=False))
 
-    def _is_adapted(self, link_prefix: str, key: str) -> bool:
-        """To this alteration or a later one, such as that by which a copy has followed it."""
-        _, times = self._rows.get(RENEWED + state.digest(link_prefix), ({}, {}))
+    def _is_adapted(self, key: str) -> bool:
+        """Whether a renewal that was interrupted has converted the flow's link."""
+        time, last_key = self._progress(self._route.link_prefix)
+        return time == self._alteration.time and key <= last_key
+
+    def _has_copy_followed(self, link_prefix: str, key: str) -> bool:
+        """Whether a copy's link is adapted to the later alteration by which the copy has followed this one."""
+        _, finished = self._rows.get(_renewed_key(link_prefix), ({}, {}))
+        (time, last_key), since = self._progress(link_prefix), self._alteration.time
+        return finished.get(self._name, 0.0) >= since or (time >= since and key <= last_key)
+
+    def _progress(self, link_prefix: str) -> tuple[float, str]:
         time, last_key = self._rows.get(_progress_key(link_prefix), {}).get(self._name, (0.0, ""))
-        since = self._alteration.time
-        is_due = time == since if link_prefix == self._route.link_prefix else time >= since
-        is_done = link_prefix != self._route.link_prefix and times.get(self._name, 0.0) >= since
-        return bool(is_done or (is_due and key <= last_key))
+        return time, last_key
 
     def _in_new_form(self, key: str, stored: Any) -> Any:
         """A value that cannot be read or typed is left to the next reading."""
