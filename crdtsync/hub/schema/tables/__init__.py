@@ -26,6 +26,7 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `new_keys`        | takes a copy away whose model has another primary key            |
 | `questions`       | asks a person before those four lose data                        |
 | `copies`          | what they share during a look                                    |
+| `refusals`        | turns what a database refuses into warnings                      |
 | `erasures`        | deletes forgotten records in the tables of old data              |
 | `declared`        | the tables of flows with `create_table`, which have no model     |
 | `keeper`          | the task of one system that creates and alters its tables        |

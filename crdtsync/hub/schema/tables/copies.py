@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -13,11 +13,12 @@ from crdtsync.hub.config.renames import can_follow_migrations
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.alterations import Alterations, alterations_of
-from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, SchemaRefused, TableDefinition
+from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, TableDefinition
 from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.schema.tables.erasures import RetainedTables, row_key_of
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.questions import Case, Cases
+from crdtsync.hub.schema.tables.refusals import Refusals
 from crdtsync.hub.spec import Flow, HubConfig, RowKey
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
@@ -48,7 +49,7 @@ class Copies:
     cases: Cases
     retained: RetainedTables
     note_keys_at_risk: Callable[[], None]  # before a type is changed in MySQL
-    warnings: list[str] = field(default_factory=list)
+    refusals: Refusals = field(default_factory=Refusals)
     notes: list[str] = field(default_factory=list)
     waiting: set[str] = field(default_factory=set)  # the entities whose rows wait, since their tables have to follow
     changed: list[Flow] = field(default_factory=list)  # whose tables were altered
@@ -62,15 +63,9 @@ class Copies:
     def is_own(self, flow: Flow) -> bool:
         return is_own_table(self.pipeline.config, self.pipeline.state, flow)
 
-    @contextmanager
-    def attempt(self, what: str) -> Iterator[None]:
+    def attempt(self, what: str) -> AbstractContextManager[None]:
         """A refusal is a warning, and is tried again.  `what` follows "The hub cannot"."""
-        try:
-            yield
-        except SchemaRefused as error:
-            self.is_unfinished = True
-            if not error.is_passing:
-                self.warnings.append(f"The hub cannot {what} in {self.system}: {error}. Remove the cause.")
+        return self.refusals.attempt(f"The hub cannot {what} in {self.system}", "Remove the cause.")
 
     def rows(self, flow: Flow) -> Iterator[list[Event]]:
         """Read a table in pages."""

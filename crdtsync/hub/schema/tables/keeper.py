@@ -235,7 +235,7 @@ class TableKeeper:
         if missing := [each for each in likenesses if each.flow.resource not in tables and each.flow.name not in exact]:
             tables |= self._create(catalogue, missing, present, tables)
         interleave_new_tables(self._pipeline.config, self._store, self._system, absent)
-        self._is_blocked = keys.is_blocked
+        self._is_blocked = keys.refusals.has_any
         for each in present:
             keys.restore(each, [] if each.flow.name in exact else present, tables)
             warnings += self._follow(copies, each, tables[each.flow.resource], is_exact=each.flow.name in exact)
@@ -248,12 +248,13 @@ class TableKeeper:
         for each in present:
             dropped_columns.follow(copies, each, tables[each.flow.resource])
         self._take_alterations(copies, tables)
-        self.worker.warn([*keys.warnings, *warnings, *copies.warnings, *self._retained.warnings()][:WARNINGS_MAX])
+        warnings = [*keys.refusals.warnings, *keys.warnings, *warnings, *copies.refusals.warnings]
+        self.worker.warn([*warnings, *self._retained.warnings()][:WARNINGS_MAX])
         self._retry_after_migration(catalogue, exact)
         self._finish(copies, {each: revisions[each] for each in revisions.keys() - unsettled - copies.waiting})
 
     def _finish(self, copies: Copies, revisions: dict[str, int]) -> None:
-        self._is_unfinished |= self._is_blocked or copies.is_unfinished
+        self._is_unfinished |= self._is_blocked or copies.is_unfinished or copies.refusals.has_any
         if not self._is_blocked:
             self._tracker.note_followed(revisions)
         notes = [text for copier in self._copiers.values() for text in copier.notes]

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -17,6 +16,7 @@ from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, SchemaRefused, TableDefinition
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, foreign_keys_for
+from crdtsync.hub.schema.tables.refusals import Refusals
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
@@ -25,6 +25,7 @@ log = logging.getLogger("crdtsync.hub")
 
 DROPPED = ""  # in `Known.foreign_keys`, in place of what it does
 AT_RISK = state.ROOT + "foreign-keys-at-risk/"  # + system: by flow, those that its table had before a type was changed
+ADVICE = "Drop it yourself. Its rows wait until then."
 
 
 def with_keys_of_model(known: Known, config: HubConfig, likeness: Likeness) -> Known:
@@ -59,14 +60,19 @@ def note_all_dropped(store: State, flow: Flow) -> None:
     replace(known, foreign_keys=dict.fromkeys(known.foreign_keys, DROPPED)).save(store, flow)
 
 
+def _still_has_key(flow: Flow) -> str:
+    place = f"{flow.resource} in {flow.system}"
+    return f"The table {place} still has a key that {flow.table_like} has given up, and cannot lose it"
+
+
 class Keys:
     """For one look at the tables of a system."""
 
     def __init__(self, config: HubConfig, store: State, catalogue: Catalogue) -> None:
         self._config, self._store, self._alterations = config, store, alterations_of(catalogue)
         self.changed: list[Flow] = []
-        self.is_blocked = False  # a copy still has a key that it should not have
-        self.warnings: list[str] = []
+        self.refusals = Refusals()  # after one, a copy still has a key that it should not have
+        self.warnings: list[str] = []  # about the keys that cannot be added again
 
     def loosen(self, likenesses: Sequence[Likeness], tables: Mapping[str, TableDefinition]) -> None:
         """The foreign keys go first, since they need the unique keys of their parents."""
@@ -75,10 +81,10 @@ class Keys:
         ours = [each for each in likenesses if known[each.flow.name].is_ours]
         wanted = {each.flow.name: with_keys_of_model(known[each.flow.name], self._config, each) for each in ours}
         for flow in (each.flow for each in ours):
-            with self._refusals(flow):
+            with self.refusals.attempt(_still_has_key(flow), ADVICE):
                 self._drop_foreign_keys(flow, tables[flow.resource], known[flow.name], wanted[flow.name])
         for flow in (each.flow for each in ours):
-            with self._refusals(flow):
+            with self.refusals.attempt(_still_has_key(flow), ADVICE):
                 self._drop_unique_keys(flow, tables[flow.resource], wanted[flow.name])
 
     def _note_lost(self, flows: Sequence[Flow], tables: Mapping[str, TableDefinition]) -> None:
@@ -132,15 +138,3 @@ class Keys:
     def _note(self, flow: Flow, what: str) -> None:
         log.info("%s: dropped %s from %s, as %s has", flow.system, what, flow.resource, flow.table_like)
         self.changed += [flow] * (flow not in self.changed)
-
-    @contextmanager
-    def _refusals(self, flow: Flow) -> Iterator[None]:
-        try:
-            yield
-        except SchemaRefused as error:
-            self.is_blocked = True
-            if not error.is_passing:
-                self.warnings.append(
-                    f"The table {flow.resource} in {flow.system} still has a key that {flow.table_like} has given up, "
-                    f"and cannot lose it: {error}. Drop it yourself. Its rows wait until then."
-                )
