@@ -13,7 +13,7 @@ from crdtsync.hub.config.flow_groups import EVERY_ENTITY, for_each_system
 from crdtsync.hub.spec import Addition, Group
 
 Document = dict[str, Any]  # of a TOML file, or one of its tables
-# The keys that a successor has anew.
+# The keys that a successor does not inherit.
 OF_THE_TABLE = ("resource", "key", "ids", "match", "ask_above", "foreign_keys", "key_clash")
 
 

@@ -76,7 +76,7 @@ def raise_format(pipeline: Pipeline) -> None:
     with pipeline.lock:
         if not cursors.load_all(store):  # hubs of format 1 have left gaps in the change log
             store.rows.delete_all(store.bucket.keys(state.CHANGES))
-        pipeline.change_log.start_anew(pipeline.config.entities)
+        pipeline.change_log.start_from_now(pipeline.config.entities)
         reconfiguration.note_starts(pipeline)
         store.rows.put(state.FORMAT_KEY, state.FORMAT)
     log.info("The hub's state has format %d now. Earlier versions of crdtsync cannot run this hub.", state.FORMAT)

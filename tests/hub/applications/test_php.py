@@ -86,7 +86,7 @@ def test_wordpress(install):
 
 
 def add_categories_at_both(sites):
-    """Each site inserts the option `category_children` anew, and that name is unique.  The guide says to delete one."""
+    """Each site inserts the option `category_children` again, whose name is unique.  The guide says to delete one."""
     sites.kill_hub()
     sites.main.call("categorise", "main0a")
     sites.branch.call("categorise", "branch0a")

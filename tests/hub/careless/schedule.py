@@ -178,7 +178,7 @@ def _pause(pick):
 
 
 def _writes_back_the_loss(step, round):
-    """To write a damaged table's rows anew is to follow it, so a person who wants the hub's state does not."""
+    """To write a damaged table's rows again is to follow it, so a person who wants the hub's state does not."""
     loss = round.loss
     if loss is None or round.decision != "keep" or step.system != loss.system:
         return False

@@ -70,7 +70,7 @@ def test_a_foreign_key_that_changes_is_not_deferred_in_the_copy(site):
     assert "DEFERRED" not in target.run("SELECT sql FROM sqlite_master WHERE name = 'item'")[0][0]
 
 
-def test_a_table_that_is_copied_anew_is_no_migration_of_its_former_copy(site):
+def test_a_table_that_is_copied_again_is_no_migration_of_its_former_copy(site):
     source, target = start_with(site, SQLITE, "id int PRIMARY KEY, n int", "(1, 7), (2, 2)")
     site.stop()
     source.run("ALTER TABLE item RENAME n TO amount")

@@ -21,7 +21,7 @@ from crdtsync.hub.kit.catalogue import NOT_NULL, SchemaObject, SchemaRefused
 # The first that occurs in a declared type says how values are stored.
 AFFINITIES = ("INT", "CHAR|CLOB|TEXT", "BLOB|^$", "REAL|FLOA|DOUB", "")
 INDEXING = ("PRIMARY", "UNIQUE", "AUTOINCREMENT")
-NEEDS_REBUILDING = "SQLite would have to build the table anew"
+NEEDS_REBUILDING = "SQLite would have to build the table again"
 
 
 def create(db: Transaction, wanted: SchemaObject) -> None:

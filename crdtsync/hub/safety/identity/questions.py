@@ -72,7 +72,7 @@ class Question:
             "its changes and writes to it, as the flows say."
         )
         if is_renamed:
-            follow = f"Take {system} for a new system. Its rows are paired anew, and the others are copied again."
+            follow = f"Take {system} for a new system. Its rows are paired again, and the others are copied again."
         flow = (self._config.flows_of(system) or self._config.whole.flows_of(system))[0]
         return flow_conflicts.open_conflict(self._store, flow, "identity", f"{reason} {advice}", follow=follow)
 

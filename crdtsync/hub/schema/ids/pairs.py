@@ -47,7 +47,7 @@ def lost(system: str, resource: str) -> Unavailable:
     return Unavailable(
         f"The table {pair_table_name(system)} has lost the ids of {resource}, so the hub cannot tell which row is "
         f"which record. Restore it from a backup, or empty {resource} to have it filled again. Or give the system "
-        "another name, and its rows are paired anew."
+        "another name, and its rows are paired again."
     )
 
 

@@ -265,7 +265,7 @@ def _replace(copies: Copies, change: _Change, case: Case) -> None:
 
 
 def _replace_in_history(copies: Copies, change: _Change, case: Case) -> None:
-    """No delivery corrects a past version, so the column can only start anew."""
+    """No delivery corrects a past version, so the column can only start from scratch."""
     flow = change.flow
     copies.waiting.add(flow.entity)
     if case.answer == "keep" and not case.is_done:

@@ -72,9 +72,9 @@ class NewKeys:
         return copies.cases.ask(
             case,
             f"{flow.table_like} has given the table {likeness.model.name} another primary key, so the hub has to copy "
-            f"it to {flow.system} anew. {' '.join(losses)} The table waits. To keep it as it is, undo the migration.",
+            f"it to {flow.system} again. {' '.join(losses)} The table waits. To keep it as it is, undo the migration.",
             [Effect(flow.system, flow.resource, "delete", copies.alterations.count_rows(flow.resource))],
-            follow=f"Copy it anew, and save the present rows of {flow.system} in {case.saved_name(flow.resource)}.",
+            follow=f"Copy it again, and save the present rows of {flow.system} in {case.saved_name(flow.resource)}.",
             reader=likeness.model_flow,
         )
 

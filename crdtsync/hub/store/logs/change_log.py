@@ -350,7 +350,7 @@ class ChangeLog:
                 self._store.rows.put(STARTS + entity, max(self.start(entity), page.committed))
         self._store.rows.delete_all(keys)
 
-    def start_anew(self, entities: Iterable[str]) -> None:
+    def start_from_now(self, entities: Iterable[str]) -> None:
         """Note that earlier changes are missing, as are those from before the state had format 2."""
         for entity in entities:
             self._store.rows.put(STARTS + entity, self._store.clock.time())
