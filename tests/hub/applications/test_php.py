@@ -107,7 +107,10 @@ def run_jobs(sites):
             assert question["entity"] == "job", question
             answer = ("--side", question["flow"].partition(".")[0], "--always", "--reason", "It is a queue")
             print(call("hub", "conflicts", "resolve", question["id"], *answer, *sites.node).err)
-        return not sites.branch.database.run("SELECT 1 FROM job") or time.sleep(1)
+        if sites.branch.database.run("SELECT 1 FROM job"):
+            time.sleep(1)
+            return False
+        return True
 
     sites.await_equal()
     assert sites.main.call("run_jobs")

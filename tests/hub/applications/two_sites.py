@@ -74,7 +74,10 @@ class TwoSites(ExitStack):
         """Start the hub, and kill it as soon as it has written to the branch."""
         before = row_count(self.branch.database)
         self.start_hub()
-        until(lambda: row_count(self.branch.database) != before or time.sleep(0.5), PATIENCE)
+        deadline = time.monotonic() + PATIENCE
+        while row_count(self.branch.database) == before:
+            assert time.monotonic() < deadline, "The hub has written nothing to the branch."
+            time.sleep(0.5)
         self.kill_hub()
 
     def work(self, days):
