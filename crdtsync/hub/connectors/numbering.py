@@ -11,6 +11,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.spec import Flow
 
 ROW_EXISTS = "The table has a row with this key, which the hub has not read yet."  # see `Write.only_new`
+ROW_MISSING = "The table no longer has a row with this key."  # see `Write.only_existing`
 
 
 def pair_table_name(system: str) -> str:

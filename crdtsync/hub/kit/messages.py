@@ -172,6 +172,7 @@ class Write:
     # a hint: if there is a row, the write has to end as it would without it.
     is_new: bool = False
     wants_event: bool = True  # False: if it inserts the row, its result needs no event, since the echo will show it
+    only_existing: bool = False  # if no row has the key, insert none and answer `stale`, without an event
 
     @property
     def record(self) -> dict[str, Any]:

@@ -145,6 +145,28 @@ def test_rows_that_exist_or_are_refused_get_their_own_results(db, key):
     assert db.run("SELECT * FROM items ORDER BY sku") == [*((f"k{a}", a) for a in range(10)), ("x", 7)]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "reaction",
+    [
+        "SELECT 1",
+        "CREATE TRIGGER same BEFORE UPDATE ON items FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+        "CREATE RULE told AS ON UPDATE TO items DO ALSO NOTIFY items",
+    ],
+    ids=["plain", "trigger", "rule"],
+)
+def test_an_update_of_an_existing_row_inserts_none(db, reaction):
+    db.run(f"{ITEMS}; INSERT INTO items VALUES ('edited', 7), ('same', 1); {reaction}")
+    updates = [replace(put(key, a=1), only_existing=True) for key in ("edited", "gone", "same")]
+    results = db.write(*updates, *new_rows(), resource="items")
+    assert [result.status for result in results] == ["ok", "stale", *["ok"] * 11] and results[1].event is None
+    assert db.run("SELECT * FROM items ORDER BY sku") == [
+        ("edited", 1),
+        *((f"k{a}", a) for a in range(10)),
+        ("same", 1),
+    ]
+
+
 def test_after_a_duplicate_rows_are_looked_up_until_a_batch_is_all_new(db, copies):
     db.run(f"{ITEMS}; INSERT INTO items VALUES ('k0', 7)")
     connector = db.connector(resource="items", direction="out")

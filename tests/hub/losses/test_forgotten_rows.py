@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.hub import Unavailable
+from crdtsync.hub.stages.outbound.missing_rows import MissingRows
 from tests.hub.losses.site import execute, flow, rows
 
 NUMBERED = "CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, price INTEGER, colour TEXT)"
@@ -77,8 +78,10 @@ def test_the_deletion_of_a_forgotten_copy_counts_although_it_is_read_before_the_
 
 
 @pytest.mark.long
-def test_an_update_of_a_failed_node_that_has_met_a_deleted_row_does_not_bring_it_back(site, pair):
+def test_an_update_of_a_failed_node_that_has_met_a_deleted_row_does_not_bring_it_back(site, pair, monkeypatch):
+    """That node runs release 0.4.0, whose update inserts a missing row."""
     erp, branch = pair
+    monkeypatch.setattr(MissingRows, "guard", lambda self, items: None)
 
     def update():
         site.until(lambda: rows(branch))

@@ -24,7 +24,7 @@ from crdtsync.hub.connectors.mysql.rows import RowFormat, version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.updates import Updates
 from crdtsync.hub.connectors.mysql.user_triggers import MySQLTriggers
-from crdtsync.hub.connectors.numbering import ROW_EXISTS
+from crdtsync.hub.connectors.numbering import ROW_EXISTS, ROW_MISSING
 from crdtsync.hub.connectors.sql.refusals import OK, Refused, Results, misfits, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.kit.batching import within_size
@@ -32,6 +32,7 @@ from crdtsync.hub.spec import COPIES, Flow
 
 SPARED_ROWS_MIN = 50  # fewer are read back sooner than the server lists its triggers
 STALE = Result("stale", ROW_EXISTS)
+MISSING = Result("stale", ROW_MISSING)
 
 
 class Writer:
@@ -110,6 +111,7 @@ class Writer:
         present = self.lock([stored[index] for index in batch if index not in unchecked])
         self.db.run(self._deletions([stored[i] for i in batch if writes[i].deleted and stored[i] in present]))
         stale = {index: STALE for index in batch if writes[index].only_new and stored[index] in present}
+        stale |= {index: MISSING for index in batch if writes[index].only_existing and stored[index] not in present}
         live = [index for index in batch if not writes[index].deleted and index not in stale]
         if not self.flow.creates:
             live = [index for index in live if stored[index] in present]

@@ -24,7 +24,7 @@ from psycopg2 import errors
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.numbering import ROW_EXISTS
+from crdtsync.hub.connectors.numbering import ROW_EXISTS, ROW_MISSING
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.copying import copy_of
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, refusal
@@ -226,7 +226,13 @@ class Writer:
         stale = {index: Result("stale", ROW_EXISTS) for index in guarded if index not in new}
         live = [index for index in live if index not in stale] if stale else live
         present = self._update(transaction, [index for index in live if index not in new], stored)
-        if self.flow.creates and (absent := [index for index in live if index not in present]):
+        absent = [index for index in live if index not in present]
+        if updates := [index for index in absent if writes[index].only_existing]:
+            # A rule or a trigger can keep an update from reporting its row.
+            stale |= dict.fromkeys(self._absent(transaction, updates), Result("stale", ROW_MISSING))
+            live = [index for index in live if index not in stale]
+            absent = [index for index in absent if not writes[index].only_existing]
+        if self.flow.creates and absent:
             inserted = [writes[index] for index in absent]
             advance_sequences(self.db, self.flow, inserted, is_two_way=self.reads_back)
             self._insert(transaction, absent, new if self.simple else set(), stored)

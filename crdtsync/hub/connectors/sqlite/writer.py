@@ -14,7 +14,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.numbering import ROW_EXISTS
+from crdtsync.hub.connectors.numbering import ROW_EXISTS, ROW_MISSING
 from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.connectors.sql.refusals import OK, Refused
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
@@ -117,6 +117,8 @@ class Writer:
                 return self._owners.refusal(write)
             if write.only_new and old is not None:
                 return Result("stale", ROW_EXISTS)
+            if write.only_existing and old is None:
+                return Result("stale", ROW_MISSING)
             self._apply(write, old)
         except (sqlite3.IntegrityError, sqlite3.DataError, UnicodeError) as error:
             if not self._db.connection.in_transaction:

@@ -14,6 +14,7 @@ from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns
 from crdtsync.hub.connector import BrokenReference, Connector, Event, Result, Write
+from crdtsync.hub.connectors.numbering import ROW_MISSING
 from crdtsync.hub.connectors.sql import KEY_TAKEN, key_columns
 from crdtsync.hub.extension import RowMatcher
 from crdtsync.hub.kit.packed import column_values
@@ -77,20 +78,29 @@ class Writer:
         if self._own is not None and writes[0].previous is not None:
             self.keys.clear()
             return [self._rename(self._own, write) for write in writes]
+        self._results = dict.fromkeys(self._updates_without_id(), Result("stale", ROW_MISSING))
         if defers:
             self._vacant.clear()
             self._number_ahead()
         # A row can be inserted only after the row of the same table that it refers to.
         waiting: Waiting = defaultdict(list)
-        ready, rounds = self._ready(list(range(len(writes))), waiting), 0
+        ready, rounds = self._ready(self._unanswered(), waiting), 0
         while ready:
             if rounds == ROUNDS_MAX and waiting and not defers and self._may_insert_chains():
                 self._insert_chains(ready, waiting)
-                ready = self._ready([place for place in range(len(writes)) if place not in self._results], waiting)
+                ready = self._ready(self._unanswered(), waiting)
             self._send(ready)
             ready, rounds = self._released(ready, waiting), rounds + 1
         self._results |= {place: self._without_parent(place) for places in waiting.values() for place in places}
         return [self._results[place] for place in range(len(writes))]
+
+    def _unanswered(self) -> Places:
+        return [place for place in range(len(self._writes)) if place not in self._results]
+
+    def _updates_without_id(self) -> Places:
+        """The writes with `only_existing` whose rows are gone, and have left their ids to other rows."""
+        ids, writes = self._ids[self._flow.entity], self._writes
+        return [place for place, key in enumerate(self._own_keys) if key not in ids and writes[place].only_existing]
 
     # -- references
 
@@ -317,7 +327,7 @@ class Writer:
         pairs, known = self._own, self._ids[self._flow.entity]
         if pairs is None or not self._flow.creates:
             return
-        new = [place for place, key in enumerate(self._own_keys) if key not in known]
+        new = [place for place, key in enumerate(self._own_keys) if key not in known and place not in self._results]
         new = [place for place in new if not self._writes[place].deleted and self._needs_own_id(place)]
         ids = self._kept_ids(pairs, new)
         if rest := [place for place in new if place not in ids]:

@@ -14,6 +14,7 @@
 | `two_way`    | plans and confirms for a system that is also read: the fields that differ |
 | `settled`    | a compiled shortcut for settled records                                   |
 | `stored_forms` | whether a database has to return the rows that it gets                  |
+| `missing_rows` | an update whose row is gone waits for the log, and inserts nothing      |
 | `stamps`     | what only this system's triggers set in a written row becomes an edit     |
 | `items`      | builds a write in the system's shape                                      |
 | `moves`      | changes the keys of a system's rows in place, in an order that frees each |

@@ -37,6 +37,7 @@ from crdtsync.hub.stages.outbound.delivery import Delivery, FlowParts, FlowUnava
 from crdtsync.hub.stages.outbound.dues import DueRecords, DueSource
 from crdtsync.hub.stages.outbound.first_copy import FirstCopy
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
+from crdtsync.hub.stages.outbound.missing_rows import MissingRows
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.ordered.grouping import Grouping
 from crdtsync.hub.stages.outbound.ordered.rounds import RoundLoop
@@ -107,13 +108,15 @@ class OutboundFlows:
             planner = dues = ScreenedChanges(*arguments, dependents) if dependents else DueChanges(*arguments)
             checks = [partial(_log_without_values, pipeline)]
         else:
-            planner = TwoWay(pipeline, route, source.slow_reads) if route.two_way else OneWay(pipeline, route)
+            missing = MissingRows(flow.system, source.has_read_until) if route.two_way and route.exact else None
+            planner = TwoWay(pipeline, route, source.slow_reads, missing) if route.two_way else OneWay(pipeline, route)
             if dependents is not None and dependents.followed:
                 dues = ScreenedRecords(pipeline, route, dependents, takes_windows=is_ordered, has_run=has_run)
             else:
                 dues = DueRecords(pipeline, route, takes_windows=is_ordered, has_run=has_run)
             checks = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
             checks += [partial(source.reason_to_wait, flow)] if route.two_way else []
+            checks += [missing.reason_to_wait] if missing else []
             checks += [partial(source.due_poll, flow)] if route.two_way and flow.schedule else []
         if flow.table_like or (source.tracker.is_used and route.two_way):
             checks.append(partial(source.tracker.reason_to_wait, flow))

@@ -17,6 +17,7 @@ from crdtsync.hub.stages.edits.aliases import note_aliases
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.items import item_for_intent
+from crdtsync.hub.stages.outbound.missing_rows import MissingRows, has_found_no_row
 from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
 from crdtsync.hub.stages.outbound.stamps import take_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
@@ -33,12 +34,14 @@ from crdtsync.hub.store.records.work import Work
 
 
 class TwoWay:
-    def __init__(self, pipeline: Pipeline, route: Route, slow_reads: SlowReads | None = None) -> None:
-        """`slow_reads` are those of the system, if it is being read."""
+    def __init__(
+        self, pipeline: Pipeline, route: Route, slow_reads: SlowReads | None = None, missing: MissingRows | None = None
+    ) -> None:
+        """`slow_reads` are those of the system, if it is being read.  `missing` is for one with an exact log."""
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
         self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
-        self._forms = StoredForms(pipeline.config, route)
+        self._forms, self._missing = StoredForms(pipeline.config, route), missing
         self._dependents = Dependents.of(pipeline.state, route)
         self.levels = extension_of(route).level_planner(route)
         self.failures = Failures(pipeline.config, pipeline.state, route)
@@ -71,6 +74,8 @@ class TwoWay:
                     plan.items.append(item)
             self._prepare_creations(work, [item.write for item in plan.items if _creates(item)])
             self._spell(work, plan.items)
+            if self._missing is not None:
+                self._missing.guard(plan.items)
             if records.layout.alone:  # the commit takes out those that have changed
                 work.recent_rows.add_planned(self._flow.entity, creations.rows)
             self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
@@ -224,6 +229,8 @@ class TwoWay:
     def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
         """Store the results of the items.  `retry` is not final."""
         now = self._pipeline.clock.time()
+        if self._missing is not None:
+            self._missing.note(items, results, now)
         with self._pipeline.work() as work:
             self._learn_spellings(work, items, results)
             records = work.entity(self._flow.entity)
@@ -254,6 +261,8 @@ class TwoWay:
                     spellings.learn_from(item.write.key, event)
 
     def _confirm(self, work: Work, item: Item, result: Result, now: float, attempts: int) -> None:
+        if has_found_no_row(item, result):  # nothing was written, and what was refused before is still refused
+            return
         route, event, planned_intent = self._route, result.event, own_intent(item)
         record = work.record(self._flow.entity, item.renamed_to or item.write.key)
         if is_parking_key(record.key) and record.merged.moved is None:  # it was deleted, and has no key any more

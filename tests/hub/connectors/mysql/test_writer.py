@@ -85,6 +85,15 @@ def test_keys_of_other_types_find_their_rows_again(site):
     assert site.run("SELECT n FROM items") == [(2,)]
 
 
+@pytest.mark.long
+def test_an_update_of_an_existing_row_inserts_none(site):
+    site.run(f"{ITEMS}; INSERT INTO items VALUES (1, 'a', 1)")
+    updates = [replace(put(id, name="b"), only_existing=True) for id in (1, 2)]
+    results = writer(site, direction="both")(*updates, put(3, name="c"))
+    assert outcomes(results) == ["ok", "stale", "ok"] and results[1].event is None
+    assert site.run("SELECT id, name FROM items ORDER BY id") == [(1, "b"), (3, "c")]
+
+
 def test_what_a_flow_may_not_create_or_overwrite(site):
     site.run(f"{ITEMS}; INSERT INTO items VALUES (1, 'a', 1)")
     assert outcomes(writer(site, more="creates = false")(put(1, name="b"), put(2, name="b"))) == ["ok", "ok"]
