@@ -112,14 +112,14 @@ class Questions:
             )
             if (
                 is_required
-                and not (each.answered or self._is_copied_anew(each))
+                and not (each.answered or self._is_saved_whole(each))
                 and (each.site, each.topic) not in self._always
             ):
                 yield f"{each} has not been asked about"
             if each.is_kept or each.saved:
                 yield f"{each} has been answered, but the hub has not acted on that"
 
-    def _is_copied_anew(self, question):
+    def _is_saved_whole(self, question):
         """After the answer about a key, the whole table is saved.  That covers its columns."""
         keys = (each for each in self._expected if each.topic == "key" and each.answered)
         return any(each.site is question.site and each.table is question.table for each in keys)
