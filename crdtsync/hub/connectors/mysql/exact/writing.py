@@ -40,7 +40,9 @@ def update(db: Database, wanted: SchemaObject, present: SchemaObject) -> None:
         line = nullable(wanted.line, guards.lexicon_of("")) if present.column.nullable else wanted.line
         with unavailable_on_error():
             table = Tables(db).require(wanted.id.table)
-        modify_column(db, table, wanted.id.name, wanted.column.declared, _for_server(db, wanted, [line])[0])
+        modifying = f"{altering} MODIFY "  # a column's definition is only recognised within its statement
+        (statement,) = _for_server(db, wanted, [modifying + line])
+        modify_column(db, table, wanted.id.name, wanted.column.declared, statement.removeprefix(modifying))
     elif kind == "index":
         alter(db, _for_server(db, wanted, [f"{altering} DROP INDEX {quote(wanted.id.name)}, ADD {wanted.line}"]))
     elif kind in ("partitioning", "character set") or wanted.definition == "ENGINE=InnoDB":
