@@ -454,6 +454,26 @@ def test_own_writes_are_marked_but_not_their_effects_on_other_rows(db):
     assert result.event.version < events[0].version
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("type", "key"),
+    [
+        ("timestamptz", "2022-03-02 10:00:00"),
+        ("timestamptz(3)", "2022-03-02T10:00:00.999500+02:00"),
+        ("timestamp", "2022-03-02 10:00:00+02:00"),
+        ("numeric(8, 2)", "1.5"),
+        ("numeric(8, 2)", "1.005"),
+    ],
+)
+def test_an_own_write_is_marked_although_its_column_stores_the_key_in_another_form(db, type, key):
+    """A partitioned table's marks name the keys."""
+    db.run(f"""DROP TABLE products; CREATE TABLE products (sku {type} PRIMARY KEY, name text) PARTITION BY HASH (sku);
+               CREATE TABLE everything PARTITION OF products FOR VALUES WITH (MODULUS 1, REMAINDER 0)""")
+    stream = db.stream()
+    db.write(put(key, name="Hat"))
+    assert [event.own for event in stream.take(1)] == [True]
+
+
 def test_a_refused_row_is_rejected_alone(db):
     db.run("""CREATE TABLE brands (id int PRIMARY KEY); INSERT INTO brands VALUES (1);
               ALTER TABLE products ADD brand int REFERENCES brands DEFERRABLE INITIALLY DEFERRED""")

@@ -1,4 +1,4 @@
-"""Pagila and Sakila, from `hub init --two-way` with no editing.  Both databases then get customers who rent and pay."""
+"""Pagila and Sakila, from the file of `hub init --two-way`.  Both databases then get customers who rent and pay."""
 
 import gzip
 import re
@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 
+import crdtsync.hub
 from crdtsync.hub.store import state
 from tests.hub.helpers import until
 from tests.hub.kinds.test_closest import is_healthy
@@ -63,6 +64,15 @@ def trade(db, name, number):
     )
 
 
+def declare_manager(running, file):
+    """Pagila has no foreign key from a store to its manager.  The status says what to add to the file."""
+    advice = 'manager_staff_id = { entity = "staff" }'
+    assert any(advice in text for text in status_of(running)["warnings"])
+    before, store, rest = file.read_text().partition("[entities.store]")
+    file.write_text(before + store + rest.replace("foreign_keys = { ", f"foreign_keys = {{ {advice}, ", 1))
+    running.reload(crdtsync.hub.load(file))
+
+
 @pytest.mark.timeout(3 * SECONDS)
 @pytest.mark.parametrize(
     ("name", "first", "second"),
@@ -97,6 +107,8 @@ def test_a_sample_ends_equal_both_ways(database, connect, request, tmp_path, cap
     grown = {table: sizes[table] + 2 for table in ("customer", "rental", "payment")}
     assert sizes_of(source) == sizes_of(target) == sizes | grown
     assert not dangling(target, references_of(source))
+    if name == "pagila":
+        declare_manager(running, tmp_path / "hub.toml")
     try:
         until(lambda: status_of(running)["state"] == "healthy" and is_healthy(running), SECONDS)
     except AssertionError:

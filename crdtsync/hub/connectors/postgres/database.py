@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -60,6 +60,8 @@ CURABLE = ("23001", "23503", "23505", "23P01")  # those that blame another row: 
 WITHHELD = (psycopg2.ProgrammingError, psycopg2.NotSupportedError)  # from the role, or by a managed service
 
 FIXED_LENGTH = re.compile(r"character\((\d+)\)")
+FIXED_SCALE = re.compile(r"numeric\(\d+,(-?\d+)\)")
+TIMESTAMP = re.compile(r"timestamp(?:\((\d)\))? (with|without) time zone")
 OTHER_KINDS = {"v": "a view", "m": "a materialized view", "f": "a foreign table", "S": "a sequence", "i": "an index"}
 
 
@@ -125,6 +127,16 @@ class Column(tables.Column):
     def fixed_length(self) -> int:
         """That of a char(n), or 0."""
         return int(match[1]) if (match := FIXED_LENGTH.fullmatch(self.type)) else 0
+
+    def stored_texts(self, texts: Sequence[str]) -> Sequence[str]:
+        """Return texts that the hub has written to the column, with its padding, scale, precision and time zone."""
+        if length := self.fixed_length:
+            return [text.rstrip(" ").ljust(length) for text in texts]
+        if match := FIXED_SCALE.fullmatch(self.type):
+            return [values.with_scale(text, int(match[1])) for text in texts]
+        if match := TIMESTAMP.fullmatch(self.type):
+            return [values.as_timestamp(text, int(match[1] or 6), has_zone=match[2] == "with") for text in texts]
+        return texts
 
 
 @dataclass

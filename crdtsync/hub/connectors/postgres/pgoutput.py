@@ -94,8 +94,8 @@ def _key_parts(layout: _Layout, name: str, texts: Sequence[str]) -> list[Any]:
             return list(map(int, texts))
     if parser is values.PARSERS[values.BOOLEAN]:
         texts = ["t" if text == "1" else text for text in texts]
-    if (column := layout.source.table.columns.get(name)) and (length := column.fixed_length):
-        texts = [text.rstrip(" ").ljust(length) for text in texts]
+    if column := layout.source.table.columns.get(name):
+        texts = column.stored_texts(texts)
     return [_comparable(values.parse(parser, text)) for text in texts]
 
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Sequence
-from datetime import date, datetime, time, timedelta
-from decimal import Decimal
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import ROUND_HALF_UP, Context, Decimal
 from typing import Any
 from uuid import UUID
 
@@ -24,6 +24,7 @@ Parser = Callable[[str], Any]  # raises ValueError for what must stay text
 Columns = list[tuple[str, Parser | None]]  # the name and the parser of each; text has no parser
 
 BOOLEAN, NUMERIC = 16, 1700  # the OIDs of the types
+NUMERIC_DIGITS_MAX = 1000  # of a column that has a scale
 INTERVAL = re.compile(r"P(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")
 ARRAY_TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|([{}]|[^{},]+)', re.DOTALL)
 ESCAPE = re.compile(r"\\(.)", re.DOTALL)
@@ -72,6 +73,24 @@ def parse(parser: Parser | None, text: str | None) -> Any:
         return text if parser is None or text is None else parser(text)
     except ValueError:
         return text
+
+
+def with_scale(text: str, scale: int) -> str:
+    """Return a number as a numeric column with this scale stores it."""
+    return f"{Decimal(text).quantize(Decimal(1).scaleb(-scale), ROUND_HALF_UP, Context(NUMERIC_DIGITS_MAX)):f}"
+
+
+def as_timestamp(text: str, digits: int, *, has_zone: bool) -> str:
+    """Return a time as a column stores it in the hub's sessions, which use UTC.  One without a zone ignores offsets."""
+    try:
+        moment = datetime.fromisoformat(text)
+        step = 10 ** (6 - digits)
+        moment += timedelta(microseconds=step // 2 - (moment.microsecond + step // 2) % step)
+        if has_zone and moment.tzinfo is not None:
+            moment = moment.astimezone(UTC)
+    except (ValueError, OverflowError):  # such as "infinity"
+        return text
+    return str(moment.replace(tzinfo=UTC if has_zone else None))
 
 
 def reference_parse_row(columns: Columns, texts: Sequence[str | None]) -> dict[str, Any]:
