@@ -9,6 +9,7 @@ from crdtsync.devtools.hub_sim.systems import Database, Network
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.hub import parse, run
 from crdtsync.hub.operations import actions, views
+from crdtsync.hub.stages.outbound.replication import Replication
 
 SCHEMA = "CREATE TABLE items (id INTEGER PRIMARY KEY, name TEXT, colour TEXT)"
 FILE = """
@@ -91,7 +92,8 @@ def test_the_echo_of_a_write_that_has_not_replicated_loses_to_a_later_edit(open_
 
 
 @pytest.mark.parametrize("held", [(), ("stream/branch",)], ids=["with a position", "without a position"])
-def test_a_successor_without_the_log_asks_about_a_row_that_it_does_not_know(open_site, held):
+def test_a_successor_without_the_log_asks_about_a_row_that_it_does_not_know(open_site, held, monkeypatch):
+    monkeypatch.setattr(Replication, "holds_creations", False)  # as in release 0.4, or long after a standby's silence
     site = open_site("a", "b", held=held)
     site.cluster.partition(["a"])
     site.hold()

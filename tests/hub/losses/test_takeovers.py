@@ -15,6 +15,11 @@ from tests.hub import helpers
 from tests.hub.losses.site import execute, flow, rows
 
 THREE_NODES = 'nodes = ["a", "b", "c"]'
+FAMILY = """
+CREATE TABLE people (id TEXT PRIMARY KEY);
+CREATE TABLE orders (id TEXT PRIMARY KEY, person TEXT REFERENCES people);
+"""
+REFUSAL = "CREATE TRIGGER refusal BEFORE INSERT ON people WHEN new.id = 'bea' BEGIN SELECT RAISE(ABORT, 'No.'); END"
 
 
 @pytest.mark.long
@@ -60,14 +65,15 @@ def test_an_edit_that_a_node_takes_while_it_is_cut_off_survives_a_rename_by_its_
 
 
 @pytest.mark.long
-def test_a_node_that_is_cut_off_while_keys_change_creates_no_row_that_its_successor_takes_for_another(site):
-    """The branch's log is slow, so the first move stays open, and the successor reads the ERP's changes first."""
+@pytest.mark.parametrize("lamp", ["1", "5"], ids=["while no key changes", "while a move is open"])
+def test_a_node_that_is_cut_off_creates_no_row_that_its_successor_takes_for_another(site, lamp):
+    """The branch's log is slow, so the successor reads the ERP's changes first."""
     erp, branch = site.database("erp"), site.database("branch")
     execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
     site.start(flow("erp", "in") + flow("branch"), systems=THREE_NODES, nodes="abc")
     branch.log_delay = 40
-    execute(erp, "UPDATE items SET id = '5'")
-    site.until(lambda: rows(branch) == [("5", "Lamp", 10)])
+    execute(erp, f"UPDATE items SET id = '{lamp}'")
+    site.until(lambda: rows(branch) == [(lamp, "Lamp", 10)])
     site.cluster.partition("a")
     execute(erp, "INSERT INTO items VALUES ('2', 'Desk', 20)")
     site.until(lambda: site.record("2"))
@@ -80,8 +86,41 @@ def test_a_node_that_is_cut_off_while_keys_change_creates_no_row_that_its_succes
     site.until(lambda: site.record("3"), 60)
     branch.log_delay = 0
     site.wait(45)
-    assert rows(branch) == [("2", "Chair", 30), ("3", "Desk", 21), ("5", "Lamp", 10)]
-    assert [site.record(key)["price"] for key in "235"] == [30, 21, 10]
+    assert rows(branch) == sorted([("2", "Chair", 30), ("3", "Desk", 21), (lamp, "Lamp", 10)])
+    assert [site.record(key)["price"] for key in ("2", "3", lamp)] == [30, 21, 10]
+
+
+@pytest.mark.long
+def test_a_parent_that_a_transaction_turns_out_to_need_awaits_a_standby_too(site):
+    erp, branch = site.database("erp", FAMILY), site.database("branch", FAMILY)
+    execute(branch, REFUSAL)  # so the parent is missing there, and is not due
+    execute(erp, "INSERT INTO people VALUES ('ada'), ('bea')")
+    execute(erp, "INSERT INTO orders VALUES ('1', 'ada')")
+    flows = [flow(system, table=table) for system in ("erp", "branch") for table in ("people", "orders")]
+    site.start("".join(flows), entities="[entities.people]\n[entities.orders]\n", systems=THREE_NODES, nodes="abc")
+    site.until(lambda: rows(branch, "orders") and site.letters())
+    execute(branch, "DROP TRIGGER refusal")
+    site.cluster.partition("a")
+    execute(erp, "UPDATE orders SET person = 'bea'")
+    site.wait(1)
+    assert (rows(branch, "people"), rows(branch, "orders")) == ([("ada",)], [("1", "ada")])
+    site.cluster.heal()
+    site.until(lambda: rows(branch, "orders") == [("1", "bea")] and not site.letters())
+
+
+@pytest.mark.long
+def test_a_node_whose_standby_is_down_says_that_it_waits_and_then_creates_rows_alone(site):
+    erp, branch = site.database("erp"), site.database("branch")
+    site.start(flow("erp", "in") + flow("branch"), nodes="ab")
+    site.kill("b")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.wait(5)
+    tasks = site.store.rows.get(state.HEARTBEATS + "a")["workers"].values()
+    assert [each["waiting_for"]["condition"] for each in tasks if each.get("waiting_for")] == ["standby"]
+    assert not rows(branch)
+    site.until(lambda: rows(branch))
+    execute(erp, "INSERT INTO items VALUES ('2', 'Desk', 20)")
+    site.until(lambda: len(rows(branch)) == 2, 2)
 
 
 @pytest.mark.long

@@ -231,6 +231,9 @@ PARTITION_RECORDS = _define("partition_records", "A partition that {subject} rea
 # -- within a batch
 
 ORDERS = _define("orders", "Stock is corrected only after the orders of {subject} are read.", Awaited.SYSTEM, HOUR)
+STANDBY = _define(
+    "standby", "New rows and keys are written to {subject} once a standby knows of them.", Awaited.HUB, 15 * MINUTE
+)
 TRANSACTION = _define(
     "transaction",
     "A record of {subject} has changed in a transaction of which the hub has read only a part.",

@@ -20,6 +20,7 @@
 | `moves`      | changes the keys of a system's rows in place, in an order that frees each |
 | `carried_rows` | the rows whose keys the database changes along with their parent's      |
 | `spare_keys` | keys under which a row waits during a swap                                |
+| `replication` | in a cluster, moves and two-way creations wait for a standby             |
 | `writer`     | calls the connector through the gate, at the flow's rate                  |
 | `old_files`  | deletes a derived entity's old files after an erasure in its sources      |
 | `failures`   | the dead letters of writes that were rejected                             |

@@ -26,6 +26,10 @@ Attempts = Mapping[str, Counter[str]]  # by flow and key
 AFTER_MIGRATIONS = (MIGRATION, COPY_SCHEMA, CASCADE)  # a write that is given up for these is often followed by a gap
 
 
+class _Unreplicated(Exception):
+    """Ends an attempt to write a batch, and undoes its transaction."""
+
+
 @dataclass
 class Piece:
     """The keys that are written together, by flow."""
@@ -47,6 +51,7 @@ class Part:
     repeated: set[str] = field(default_factory=set)  # of those, the ones that stand for no new change
     items: list[Item] = field(default_factory=list)
     results: dict[str, Result] = field(default_factory=dict)
+    awaits_standby: bool = False  # it has creations that a standby has yet to confirm
 
     def add(self, keys: Sequence[str], *, force: bool = False, is_repeat: bool = False) -> Postponement | None:
         """Plan records that are due.  After a postponement, call it again."""
@@ -81,6 +86,7 @@ class Part:
                 item.write.is_new = not item.write.deleted
         self.keys.update(keys)
         self.items += items
+        self.awaits_standby |= self.delivery.replication.holds_any(items)
         return items
 
 
@@ -90,11 +96,18 @@ class Batch:
     def __init__(self, dues: Dues, attempts: Attempts) -> None:
         self.parts = {each.flow.name: Part(each, due, attempts[each.flow.name]) for each, due in dues.items()}
         self._is_atomic = False  # a write that is given up leaves nothing of it in the system
+        self._is_complete = False
+        # Its last write has added creations that await a standby, and has left nothing in the system.
+        self.is_postponed = False
 
     def write(self, connector: Callable[[], Connector]) -> None:
-        """Give each item its result.  Raises Unavailable."""
+        """Give each item its result, unless the batch `is_postponed` afterwards.  Raises Unavailable."""
+        self.is_postponed = False
         try:
-            self._complete()
+            if not self._is_complete:
+                self._complete()
+                self._is_complete = True
+            self._require_replicated()
             with ExitStack() as spans:
                 for part in self.parts.values():
                     if part.keys:
@@ -103,13 +116,24 @@ class Batch:
                         spans.enter_context(traced)
                 if any(part.items for part in self.parts.values()):
                     self._send_all(connector)
+        except _Unreplicated:
+            self.is_postponed = True
         except Exception as error:
             reason = reason_behind(error)
             is_undone = self._is_atomic and reason is not None and reason.condition in AFTER_MIGRATIONS
-            for part in self.parts.values():
-                if part.items:
-                    part.delivery.unanswered(part.items, is_undone=is_undone)
+            self.give_up(is_undone=is_undone)
             raise
+
+    def give_up(self, *, is_undone: bool) -> None:
+        """`is_undone`: the system is known not to have applied its items."""
+        for part in self.parts.values():
+            if part.items:
+                part.delivery.unanswered(part.items, is_undone=is_undone)
+
+    def _require_replicated(self) -> None:
+        """Call it before records that were added to the batch are sent, while all else can still be undone."""
+        if any(part.awaits_standby for part in self.parts.values()):
+            raise _Unreplicated
 
     def _complete(self) -> None:
         """Add the records that these cannot do without."""

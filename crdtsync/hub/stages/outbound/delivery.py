@@ -29,6 +29,7 @@ from crdtsync.hub.stages.outbound.first_copy import FirstCopy
 from crdtsync.hub.stages.outbound.moves import Mover
 from crdtsync.hub.stages.outbound.old_files import OldFiles
 from crdtsync.hub.stages.outbound.one_way import OneWay, RowSource
+from crdtsync.hub.stages.outbound.replication import Replication
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.weights import fitting, fitting_one_call
 from crdtsync.hub.stages.outbound.writer import Writer
@@ -116,6 +117,7 @@ class Delivery:
         self._parts, self._pipeline, self._planner = parts, pipeline, parts.planner
         gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
         self.writer = Writer(route, gate, self.failures, self.worker, parts.source)
+        self.replication = Replication(pipeline, route, self.worker)
         self._mover: Mover | None = None
         if route.moves_rows and isinstance(parts.planner, OneWay | TwoWay):
             self._mover = Mover(pipeline, route, parts.planner, parts.worker, parts.source)
@@ -231,16 +233,6 @@ class Delivery:
         due.created = due.created - self._mover.inherited
         if self._mover.freed:
             due.keys = list(dict.fromkeys([*due.keys, *self._mover.freed]))
-
-    def replicate_creations(self, items: list[Item]) -> Steps[None]:
-        """While keys are changing, a new row waits for a standby as a move does.
-
-        A successor may rename the row's record before it reads the echo.  Unless the link says that the row may exist,
-        that leaves no place, and the row and its edits go to the next record with that key.
-        """
-        if self._has_places and self._mover is not None and any(item.intent and item.intent.creates for item in items):
-            with self._blamed():
-                yield from self._mover.replicate()
 
     # -- plan
 

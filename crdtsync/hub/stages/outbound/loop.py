@@ -213,9 +213,12 @@ class DeliveryLoop:
         batch = piece.batch
         yield from self._plan(dues, piece, batch)
         for part in batch.parts.values():
-            yield from part.delivery.replicate_creations(part.items)
             yield from part.delivery.writer.keep_rate(len(part.items))
-        self._write(batch)
+        while True:
+            yield from self._await_standby(dues, batch)
+            self._write(batch)
+            if not batch.is_postponed:
+                break
         again, delay = Piece(), 0.0
         for flow, part in batch.parts.items():
             if part.items:
@@ -238,6 +241,23 @@ class DeliveryLoop:
                 self._stand_by(dues)
                 yield from postponement.steps or [LINGER]
                 self._go_on(dues)
+
+    def _await_standby(self, dues: Dues, batch: Batch) -> Steps[None]:
+        """The parts have one system, so one confirmation serves them all."""
+        if not (parts := [part for part in batch.parts.values() if part.awaits_standby]):
+            return
+        try:
+            with closing(parts[0].delivery.replication.wait()) as rests:
+                for rest in rests:
+                    self._stand_by(dues)
+                    yield rest
+                    self._go_on(dues)
+        except Interrupted:
+            if not self._worker.stopping:  # otherwise a successor may be writing the links
+                batch.give_up(is_undone=True)
+            raise
+        for part in parts:
+            part.awaits_standby = False
 
     def _write(self, batch: Batch) -> None:
         resources = [part.delivery.flow.resource for part in batch.parts.values() if part.items]

@@ -26,12 +26,12 @@ from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound import spare_keys
 from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, hand_over
 from crdtsync.hub.stages.outbound.one_way import OneWay
+from crdtsync.hub.stages.outbound.replication import Replication
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.writer import Writer
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs import dead_letters
-from crdtsync.hub.store.logs.standbys import await_standby
 from crdtsync.hub.store.records.merged import is_parking_key
 from crdtsync.hub.store.records.places import Move, Places, Refusal
 from crdtsync.hub.store.records.spellings import Spellings
@@ -54,6 +54,7 @@ class Mover:
         self._pipeline, self._route, self._flow, self._planner = pipeline, route, route.flow, planner
         self.failures, self._worker, self._source, self._clock = planner.failures, worker, source, worker.clock
         self._writer = Writer(route, Gate(pipeline, worker.context.witnesses, route), planner.failures, worker, source)
+        self._replication = Replication(pipeline, route, worker)
         self._size = min(KEYS_AT_ONCE, route.flow.batch_size)
         self._agenda: dict[str, None] = {}  # the keys whose places to look at
         self._review: Iterator[str] | None = None
@@ -245,15 +246,6 @@ class Mover:
 
     # -- write
 
-    def replicate(self) -> Steps[None]:
-        """In a cluster, wait until a standby has the writes that are planned.  Raises Unavailable if the worker stops.
-
-        A successor that knew nothing of them would take their rows for those of other records.
-        """
-        if not self._pipeline.layouts.standing.alone and self._pipeline.config.partition is None:
-            store, system = self._pipeline.state, self._pipeline.config.systems[self._flow.system]
-            yield from await_standby(store, system, store.bucket.token(), lambda: self._worker.stopping)
-
     def _send(self, batch: dict[str, Item], below: Sequence[CarriedRows]) -> Steps[None]:
         """`batch` is by the rows' present keys."""
         self.notice(list(batch))  # to repeat them if the write fails, and to go on from the keys that it frees
@@ -262,7 +254,7 @@ class Mover:
         new_keys = {key: move.to for key in batch if (move := places.get(key).move) and move.to} if below else {}
         carried = [(rows, rows.expect(self._flow.entity, new_keys)) for rows in below]
         self._pipeline.state.node.sync()  # the moves, and the end of those that have freed their keys
-        yield from self.replicate()
+        yield from self._replication.wait()
         results = self._writer.send(list(batch.values()))  # if it fails, the moves stay stored and are repeated
         self._worker.succeeded()
         with self._pipeline.work() as work:

@@ -165,8 +165,13 @@ class Transaction(Batch):
                 if not is_atomic:
                     raise Unavailable(error.reason) from None
                 refusals += 1
-                if error.curable and refusals == 1:
+                if (error.curable and refusals == 1) or (refusals == REFUSALS_MAX and self._holds_creations()):
                     self._add_parents(self._items())
+                    self._require_replicated()
+
+    def _holds_creations(self) -> bool:
+        """Then a parent can be added only while the transaction can be undone, since it may have to await a standby."""
+        return any(part.delivery.replication.holds_creations for part in self.parts.values())
 
     def _write_in_order(self, *, takes_detours: bool) -> None:
         """Raises _DeadEnd."""
@@ -180,7 +185,8 @@ class Transaction(Batch):
         else:
             self._write_rows(self._items())
         refused = self._refused()
-        if parents := self._add_parents(refused):
+        if (self._is_atomic or not self._holds_creations()) and (parents := self._add_parents(refused)):
+            self._require_replicated()
             self._write_rows({flow: [*parents.get(flow, ()), *refused.get(flow, ())] for flow in self.parts})
         self._delete_rows(self._items())
         self._repeat()

@@ -1,0 +1,49 @@
+"""In a cluster, a write that puts a row under a key is sent only once a standby knows of it.
+
+Such a write is a move, or a creation in a system that the hub also reads.  A successor that knew nothing of it would
+take the row for that of another record: it may read a change of the record's key before the write's echo, and then
+gives the row and its edits to the next record with the old key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.store.logs.standbys import await_standby
+
+
+class Replication:
+    """Of one flow's planned writes."""
+
+    def __init__(self, pipeline: Pipeline, route: Route, worker: Worker) -> None:
+        self._pipeline, self._route, self._worker = pipeline, route, worker
+
+    @property
+    def _is_needed(self) -> bool:
+        return self._route.moves_rows and not self._pipeline.layouts.standing.alone
+
+    @property
+    def holds_creations(self) -> bool:
+        """Whether the flow's creations have to `wait`."""
+        return self._route.two_way and self._is_needed
+
+    def holds_any(self, items: Iterable[Item]) -> bool:
+        return self.holds_creations and any(item.intent is not None and item.intent.creates for item in items)
+
+    def wait(self) -> Generator[float, None, None]:
+        """Yields rests until a standby has all that the hub has stored.  Raises Unavailable if the worker stops."""
+        if not self._is_needed:
+            return
+        store, worker = self._pipeline.state, self._worker
+        system = self._pipeline.config.systems[self._route.flow.system]
+        try:
+            for rest in await_standby(store, system, store.bucket.token(), lambda: worker.stopping):
+                worker.waits.note(conditions.STANDBY.about(system.name))
+                yield rest
+        finally:
+            worker.waits.note(None)
