@@ -61,3 +61,14 @@ def test_a_copy_that_is_renamed_while_its_stream_starts_has_lost_no_writes(site,
     assert not questions(site)
     ends_well(site)
     has(source, "SELECT count(*) FROM mark", [(2,)])
+
+
+@long
+def test_a_copy_that_staff_rename_before_its_stream_has_looked_has_not_vanished(site, caplog):
+    source, target = with_tags(site)
+    site.stop()
+    target.run(RENAME, "INSERT INTO mark VALUES (2, 'b')", "DELETE FROM mark WHERE id = 1")
+    site.start()
+    until(lambda: questions(site) or source.run("SELECT id FROM tag") == [(2,)], 60)
+    ends_well(site)
+    assert "vanished" not in caplog.text

@@ -417,10 +417,13 @@ class TableKeeper:
         self._note(flow, msgspec.structs.replace(known, columns=columns, is_incomplete=False))
 
     def _is_renamed(self, flow: Flow) -> bool:
-        """Whether a table that is missing has the new name of its model."""
-        reader = self._pipeline.config.model_of(flow)
-        is_due = flow.follow_renames and reader is not None and reader.resource != flow.resource
-        return bool(is_due and reader and self.worker.connector.catalogue().table(reader.resource))
+        """Whether a table that is missing has the new name of its model, or the flows are about to get new names."""
+        reader, catalogue = self._pipeline.config.model_of(flow), self.worker.connector.catalogue()
+        if flow.follow_renames and reader and reader.resource != flow.resource and catalogue.table(reader.resource):
+            return True
+        if self._is_unnoted(flow, None):  # the stream has yet to report it
+            self._tracker.look(catalogue)
+        return self._tracker.is_outdated
 
     def _is_renaming(self, flow: Flow, known: Known, columns: list[str]) -> bool:
         """Whether a column has the new name of its model, which the flow has yet to get."""
