@@ -426,3 +426,22 @@ def test_a_file_on_another_node_may_have_the_same_trigger(database, write_file, 
     running = start(text)
     assert "is skipped" in reported(running, f"The hub cannot see the triggers in {till.path.stem}")
     assert "crdtsync_writing" in office.definitions()[0][0]
+
+
+@long
+@pytest.mark.parametrize("change", ["RENAME TO article", "RENAME stock TO level"])
+def test_a_trigger_keeps_its_guard_while_its_tables_are_renamed(database, write_file, start, caplog, change):
+    office, branch = shops(database, "sqlite", "sqlite")
+    lower_stock(office, branch)
+    start(write_file(office, branch))
+    assert in_all(STOCK, office, branch) == [(100,)]
+    stock = STOCK.replace("product", "article") if "article" in change else STOCK.replace("stock", "level")
+    with caplog.at_level("INFO", "crdtsync.hub"):
+        office.run(f"ALTER TABLE product {change}")
+        sell(office, 8)
+        has(branch, STOCK, [(92,)])
+        branch.run(f"ALTER TABLE product {change}")
+        sell(branch, 2)
+        has(office, stock, [(90,)])
+    assert "lost its guard" not in caplog.text
+    assert office.run(stock) == branch.run(stock) == [(90,)]

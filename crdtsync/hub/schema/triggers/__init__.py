@@ -6,11 +6,12 @@ sessions.  A trigger without a twin runs for the hub's writes, and its effect tr
 
 The guards in the databases are all the state that there is.  The hub judges again whenever a trigger has changed.
 
-| module     | job                                                                       |
-|------------|---------------------------------------------------------------------------|
-| `sides`    | one system's triggers, with their effects in terms of entities and fields |
-| `verdicts` | which triggers need a guard, and what a person should know                |
-| `survey`   | reads the triggers of a system and of the others, for the hub and a plan  |
-| `advice`   | what the status and a plan say about them                                 |
-| `keeper`   | puts guards in and takes them out, before writes and as a task            |
+| module       | job                                                                       |
+|--------------|---------------------------------------------------------------------------|
+| `sides`      | one system's triggers, with their effects in terms of entities and fields |
+| `verdicts`   | which triggers need a guard, and what a person should know                |
+| `migrations` | which triggers cannot be judged while their tables are being migrated     |
+| `survey`     | reads the triggers of a system and of the others, for the hub and a plan  |
+| `advice`     | what the status and a plan say about them                                 |
+| `keeper`     | puts guards in and takes them out, before writes and as a task            |
 """

@@ -117,7 +117,7 @@ class TriggerKeeper:
         others = [each for each in verdicts if each.trigger.label not in given_up]
         warnings = advice.warnings(system, others, self._survey.reading.lacking_privilege)
         self._warn([*refusals, *given_up.values(), *warnings])
-        return RETRY_SECONDS if refusals else JUDGE_SECONDS
+        return RETRY_SECONDS if refusals or self._survey.is_provisional else JUDGE_SECONDS
 
     def _set_guards(self, connector: Connector, verdicts: list[Verdict]) -> list[str]:
         """Returns what was refused."""

@@ -71,9 +71,12 @@ class Side:
             for flow in self._readers.get(table, ()):
                 yield from (Effect(flow.entity, field) for field in fields_in(flow, column))
 
+    def table(self, flow: Flow) -> TableDefinition | None:
+        return self._describe(flow.resource) if self._describe else None
+
     def column(self, flow: Flow, field: str) -> Column | None:
         """The column of a field in a database."""
-        table = self._describe(flow.resource) if self._describe else None
+        table = self.table(flow)
         columns = table.columns if table else ()
         return next((each for each in columns if field in fields_in(flow, each.name.lower())), None)
 

@@ -14,6 +14,7 @@ from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.triggers import Trigger
 from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
 from crdtsync.hub.safety.identity.checks import known_connector
+from crdtsync.hub.schema.triggers.migrations import is_being_migrated
 from crdtsync.hub.schema.triggers.sides import Side
 from crdtsync.hub.schema.triggers.verdicts import Judge, Verdict
 from crdtsync.hub.spec import Flow, HubConfig
@@ -121,6 +122,8 @@ class Survey:
     def __init__(self, config: HubConfig, store: State | None, system: str) -> None:
         """Without a `store`, it judges as at a first start."""
         self._config, self._store, self._system = config.whole, store, system
+        self._running = config  # a partition has names of its own
+        self.is_provisional = False  # one of the last verdicts holds only until a migration has been followed
         self._own_flows = {flow.name for flow in config.flows}  # of the others, another hub makes the first copy
         self.reading = Reading(self._config.flows_of(system))
         entities = {flow.entity for flow in self.reading.flows if flow.outbound}
@@ -154,7 +157,7 @@ class Survey:
 
         `after_copies`: as they will be once the hub has copied the triggers to new databases.
         """
-        triggers, self._copying = self.reading.triggers, []
+        triggers, self._copying, self.is_provisional = self.reading.triggers, [], False
         if not triggers:
             return []
         side = Side(self._system, self.reading.flows, triggers, cache(connector.catalogue().table))
@@ -167,7 +170,17 @@ class Survey:
         unread = (origin for origin in self.origins if origin.reading.version is UNREAD)
         for origin in unread if any(each.reason and each.trigger.label not in chosen for each in verdicts) else ():
             raise Unavailable(f"The triggers of {origin.name} cannot be looked at. {origin.failure}")
-        return verdicts
+        return [self._with_guard_kept(each, side, others, had_twins) for each in verdicts]
+
+    def _with_guard_kept(self, verdict: Verdict, side: Side, others: list[Side], had_twins: set[str]) -> Verdict:
+        """Return the verdict, unless it would take a guard out in the middle of a migration."""
+        trigger, chosen = verdict.trigger, self._config.systems[self._system].triggers
+        if self._store is None or verdict.needs_guard or not trigger.is_guarded or trigger.label in chosen:
+            return verdict
+        if not is_being_migrated(self._running, self._store, verdict, side, others):
+            return verdict
+        self.is_provisional, has_twin = True, trigger.label in had_twins
+        return Verdict(trigger, True, "its tables are being migrated", set_off_by=verdict.set_off_by, has_twin=has_twin)
 
     def _copied_to(self, system: str) -> list[Trigger]:
         tables = copied_tables(self._config, self._system, system)
