@@ -46,6 +46,26 @@ def test_forget_reaches_a_saved_column_and_a_kept_table_under_other_local_ids(si
     assert target.run(f"SELECT mail FROM {saved}") == [("eve@",)]
 
 
+@pairs("sqlite postgres")
+def test_withdrawn_consent_reaches_a_saved_column(site, kinds):
+    source, target = site.prepare(kinds, [], "ALTER TABLE customer ADD agreed int DEFAULT 1")
+    source.run("ALTER TABLE customer ADD mail varchar(20)", "INSERT INTO customer (name) VALUES ('bob')")
+    source.run("UPDATE customer SET mail = name || '@'")
+    site.edit("[entities.customer]", '[entities.customer]\nconsent = "agreed"')
+    site.edit('direction = "out"', 'direction = "out"\npurpose = "marketing"')
+    site.start()
+    has(target, "SELECT count(mail) FROM customer", [(2,)])
+    source.run("ALTER TABLE customer DROP mail")
+    answer(site, "hub")
+    source.run("ALTER TABLE customer ADD mail int")
+    has(target, "SELECT count(mail) FROM customer", [(0,)])
+    (saved,) = saved_tables(target)
+    source.run("UPDATE customer SET agreed = 0 WHERE name = 'bob'")
+    has(target, "SELECT name FROM customer", [("ann",)])
+    has(target, f"SELECT mail FROM {saved}", [("ann@",)])
+    site.becomes_healthy()
+
+
 @long
 def test_a_record_that_is_forgotten_while_its_table_waits_is_not_left_in_the_saved_rows(site):
     source, target = start_with(site, SQLITE, "id int PRIMARY KEY, n text", "(1, 'Lovelace'), (2, 'Hopper')")
@@ -53,14 +73,14 @@ def test_a_record_that_is_forgotten_while_its_table_waits_is_not_left_in_the_sav
     until(lambda: "key" in waits_for(site))
     assert "pending" in forget(site, "item", "2", wait=1).values()
     assert "Forgotten records" in answer(site, "source")["reason"]
-    until(lambda: "item_2" in site.entities)
+    has(target, "SELECT n FROM item WHERE id = 1 AND place = 1", [("Lovelace",)])
     (saved,) = saved_tables(target)
     has(target, f"SELECT n FROM {saved}", [("Lovelace",)])
     assert any("crdtsync hub forget item KEY" in detail for detail in forget(site, "item_2", "1/1"))
     assert is_in_store(site, "Lovelace")
     target.run(f"CREATE TRIGGER refusing BEFORE DELETE ON {saved} BEGIN SELECT RAISE(ABORT, 'no'); END")
     assert "failed" in forget(site, "item", "1").values() and not is_in_store(site, "Lovelace")
-    site.warns("cannot erase a forgotten record")
+    site.warns("cannot erase a forgotten or withheld record")
 
     removal = Removal(crdtsync.hub.load(site.file), site.running.pipeline.state, Request())
     assert saved in " ".join(removal.plan()["notes"])

@@ -2,12 +2,15 @@
 
 It needs no request.  The store has the time of each entity's last erasure, and each table the time that it reflects.
 So a new table also loses the records that were forgotten while their flow was waiting.
+
+The tables also lose the records that a flow removes from the system for lack of consent.  Its writer notes their keys.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
+from itertools import chain, islice
 
 from msgspec.structs import replace
 
@@ -32,6 +35,7 @@ from crdtsync.hub.store.records.stored import load_published, read_merged, read_
 from crdtsync.hub.store.state import State
 
 KEYS_AT_ONCE = 500
+WITHDRAWN_MAX = 50_000  # keys of one entity in one step
 RETRY_SECONDS = 30.0
 CLOCK_MARGIN = 3600.0  # s, since another node may have dated an erasure
 
@@ -92,7 +96,8 @@ class RetainedTables:
 
     def warnings(self) -> list[str]:
         return [
-            f"The hub cannot erase a forgotten record in the table {each.name} of {self._system}. {each.error}"
+            f"The hub cannot erase a forgotten or withheld record in the table {each.name} of {self._system}. "
+            f"{each.error}"
             for each in self._tables.values()
             if each.error
         ]
@@ -103,27 +108,37 @@ class RetainedTables:
         """Returns whether it has tried a table.  One that fails holds up nothing else, and is tried again."""
         now = self._pipeline.clock.monotonic()
         due = [each for each in self._tables.values() if now >= self._retry_at.get(each.name, now)]
-        due = [each for each in due if each.key and each.is_due(self._store)]
+        withdrawn = {entity: self._withdrawn_keys(entity) for entity in {each.entity for each in due}}
+        due = [each for each in due if each.key and (each.is_due(self._store) or withdrawn[each.entity])]
         if not due or all(self._store.is_paused(flow.name) for flow in self._pipeline.config.flows_of(self._system)):
             return False
         for table in due:
             until = self._store.rows.get(state.ERASED + table.entity)
             try:
-                self._erase(table)
+                forgotten = self._forgotten_keys(table) if until != table.erased_until else ()
+                self._erase(table, chain(forgotten, self._with_former_keys(table.entity, withdrawn[table.entity])))
             except Unavailable as error:
                 self._worker.disconnect()
                 self._retry_at[table.name] = now + RETRY_SECONDS
                 self._put(replace(table, error=self._worker.message_for(error)))
             else:
                 self._put(replace(table, erased_until=until, error=""))
+        failed = {each.entity for each in self._tables.values() if each.error}
+        for entity in withdrawn.keys() - failed:
+            prefix = retained.withdrawn_prefix(self._system, entity)
+            self._store.rows.delete_all([prefix + key for key in withdrawn[entity]])
         return True
 
-    def _erase(self, table: RetainedTable) -> None:
+    def _withdrawn_keys(self, entity: str) -> list[str]:
+        prefix = retained.withdrawn_prefix(self._system, entity)
+        return [name.removeprefix(prefix) for name in islice(self._store.bucket.keys(prefix), WITHDRAWN_MAX)]
+
+    def _erase(self, table: RetainedTable, all_keys: Iterable[str]) -> None:
         assert table.key is not None
         if self._worker.connector.catalogue().table(table.name) is None:
             return
         flow = self._flow_for(table, table.key)
-        for keys in chunks(self._forgotten_keys(table), KEYS_AT_ONCE):
+        for keys in chunks(all_keys, KEYS_AT_ONCE):
             rows = self._key_data(table.key, keys)
             writes = [Write(key, data, {}, {}, deleted=True, erase=True) for key, data in rows.items()]
             for result in self._worker.connector.write(flow, writes) if writes else ():
@@ -150,9 +165,17 @@ class RetainedTables:
             if self._worker.stopping:
                 raise Unavailable("The hub is stopping.")
             if read_published(row.value).erased and (read_merged(row.value).deleted_at or 0) >= since:
-                keys = [span.key for span in self._pipeline.change_log.spans(table.entity, row.key[len(prefix) :])]
-                records = load_published(self._store, table.entity, keys)
-                yield from (key for key, record in zip(keys, records, strict=True) if not record.exists)
+                yield from self._unused_keys(table.entity, row.key[len(prefix) :])
+
+    def _with_former_keys(self, entity: str, keys: Sequence[str]) -> Iterator[str]:
+        for key in keys:
+            yield from {key, *self._unused_keys(entity, key)}
+
+    def _unused_keys(self, entity: str, key: str) -> list[str]:
+        """Return the keys that a record has had, and that none has now."""
+        keys = [span.key for span in self._pipeline.change_log.spans(entity, key)]
+        records = load_published(self._store, entity, keys)
+        return [each for each, record in zip(keys, records, strict=True) if not record.exists]
 
     def _key_data(self, row_key: RowKey, keys: Sequence[str]) -> dict[str, dict[str, str]]:
         """Return the values of the key's columns, for those of the hub's keys that the table can have."""

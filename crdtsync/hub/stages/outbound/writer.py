@@ -16,11 +16,12 @@ from crdtsync.hub.runtime.lifecycle.conditions import MustWait
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, explain
 from crdtsync.hub.safety.gate.gate import Gate
-from crdtsync.hub.safety.privacy.screen import Screen
+from crdtsync.hub.safety.privacy.screen import Level, Screen
 from crdtsync.hub.spec import COPIES
 from crdtsync.hub.stages.core.pages import Item
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.failures import Failures
+from crdtsync.hub.store.inventory import retained
 
 KEEPING_VERSIONS = ("files", "delta")  # types of system
 ITEM_ERRORS = (TypeError, ValueError, LookupError, ArithmeticError, AttributeError)  # a connector chokes on an item
@@ -53,8 +54,8 @@ class Writer:
         self._may_have_json_null = copies_json_null(worker.context.config, route.flow)
         # A system that keeps past versions loses those of a withheld record too.
         kind, mode = worker.context.config.systems[route.flow.system].type, getattr(route.flow.options, "mode", "")
-        keeps_versions = (kind in KEEPING_VERSIONS or mode == "history") and not route.two_way
-        self._erasing_screen = Screen.of(worker.context.store, route) if keeps_versions else None
+        self._keeps_versions = (kind in KEEPING_VERSIONS or mode == "history") and not route.two_way
+        self._screen = Screen.of(worker.context.store, route)
         self._free_at = 0.0  # when the rate limit allows the next write
 
     def keep_rate(self, count: int) -> Steps[None]:
@@ -88,7 +89,7 @@ class Writer:
         connector, writes = self._worker.connector, [item.write for item in items]
         if self._may_have_json_null and not connector.has_json_null:
             writes = list(map(_without_json_null, writes))
-        if (screen := self._erasing_screen) is not None:
+        if (screen := self._screen) is not None and self._keeps_versions:
             writes = [_as_erasure(w) if w.deleted and screen.present_verdict(w.key).hides else w for w in writes]
         if self._source is not None:
             self._source.require_no_unread_restart(self._flow)
@@ -96,6 +97,7 @@ class Writer:
         if follows_migrations and (reason := self._tracker.reason_to_wait(self._flow)):
             raise MustWait(reason)  # it has come up since the turn began, and before one of its records
         require_current_term()  # the node may have stood still since it planned
+        self._note_withdrawals(writes)
         try:
             results = connector.write(self._flow, writes)
         except ITEM_ERRORS as error:
@@ -109,6 +111,13 @@ class Writer:
             results = self._after_migration(writes, results)
         self._mapper.note_results(writes, results)
         return results
+
+    def _note_withdrawals(self, writes: list[Write]) -> None:
+        """A removal that has passed the gate also reaches the data that migrations have saved in the system."""
+        flow, screen = self._flow, self._screen
+        if screen is not None and flow.table_like and (keys := [write.key for write in writes if write.deleted]):
+            withdrawn = (key for key in keys if screen.present_verdict(key).level == Level.RECORD)
+            retained.note_withdrawn(self._worker.context.store, flow.system, flow.entity, withdrawn)
 
     def _after_migration(self, writes: list[Write], results: list[Result]) -> list[Result]:
         """A write that was planned before a column went is no dead letter.  Raises MustWait if it may be renamed."""

@@ -1,10 +1,13 @@
 """The tables in which the hub has left old data during a migration, and which no flow writes.
 
 They are the copies of dropped tables, and the tables with `_saved_` in their names.  `hub forget` deletes a record's
-rows in them (see `schema/tables/erasures.py`), and `hub remove` names them.  Only a system's keeper changes its list.
+rows in them, and so does a withdrawal of consent (see `schema/tables/erasures.py`).  `hub remove` names them.  Only a
+system's keeper changes its list.
 """
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 import msgspec
 from msgspec import Struct
@@ -14,6 +17,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 RETAINED = state.ROOT + "inventory/retained/"  # + system: a list of `RetainedTable`
+WITHDRAWN = state.ROOT + "withdrawn/"  # + digest of a system and an entity/key: its old data has yet to go
 
 
 class RetainedTable(Struct, frozen=True):
@@ -34,7 +38,20 @@ def load(store: State, system: str) -> list[RetainedTable]:
     return msgspec.convert(store.rows.get(RETAINED + system, []), list[RetainedTable])
 
 
+def withdrawn_prefix(system: str, entity: str) -> str:
+    return f"{WITHDRAWN}{state.digest(system, entity)[:12]}/"
+
+
+def note_withdrawn(store: State, system: str, entity: str, keys: Iterable[str]) -> None:
+    """The system is losing these records for lack of consent.  `keys` is read only if it may have their old data."""
+    if any(each.entity == entity and each.key for each in load(store, system)):
+        for key in keys:
+            store.rows.put(withdrawn_prefix(system, entity) + key, True)
+
+
 def save(store: State, system: str, tables: list[RetainedTable]) -> None:
+    for entity in {each.entity for each in load(store, system)} - {each.entity for each in tables}:
+        store.rows.delete_all(list(store.bucket.keys(withdrawn_prefix(system, entity))))
     if tables:
         store.rows.put(RETAINED + system, msgspec.to_builtins(tables))
     elif load(store, system):
