@@ -105,6 +105,54 @@ def test_an_answer_for_always_covers_other_columns_until_it_is_withdrawn(site):
 
 
 @long
+@pytest.mark.parametrize("kinds", [SQLITE, MARIADB], ids=str)
+def test_an_answer_for_always_does_not_cover_a_column_that_an_older_dump_lacks(site, kinds):
+    source, target = start_with(site, kinds, "id int PRIMARY KEY, a int, b int", "(1, 1, 1), (2, 2, 2)", [])
+    source.run("ALTER TABLE item DROP a")
+    answer(site, "source", always=True)
+    has(target, "SELECT a FROM item", None)
+    source.run("DROP TABLE item", "CREATE TABLE item (id int PRIMARY KEY)", "INSERT INTO item VALUES (1), (2)")
+    until(lambda: questions(site) or target.rows("SELECT b FROM item") is None, 60)
+    assert target.run("SELECT b FROM item ORDER BY id") == [(1,), (2,)]
+    assert "has dropped a column" in answer(site, "source")["reason"]
+    has(target, "SELECT b FROM item", None)
+
+
+@long
+def test_an_answer_for_always_covers_a_rebuilt_table_only_if_that_keeps_a_younger_column(site):
+    columns = "id int PRIMARY KEY, a int, b int, c int"
+    source, target = start_with(site, SQLITE, columns, "(1, 1, 1, 1), (2, 2, 2, 2)", [])
+    source.run("ALTER TABLE item DROP a", "ALTER TABLE item ADD young text")
+    answer(site, "source", always=True)
+    has(target, "SELECT * FROM item", [(1, 1, 1, None), (2, 2, 2, None)])
+    rebuild(source, "item", "id int PRIMARY KEY, c int, young text", "id, c, young")
+    has(target, "SELECT * FROM item", [(1, 1, None), (2, 2, None)])
+    source.run("ALTER TABLE item ADD a text")  # as an older dump would bring it back
+    has(target, "SELECT count(a) FROM item", [(0,)])
+    rebuild(source, "item", "id int PRIMARY KEY, a text", "id, a")
+    until(lambda: len(questions(site)) == 2, 60)
+    assert target.run("SELECT c FROM item") == [(1,), (2,)]
+
+
+@long
+def test_an_answer_for_always_does_not_cover_a_table_that_a_restored_file_lacks(site, tmp_path):
+    source, target = site.prepare(SQLITE, [], *(f"CREATE TABLE {name} (id int PRIMARY KEY)" for name in TABLES))
+    site.start()
+    source.run("DROP TABLE item")
+    answer(site, "source", always=True)
+    source.run("DROP TABLE stock")
+    has(target, "SELECT * FROM stock", None)
+    with source.cursor() as live, SQLite(tmp_path / "backup.db").cursor() as backup:
+        live.connection.backup(backup.connection)
+        site.follows_another_table()
+        backup.connection.backup(live.connection)
+    until(lambda: "marker" not in site.entities, 60)
+    until(lambda: questions(site) or target.rows("SELECT * FROM marker") is None, 60)
+    assert target.run("SELECT * FROM marker") == [(1,)]
+    assert any("has dropped a table" in each["reason"] for each in questions(site))
+
+
+@long
 @pytest.mark.parametrize(("kinds", "side"), [(SQLITE, "source"), (SQLITE, "hub"), (POSTGRES, "hub")], ids=str)
 def test_a_dropped_table_is_kept_until_an_answer_and_returns_without_its_rows(site, kinds, side):
     key = "id serial PRIMARY KEY" if kinds == POSTGRES else "id INTEGER PRIMARY KEY"
@@ -262,6 +310,33 @@ def test_another_primary_key_is_a_question_if_the_copy_has_an_edit_that_the_sour
     has(target, "SELECT id, place, n FROM item ORDER BY 1, 2", [(1, 1, 7), (1, 2, 50), (2, 1, 2)])
     assert target.run(f"SELECT * FROM {saved_tables(target)[0]}") == [(1, 7), (2, 3)]
     assert site.running.config.entities["item_2"].fields["n"].merge == "max"
+    ends_well(site)
+
+
+@long
+@pytest.mark.parametrize("rule", ["NO ACTION", "CASCADE"])
+def test_a_table_that_waits_for_a_person_holds_only_the_tables_that_could_harm_or_need_its_rows(site, rule):
+    columns = f"id int PRIMARY KEY, owner int, {REFERENCE}"
+    tables = {"item": f"{columns} ON DELETE {rule}", "stock": columns, "tag": "id int PRIMARY KEY, n int"}
+    source, target = site.prepare(SQLITE, TWO_WAY, *(f"CREATE TABLE {name} ({text})" for name, text in tables.items()))
+    source.run("INSERT INTO customer VALUES (2, 'bob')", "INSERT INTO item VALUES (1, 2)")
+    site.start()
+    has(target, "SELECT id FROM item", [(1,)])
+    target.run("ALTER TABLE item ADD own text")
+    widened = f"id int, place int, owner int, PRIMARY KEY (id, place), {REFERENCE} ON DELETE {rule}"
+    rebuild(source, "item", widened, "id, 1, owner")
+    until(lambda: questions(site), 60)
+    source.run("DELETE FROM item", "DELETE FROM customer WHERE id = 2")
+    for each, id in ((source, 1), (target, 2)):
+        each.run(f"INSERT INTO stock VALUES ({id}, 1)", f"INSERT INTO tag VALUES ({id}, 1)")
+    for each in (source, target):
+        has(each, "SELECT count(*) FROM tag", [(2,)])
+        has(each, "SELECT count(*) FROM stock", [(1 if rule == "CASCADE" else 2,)])
+    assert ("relative" in waits_for(site)) == (rule == "CASCADE") and target.run("SELECT id FROM item") == [(1,)]
+    answer(site, "source")
+    has(target, "SELECT name FROM customer", [("ann",)])
+    for each in (source, target):
+        has(each, "SELECT count(*) FROM stock", [(2,)])
     ends_well(site)
 
 

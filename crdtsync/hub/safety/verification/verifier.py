@@ -310,6 +310,8 @@ class Verifier:
         )
         if gap is not None and gap.hides_edits and question is None:
             report.recovered = self._clock.time()
+        if gap is not None and gap.may_have_older_schema:
+            report.replaced = self._clock.time()
         self._store_report(schedule, report)
         if question is None:
             self._close(flow, gap, was_asked=before.question is not None)

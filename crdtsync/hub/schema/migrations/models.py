@@ -30,6 +30,8 @@ class TableModel(Struct):
     new_columns: list[str] = []  # that `schema/new_tables/` has yet to look at
     is_missing: bool = False  # it has a flow, so its model outlasts it
     added_at: dict[str, float] = {}  # by column, when the hub noticed it, unless it was there at the first look
+    returned_columns: list[str] = []  # that were dropped and added again, perhaps by an older dump
+    outlived_columns: list[str] = []  # the dropped ones that a younger column has outlived, which no older dump does
 
     @property
     def name(self) -> str:

@@ -439,6 +439,8 @@ def _continued(
     renamed = {each.former: each.name for each in changes if each.kind is Kind.COLUMN_RENAMED}
     added_at = {renamed.get(name, name): at for name, at in old.added_at.items()}
     added_at |= {each.name: time for each in changes if each.kind is Kind.COLUMN_ADDED}
+    returned = [*(renamed.get(name, name) for name in old.returned_columns), *old.dropped_columns]
+    outlived = [*old.outlived_columns, *_outlived(old, changes)]
     former, renamed_at = (old.former_name, old.renamed_at) if new.name == old.name else (old.name, time)
     former = former if has_flows else old.former_name or former
     return replace(
@@ -448,4 +450,14 @@ def _continued(
         dropped_columns=[name for name in dropped if name not in new.columns][-DROPPED_MAX:],
         new_columns=[name for name in added if name in new.columns],
         added_at={name: at for name, at in added_at.items() if name in new.columns},
+        returned_columns=[name for name in new.columns if name in returned],
+        outlived_columns=[name for name in outlived if name not in new.columns][-DROPPED_MAX:],
     )
+
+
+def _outlived(old: TableModel, changes: Sequence[Change]) -> list[str]:
+    """Return the columns that the changes drop while a column stays that was added after them."""
+    dropped = [each.name for each in changes if each.kind is Kind.COLUMN_DROPPED]
+    staying = (at for name, at in old.added_at.items() if name not in dropped and name not in old.returned_columns)
+    latest = max(staying, default=0)
+    return [name for name in dropped if old.added_at.get(name, 0) < latest]

@@ -8,28 +8,29 @@ A table's *model* is the table of the same entity in the system that `table_like
   are delivered again.  So a change that comes before its column is late, and no dead letter.
 - A table that has vanished is created again after a while.  Its missing rows are no deletions.
 
-| module            | job                                                              |
-|-------------------|------------------------------------------------------------------|
-| `likeness`        | what a table should look like, given its model and the two flows |
-| `differences`     | how a table differs from that, and the warnings about it         |
-| `known`           | what the hub has stored about a table                            |
-| `choice`          | which objects of a schema belong in an exact copy                |
-| `copier`          | creates those objects, and follows their changes                 |
-| `closest`         | the indexes, checks and enums of a table that is no exact copy   |
-| `uncopied`        | warns of data that no flow carries, such as large objects        |
-| `renaming`        | gives a copy the new names of its model                          |
-| `keys`            | drops the foreign and unique keys that a model has given up      |
-| `leftovers`       | the other rules that an exact copy has to lose, and renamed ones |
-| `dropped_columns` | keeps or drops the columns that a model has dropped              |
-| `dropped_tables`  | likewise, its tables                                             |
-| `conversions`     | follows a narrower or another type                               |
-| `new_keys`        | takes a copy away whose model has another primary key            |
-| `questions`       | asks a person before those four lose data                        |
-| `copies`          | what they share during a look                                    |
-| `refusals`        | turns what a database refuses into warnings                      |
-| `erasures`        | deletes forgotten records in the tables of old data              |
-| `declared`        | the tables of flows with `create_table`, which have no model     |
-| `keeper`          | the task of one system that creates and alters its tables        |
-| `sequences`       | the task that keeps its sequences in their ranges of ids         |
-| `references`      | the task that warns of undeclared references to local ids        |
+| module             | job                                                              |
+|--------------------|------------------------------------------------------------------|
+| `likeness`         | what a table should look like, given its model and the two flows |
+| `differences`      | how a table differs from that, and the warnings about it         |
+| `known`            | what the hub has stored about a table                            |
+| `choice`           | which objects of a schema belong in an exact copy                |
+| `copier`           | creates those objects, and follows their changes                 |
+| `closest`          | the indexes, checks and enums of a table that is no exact copy   |
+| `uncopied`         | warns of data that no flow carries, such as large objects        |
+| `renaming`         | gives a copy the new names of its model                          |
+| `keys`             | drops the foreign and unique keys that a model has given up      |
+| `leftovers`        | the other rules that an exact copy has to lose, and renamed ones |
+| `dropped_columns`  | keeps or drops the columns that a model has dropped              |
+| `dropped_tables`   | likewise, its tables                                             |
+| `remembered_drops` | whether an answer with `--always` covers such a drop             |
+| `conversions`      | follows a narrower or another type                               |
+| `new_keys`         | takes a copy away whose model has another primary key            |
+| `questions`        | asks a person before those four lose data                        |
+| `copies`           | what they share during a look                                    |
+| `refusals`         | turns what a database refuses into warnings                      |
+| `erasures`         | deletes forgotten records in the tables of old data              |
+| `declared`         | the tables of flows with `create_table`, which have no model     |
+| `keeper`           | the task of one system that creates and alters its tables        |
+| `sequences`        | the task that keeps its sequences in their ranges of ids         |
+| `references`       | the task that warns of undeclared references to local ids        |
 """

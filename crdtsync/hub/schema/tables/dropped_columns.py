@@ -11,6 +11,7 @@ import logging
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.safety.gate.effects import Effect
 from crdtsync.hub.schema.migrations.models import load_model
+from crdtsync.hub.schema.tables import remembered_drops
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
@@ -47,6 +48,8 @@ def follow(copies: Copies, likeness: Likeness, table: TableDefinition) -> None:
             continue
         case = copies.cases.find("column", flow.entity, field)
         case = copies.cases.put(case or copies.cases.new("column", flow.entity, field, flow.table_like))
+        if (case := remembered_drops.with_answer(copies, case)) is None:
+            continue
         with copies.attempt(f"drop {place}"):
             if case.answer == "follow":
                 copies.alterations.drop_column(flow.resource, name)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from crdtsync.hub.kit.catalogue import SchemaRefused, TableDefinition
 from crdtsync.hub.safety.gate.effects import Effect
 from crdtsync.hub.schema.migrations.models import load_model, store_models
-from crdtsync.hub.schema.tables import keys
+from crdtsync.hub.schema.tables import keys, remembered_drops
 from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow, RowKey
@@ -57,6 +57,8 @@ def _follow(copies: Copies, case: Case, name: str, row_key: RowKey | None) -> No
         copies.retained.add(name, case.entity, row_key)
     for key in table.foreign_keys if table and not case.answer else ():  # as when its system was down until now
         copies.alterations.drop_foreign_key(name, key)
+    judged = remembered_drops.with_answer(copies, case)
+    case = judged or case
     if case.answer == "follow" and not is_in_use:
         drop(copies, case, name)
     elif case.entity in successions(copies.pipeline.state, case.model) and not is_in_use:
@@ -64,7 +66,7 @@ def _follow(copies: Copies, case: Case, name: str, row_key: RowKey | None) -> No
     elif table is None:
         copies.cases.lapse(case, "The table is gone, or has a flow again.")
         copies.cases.put(replace(case, conflict="", is_done=True))
-    elif not case.answer:
+    elif judged and not case.answer:
         case = case if case.conflict else _ask(copies, case, table)
         copies.notes.append(
             f"{copies.system} keeps the table {name}, which {case.model} has dropped. To decide about it, see: "

@@ -36,6 +36,7 @@ class Case(Struct, frozen=True):
     answer: Literal["", "follow", "keep"] = ""
     detail: str = ""  # the new type, or the digest of a table that can go without a loss
     is_done: bool = False  # the table is gone
+    noticed: float = 0  # when the keeper found the change
 
     def saved_name(self, table: str) -> str:
         """Return the name of the table that saves its data, in the schema of the copy's `table`."""
@@ -62,10 +63,13 @@ class Cases:
         return self._cases.get((topic, entity, field))
 
     def new(self, topic: Topic, entity: str, field: str, model: str) -> Case:
-        """Return a case that is not stored yet.  It is answered if a person has done that for all of its topic."""
-        case = Case(topic, entity, field, model, state.digest(self._store.clock.unique_id())[:6])
-        allowed = allowances.allowed(self._store, self._whole_copy(case), model)
-        return replace(case, answer="follow") if topic in OFFERS and OFFERS[topic].kind in allowed else case
+        """Return a case that is not stored yet."""
+        clock = self._store.clock
+        return Case(topic, entity, field, model, state.digest(clock.unique_id())[:6], noticed=clock.time())
+
+    def has_remembered_answer(self, case: Case) -> bool:
+        """Whether a person has answered for all drops of its topic."""
+        return OFFERS[case.topic].kind in allowances.allowed(self._store, self._whole_copy(case), case.model)
 
     def put(self, case: Case) -> Case:
         if self.find(case.topic, case.entity, case.field) != case:

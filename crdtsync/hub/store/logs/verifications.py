@@ -47,6 +47,10 @@ class OpenGap(Struct):
         return "restored" in self.kinds or self.loaded_at > 0
 
     @property
+    def may_have_older_schema(self) -> bool:
+        return "restored" in self.kinds or self.is_replaced
+
+    @property
     def hides_edits(self) -> bool:
         return not HIDING_EDITS.isdisjoint(self.kinds)
 
@@ -86,6 +90,7 @@ class Report(Struct):
     former: str = ""  # with `has_changed`, the fingerprint at that pass
     recovered: float = 0  # when a pass last closed a gap that may have hidden edits
     reload_pause: float = 0  # the longest time, in s, after which rows that a load had left out have come back
+    replaced: float = 0  # when a pass last ended that followed a restore, or the replacement of the table
 
 
 def open_gap(store: State, flow: str) -> OpenGap | None:
@@ -135,6 +140,14 @@ def note_logged_rows(store: State, flow: str) -> None:
 def load_report(store: State, flow: str, fingerprint: str) -> Report | None:
     row = store.logs.get(state.VERIFIED + flow)
     return msgspec.convert(row, Report) if row is not None and row["fingerprint"] == fingerprint else None
+
+
+def was_replaced_since(store: State, flow: str, moment: float) -> bool:
+    """Whether the flow's table was restored or replaced, and its verification had not ended by that time."""
+    if (gap := open_gap(store, flow)) is not None and gap.may_have_older_schema:
+        return True
+    row = store.logs.get(state.VERIFIED + flow)  # which is stored before the gap is closed
+    return row is not None and msgspec.convert(row, Report).replaced > moment
 
 
 def is_compared(store: State, flow: str, fingerprint: str, gap: OpenGap) -> bool:

@@ -6,12 +6,25 @@ import logging
 from collections.abc import Callable, Sequence, Set
 
 from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.stages.outbound.batches import Reasons
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered.tables import Tables, first_copy_awaited_by
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds
 
 log = logging.getLogger("crdtsync.hub")
+
+
+def _waits_for_person(delivery: Delivery) -> bool:
+    """Whether a migration holds the flow's table until a person has acted."""
+    flow, context = delivery.flow, delivery.worker.context
+    tracker = context.tracker(flow.system)
+    if not (flow.table_like or tracker.is_used) or (reason := tracker.reason_to_wait(flow)) is None:
+        return False
+    if reason.condition in (conditions.COPY_SCHEMA, conditions.CONVERSION):
+        questions = flow_conflicts.open_conflicts(context.store, flow_conflicts.LOSSY)
+        return any(row["entity"] == flow.entity for row in questions)
+    return reason.condition in (conditions.KEY, conditions.RENAME)
 
 
 class Dependencies:
@@ -36,14 +49,18 @@ class Dependencies:
         """The flows that have to read first, and those whose rows would be refused without theirs."""
         # A reason may have ended between the checks of two flows.
         waiting = {each: reason for each in own if (reason := each.reason_to_wait())}
-        briefly = [each.flow.name for each in waiting if each.first_copy.is_done and each not in paused]
-        relatives = self._tables().relatives(briefly) if briefly else set()
         causes: dict[str, str] = {}  # by flow, the relative that has a reason of its own
+        whole_families: set[str] = set()  # the flows that wait with all their relatives
+        for each in (each for each in waiting if each.first_copy.is_done and each not in paused):
+            if (name := each.flow.name) in whole_families:
+                continue
+            if _waits_for_person(each):  # that can take days, so a parent rather has a deletion refused
+                family = self._tables().dependents([name])
+            else:
+                whole_families |= (family := self._tables().relatives([name]))
+            causes = dict.fromkeys(family, name) | causes
         for each in flows:
-            if each.flow.name in relatives and each not in waiting:
-                if each.flow.name not in causes:
-                    family = self._tables().relatives([each.flow.name])
-                    causes |= dict.fromkeys(family, next((name for name in briefly if name in family), briefly[0]))
+            if each.flow.name in causes and each not in waiting:
                 waiting[each] = conditions.RELATIVE.about(causes[each.flow.name])
         return waiting
 

@@ -101,6 +101,17 @@ class Tables:
                     found |= table.ancestors | {name}
         return found
 
+    def dependents(self, flows: Iterable[str]) -> set[str]:
+        """These flows, and over any number of steps those whose rows need theirs, or change theirs by a cascade."""
+        found, size = set(flows), 0
+        while len(found) > size:
+            size = len(found)
+            for name, table in self._tables.items():
+                reached = (child for child, _ in (*table.cascades, *table.followers))
+                if not (found.isdisjoint(table.ancestors) and found.isdisjoint(reached)):
+                    found.add(name)
+        return found
+
     def neighbours(self, flow: str) -> set[str]:
         """Itself, the flows that its rows need, and those that its deletions reach."""
         return {flow, *self[flow].ancestors, *(child for child, _ in self[flow].cascades)}
