@@ -154,7 +154,7 @@ FAILING_LOG = _define(
 )
 LOG = _define(
     "log",
-    "The log of {subject} has not been read up to the hub's start, or up to a write that got no answer.",
+    "The log of {subject} has not been read up to the hub's start, or to a write that got no answer or found no row.",
     Awaited.SYSTEM,
     HOUR,
     Phase.CATCHING_UP,
