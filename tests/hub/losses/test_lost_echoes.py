@@ -173,6 +173,35 @@ def test_nobody_is_asked_about_such_a_row_if_the_echo_of_its_creation_is_lost_to
     site.until(lambda: rows(erp) == rows(branch) == [LAMP, ("2", "Desk", 90)] and not site.status())
 
 
+def lose_only_the_hubs_write(site, erp, branch, statement):
+    """The hub is killed before the echo, and the database goes back to just the hub's position in its log."""
+    site.wait(30)
+    backup, erp.log_delay = erp.back_up(), 40
+    execute(branch, statement)
+    site.until(lambda: rows(erp) == rows(branch))
+    site.wait(0.05)
+    site.store.node.sync()
+    site.kill("a")
+    erp.restore(backup)
+    erp.log_delay = 0
+    site.cluster.start("a")
+    site.start(flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0"))
+    site.wait(10)
+
+
+@pytest.mark.parametrize(
+    ("statement", "expected"), [("DELETE FROM items", []), ("UPDATE items SET price = 11", [("1", "Lamp", 11)])]
+)
+def test_a_write_that_a_restore_has_lost_before_its_echo_is_repeated(site, pair, statement, expected):
+    lose_only_the_hubs_write(site, *pair, statement)
+    assert [rows(each) for each in pair] == [expected] * 2 and not site.conflicts()
+
+
+def test_a_row_that_a_restore_has_lost_before_its_echo_is_not_deleted_elsewhere(site, pair):
+    lose_only_the_hubs_write(site, *pair, "INSERT INTO items VALUES ('2', 'Desk', 20)")
+    assert len(rows(pair[1])) == 2 and [each["kind"] for each in site.conflicts()] == ["deletions"]
+
+
 def test_a_page_that_arrives_late_does_not_vouch_for_the_time_that_it_took(site, monkeypatch):
     """Otherwise a move passes for one without an echo, and the echo then moves the next record under that key."""
     readers, read = [], PageReader.read

@@ -122,6 +122,7 @@ class Guard:
         after = (before or Known.new(self._pipeline.clock.random)).updated(found)
         if before is not None and (after.instance, after.history) != (before.instance, before.history):
             self._note_restart()
+            self._look_for_lost_writes()
         if after != before:
             known.save(self._store, self.system, after)
         self._question.withdraw(f"The known {self.system} answers again.")
@@ -182,6 +183,15 @@ class Guard:
         """`kind` is for the flows that read."""
         for flow in self._flows:
             restores.verify_at_once(self._pipeline, flow, kind if flow.inbound else "lost", reason)
+
+    def _look_for_lost_writes(self) -> None:
+        """A restart may have been a restore to just the hub's position in the log, which neither that nor a mark shows.
+
+        It has then lost the writes whose echoes were unread.  The next regular pass finds those, if there is one.
+        """
+        for flow in self._flows:
+            if flow.inbound and flow.verify and flow.verify_every == 0 and self._pipeline.config.two_way(flow):
+                self._store.rows.put(state.VERIFY_REQUESTS + flow.name, self._pipeline.clock.unique_id())
 
     # -- the mark
 

@@ -120,6 +120,8 @@ class SourcePass(Pass):
                 self.tally.foreign += 1
             elif _has_later_state(each, suspects.asked) and not _has_unheard_field(each):
                 continue
+            elif self._lacks_answered_write(each, suspects.asked):
+                undelivered.append(each)
             elif not self._is_missed(each):
                 undelivered += [each] if self._is_undelivered(each, suspects) else []
             elif self._side.leaves_out(each.event):
@@ -162,6 +164,19 @@ class SourcePass(Pass):
         self._is_load_unjudged, self._newcomers = False, finding.newcomers
         has_changed_rows = any(self._is_reverted(each) for each in self._missed if each.differences)
         self._questions.about_load(finding.rollback, has_changed_rows, missing, self._comparison.read)
+
+    @property
+    def _has_whole_log(self) -> bool:
+        """Then an answered write that has had no echo was lost, as by a restore to just the hub's position."""
+        return self._side.route.exact and self._job.gap is None
+
+    def _lacks_answered_write(self, mismatch: Mismatch, asked: float) -> bool:
+        """Call it once the log has been read beyond the row's state."""
+        link = mismatch.link
+        if not (self._has_whole_log and link.known.get(EXISTS) and link.synced < asked):
+            return False
+        awaited = (each for each in mismatch.differences if each.field in link.pending)
+        return link.pending.get(EXISTS) is False or any(each.found == link.known.get(each.field) for each in awaited)
 
     def _is_undelivered(self, mismatch: Mismatch, suspects: _Suspects) -> bool:
         """A write from before the read that the row lacks was lost in the gap, even if later changes are under way."""
@@ -263,7 +278,7 @@ class SourcePass(Pass):
         for some in chunks(keys, KEYS_AT_ONCE):
             for each in self._comparison.expected(some):
                 if each.link.exists and each.link.synced < before:
-                    may_be_lost = self._questions.is_failover or not each.link.synced
+                    may_be_lost = self._questions.is_failover or self._has_whole_log or not each.link.synced
                     kind = doubtful if may_be_lost and each.link.pending.get(EXISTS) else vanished
                     kind[each.key] = Vanished(each.link.version, each.link.ref)
         for deletions in deleted_since_backup(self._job):
