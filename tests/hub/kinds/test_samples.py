@@ -7,6 +7,7 @@ import tomllib
 from contextlib import closing
 
 import pytest
+import tomlkit
 
 import crdtsync.hub
 from crdtsync.hub.store import state
@@ -20,6 +21,7 @@ from tests.hub.whole_databases.databases import status_of
 pytestmark = pytest.mark.long
 
 SECONDS = 900
+UNDECLARED = {"pagila": ("store", "manager_staff_id", "staff"), "sakila": ("film_text", "film_id", "film")}
 PAID = """
     SELECT c.last_name, p.amount FROM customer c JOIN rental r USING (customer_id)
     JOIN payment p ON p.rental_id = r.rental_id AND p.customer_id = c.customer_id
@@ -64,12 +66,14 @@ def trade(db, name, number):
     )
 
 
-def declare_manager(running, file):
-    """Pagila has no foreign key from a store to its manager.  The status says what to add to the file."""
-    advice = 'manager_staff_id = { entity = "staff" }'
+def declare_reference(running, file, table, column, parent):
+    """Each sample has one reference without a foreign key.  The status says what to add to the file."""
+    advice = f'in [entities.{table}], add {column} = {{ entity = "{parent}" }}'
     assert any(advice in text for text in status_of(running)["warnings"])
-    before, store, rest = file.read_text().partition("[entities.store]")
-    file.write_text(before + store + rest.replace("foreign_keys = { ", f"foreign_keys = {{ {advice}, ", 1))
+    document = tomlkit.parse(file.read_text())
+    entity = document["entities"][table]
+    entity.setdefault("foreign_keys", tomlkit.inline_table())[column] = {"entity": parent}
+    file.write_text(tomlkit.dumps(document))
     running.reload(crdtsync.hub.load(file))
 
 
@@ -107,10 +111,9 @@ def test_a_sample_ends_equal_both_ways(database, connect, request, tmp_path, cap
     grown = {table: sizes[table] + 2 for table in ("customer", "rental", "payment")}
     assert sizes_of(source) == sizes_of(target) == sizes | grown
     assert not dangling(target, references_of(source))
-    if name == "pagila":
-        declare_manager(running, tmp_path / "hub.toml")
+    declare_reference(running, tmp_path / "hub.toml", *UNDECLARED[name])
     try:
-        until(lambda: status_of(running)["state"] == "healthy" and is_healthy(running), SECONDS)
+        until(lambda: status_of(running)["state"] == "healthy" and is_healthy(running), SECONDS / 3)
     except AssertionError:
         pytest.fail(str(status_of(running)["warnings"] or status_of(running)))
     assert not list(running.pipeline.state.rows.items(state.DEAD_LETTERS)) and "dead letter" not in caplog.text

@@ -2,6 +2,7 @@
 
 import crdtsync.hub
 from crdtsync.hub.operations import actions
+from crdtsync.hub.operations.reading import record_keys
 from crdtsync.hub.operations.removal import Removal, Request
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
@@ -76,6 +77,7 @@ def test_a_record_that_is_forgotten_while_its_table_waits_is_not_left_in_the_sav
     has(target, "SELECT n FROM item WHERE id = 1 AND place = 1", [("Lovelace",)])
     (saved,) = saved_tables(target)
     has(target, f"SELECT n FROM {saved}", [("Lovelace",)])
+    until(lambda: "1/1" in record_keys(site.running.pipeline.state, "item_2"))
     assert any("crdtsync hub forget item KEY" in detail for detail in forget(site, "item_2", "1/1"))
     assert is_in_store(site, "Lovelace")
     target.run(f"CREATE TRIGGER refusing BEFORE DELETE ON {saved} BEGIN SELECT RAISE(ABORT, 'no'); END")

@@ -136,7 +136,7 @@ def test_a_table_is_estimated_by_statistics_or_counted_while_it_is_small(
         monkeypatch.setattr(sql_connector, "COUNTED_MAX", 100)
         if analyze:
             source.run(analyze)
-            assert connector.estimate(flow) == 300
+            assert connector.estimate(flow) == pytest.approx(300, rel=0.1)  # InnoDB's statistics are not exact
         else:
             with pytest.raises(NotImplementedError):
                 connector.estimate(flow)

@@ -110,7 +110,7 @@ def test_the_default_of_a_new_column_replaces_no_value_that_is_still_unread(data
 
 
 @long
-def test_a_wider_type_follows_and_a_converted_one_is_reported(database, connect):
+def test_wider_and_converted_types_follow_into_sqlite(database, connect):
     source, target = database("postgres"), database("sqlite")
     source.run("CREATE TABLE item (id int PRIMARY KEY, name varchar(5), price numeric(5, 2), tax numeric(5, 2))")
     running = connect(source, target)
@@ -118,8 +118,10 @@ def test_a_wider_type_follows_and_a_converted_one_is_reported(database, connect)
     source.run("ALTER TABLE item ALTER name TYPE text, ALTER price TYPE numeric(30, 2), ALTER tax TYPE text")
     source.run("INSERT INTO item VALUES (1, 'longer', 12345678901234567890.12)")
     has(target, "SELECT price FROM item", [("12345678901234567890.12",)])
-    until(lambda: "'tax' of item in branch is DECIMAL(5, 2), but has become text" in warnings_of(running))
-    assert "'name'" not in warnings_of(running)
+    has(target, "SELECT type FROM pragma_table_info('item') WHERE name = 'tax'", [("TEXT",)])
+    source.run("UPDATE item SET tax = '1.50'")
+    has(target, "SELECT tax FROM item", [("1.50",)])
+    until(lambda: "of item" not in warnings_of(running))
 
 
 @long
