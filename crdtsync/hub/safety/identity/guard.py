@@ -190,7 +190,8 @@ class Guard:
         It has then lost the writes whose echoes were unread.  The next regular pass finds those, if there is one.
         """
         for flow in self._flows:
-            if flow.inbound and flow.verify and flow.verify_every == 0 and self._pipeline.config.two_way(flow):
+            has_regular_passes = flow.verify_every is None or flow.verify_every > 0
+            if flow.inbound and flow.verify and not has_regular_passes and self._pipeline.config.two_way(flow):
                 self._store.rows.put(state.VERIFY_REQUESTS + flow.name, self._pipeline.clock.unique_id())
 
     # -- the mark
