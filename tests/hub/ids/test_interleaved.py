@@ -152,6 +152,22 @@ def test_two_rows_that_have_got_one_id_are_not_merged(mariadb, connect, hub):
 
 
 @pytest.mark.long
+def test_a_replace_in_mariadb_changes_an_id_that_postgres_always_generates(mariadb, database, connect):
+    """MariaDB logs it as an update of the id."""
+    source, maria = database("postgres"), mariadb(1)
+    source.run(
+        "CREATE TABLE tags (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name varchar(9) UNIQUE, uses int)",
+        "INSERT INTO tags (name, uses) VALUES ('a', 1), ('b', 1)",
+    )
+    running = connect(source, maria, options=TWO_WAY)
+    has(maria, "SELECT count(*) FROM tags", [(2,)])
+    maria.run("REPLACE INTO tags (name, uses) VALUES ('a', 2)")
+    has(source, "SELECT id, name, uses FROM tags ORDER BY id", [(2, "b", 1), (11, "a", 2)])
+    has(source, "SELECT attidentity FROM pg_attribute WHERE attrelid = 'tags'::regclass AND attnum = 1", [("a",)])
+    assert not status_of(running)["dead_letters"]
+
+
+@pytest.mark.long
 def test_postgres_steps_its_sequences_until_the_hub_is_removed(mariadb, database, connect, tmp_path):
     source, copy, maria = database("postgres"), database("postgres"), mariadb(1)
     source.run(

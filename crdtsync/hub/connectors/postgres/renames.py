@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from typing import Any
 from urllib.parse import unquote
 
+import psycopg2
+
 from crdtsync.hub.connector import Result, Write
-from crdtsync.hub.connectors.postgres.database import Transaction
+from crdtsync.hub.connectors.postgres.database import Transaction, refusal
 from crdtsync.hub.connectors.postgres.ids import advance_sequences
 from crdtsync.hub.connectors.postgres.writer import Stored, Writer
 from crdtsync.hub.connectors.sql import KEY_TAKEN, quote, quoted
@@ -20,6 +23,9 @@ IS_FIXED = """
     SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = {oid} AND attidentity = 'a' AND attname IN ({names}))
         AND NOT EXISTS (SELECT FROM pg_constraint WHERE confrelid = {oid})
 """
+IS_OWNER = "SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = {oid}"
+PATIENCE = "SET LOCAL lock_timeout = 200"  # ms, since the application's statements queue behind a waiting ALTER TABLE
+PENDING_TRIGGERS = "55006"  # ALTER TABLE fails with this while a deferred constraint has yet to be checked
 
 
 def _has_spare_key(write: Write) -> bool:
@@ -49,6 +55,25 @@ class Renamer(Writer):
         copies = not self.reads_back and transaction.query(IS_FIXED.format(oid=self.table.oid, names=names))[0][0]
         lasting = [self.writes[index] for index in batch if not _has_spare_key(self.writes[index])]
         advance_sequences(self.db, self.flow, lasting, is_two_way=self.reads_back)
+        with nullcontext() if copies else self._updatable_keys(transaction):
+            return self._move(transaction, batch, copies=copies)
+
+    def _refusal(self, error: psycopg2.Error) -> Result:
+        return refusal(error, PENDING_TRIGGERS) if error.pgcode == PENDING_TRIGGERS else super()._refusal(error)
+
+    @contextmanager
+    def _updatable_keys(self, transaction: Transaction) -> Iterator[None]:
+        """A key that is GENERATED ALWAYS can be updated within the block.  No other session sees it in that state."""
+        fixed = [name for name in self.keys if self.table.columns[name].always_identity]
+        if not (fixed and transaction.query(IS_OWNER.format(oid=self.table.oid))[0][0]):
+            yield
+            return
+        altering = [f"ALTER TABLE {self.table.sql} ALTER {quote(name)} SET GENERATED" for name in fixed]
+        transaction.add("; ".join([PATIENCE, *(f"{each} BY DEFAULT" for each in altering)]))
+        yield
+        transaction.add("; ".join(f"{each} ALWAYS" for each in altering))
+
+    def _move(self, transaction: Transaction, batch: list[int], *, copies: bool) -> Results:
         stored: Stored = {}
         results = {}
         for index in batch:
