@@ -1,7 +1,7 @@
 """A table without a key is a multiset of rows."""
 
 from collections import Counter
-from contextlib import closing
+from contextlib import closing, suppress
 from random import Random
 
 import pytest
@@ -82,6 +82,60 @@ def test_equal_rows_are_counted(databases, connect, hub, first, second, options)
     has(target, LEVELS, [*expected, (9, 1)])
     assert is_in_step(running)
     assert source.run(LEVELS) == target.run(LEVELS) == [*expected, (9, 1)]
+    running.stop()
+
+
+@cases(
+    "mariadb mariadb two ways",
+    "mariadb mariadb one way",
+    "postgres postgres two ways",
+    "mysql postgres one way",
+    quick=["sqlite sqlite two ways"],
+)
+def test_an_update_that_keeps_the_name_of_a_row_arrives(databases, connect, hub, first, second, options):  # noqa: F811
+    source, target = databases
+    stamp = "timestamp NULL ON UPDATE CURRENT_TIMESTAMP" if first == "mariadb" else MOMENT[first]
+    source.run(
+        f"CREATE TABLE log (level int, doc json, line text, at {stamp})",
+        "INSERT INTO log (level, doc, line) VALUES (1, 'null', NULL), (1, 'null', NULL), (1, 'null', NULL), "
+        "(2, NULL, NULL), (3, '[1,2]', '2026-03-01 12:00')",
+    )
+
+    def arrives(change, writer=source):
+        writer.run(change.replace(" WHERE", ", at = at WHERE") if change.startswith("UPDATE") else change)
+        are_alike(writer)
+
+    def rows(database):
+        kind = first if database is source else second
+        text = "doc::text" if kind == "postgres" else "CAST(doc AS char)"
+        found = database.run(f"SELECT level, {text}, line, at FROM log")
+        return Counter(
+            tuple(str(each).replace(", ", ",") if first != second else each for each in row) for row in found
+        )
+
+    def are_alike(writer=source):
+        expected = rows(writer)
+        with suppress(AssertionError):  # the last line says more
+            until(lambda: rows(source) == rows(target) == expected)
+        assert rows(source) == rows(target) == expected
+
+    running = connect(source, target, options=options)
+    has(target, LEVELS, [(1, 3), (2, 1), (3, 1)])
+    arrives("UPDATE log SET doc = NULL WHERE level = 1")
+    arrives("UPDATE log SET doc = 'null' WHERE level = 2")
+    arrives("UPDATE log SET doc = '[1,  2]' WHERE level = 3")
+    arrives("UPDATE log SET line = '2026-03-01T12:00:00' WHERE level = 3")
+    arrives("INSERT INTO log (level) VALUES (2)")  # beside the row with JSON's null, which stays
+    arrives("DELETE FROM log WHERE level = 2 AND doc IS NULL", target if options else source)
+    arrives("UPDATE log SET doc = '[1,2]' WHERE level = 3", target if options else source)
+
+    running.stop()
+    source.run("UPDATE log SET doc = 'null', at = at WHERE level = 1")
+    delete_one(source, first, "level = 1")
+    running = hub(running.pipeline.config)
+    are_alike()
+    assert is_in_step(running)
+    assert rows(source) == rows(target)
     running.stop()
 
 

@@ -92,6 +92,10 @@ class MySQLRows(SqlRows[Relation]):
     def kind_of(self, table: Relation, name: str) -> ColumnKind:
         return COMPARABLE.get(table.columns[name].type, "other")
 
+    def json_columns(self, table: Relation) -> dict[str, bool]:
+        """MariaDB's are texts, which have a character set."""
+        return {name: column.charset is not None for name, column in table.columns.items() if column.type == "json"}
+
     @cached_property
     def _referrers(self) -> dict[Name, list[Name]]:
         """By table, those that have a foreign key to it."""
@@ -182,6 +186,9 @@ class MySQLRows(SqlRows[Relation]):
         if column.charset in UTF8 or (column.charset is None and column.type in AS_TEXT):
             return text_literal(value.decode(errors="replace"))
         return f"_{column.charset} X'{value.hex()}'" if column.charset else f"X'{value.hex()}'"
+
+    def written_literal(self, table: Relation, name: str, value: Any) -> str:
+        return values.literal(table.columns[name], value)
 
     def has_value(self, table: Relation, name: str, value: Any) -> str:
         selected = self.selection(table, name)

@@ -31,8 +31,10 @@ from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.dialect import ACTIONS, CONSTANT, ForeignKey, Row, SqlRows, Unreadable
 from crdtsync.hub.connectors.sql.refusals import Refused
 from crdtsync.hub.connectors.sql.tables import Address, MissingTable, NotATable
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.kit.catalogue import ColumnKind
+from crdtsync.hub.kit.json_null import JsonText
 from crdtsync.hub.spec import Flow
 
 FETCH_FIRST, FETCH_MAX, FETCH_BYTES = 64, 8192, 2 << 20  # the number of rows doubles while they are small
@@ -146,6 +148,9 @@ class PostgresRows(SqlRows[Relation]):
     def kind_of(self, table: Relation, name: str) -> ColumnKind:
         return COMPARABLE.get(MODIFIER.sub("", table.columns[name].type), "other")
 
+    def json_columns(self, table: Relation) -> dict[str, bool]:
+        return {name: each.type == "json" for name, each in table.columns.items() if each.parser is jsontext.loads}
+
     def fixed_columns(self, table: Relation) -> Collection[str]:
         return [name for name, (identity, _) in self._defaults_of(table).items() if identity == "a"]
 
@@ -245,6 +250,11 @@ class PostgresRows(SqlRows[Relation]):
             return "NULL"
         kind, text = table.columns[name].type, self._db.text_literal(value)
         return text if "(" in kind else f"{text}::{kind}"
+
+    def written_literal(self, table: Relation, name: str, value: Any) -> str:
+        if value is not None and table.columns[name].parser is jsontext.loads:
+            value = value.as_json if type(value) is JsonText else values.dumps(value).decode()
+        return self.literal(table, name, value)
 
     def has_value(self, table: Relation, name: str, value: Any) -> str:
         return self._prints_like(table, name, self._db.text_literal(value))

@@ -77,6 +77,10 @@ class SqlRows(ABC, Generic[T]):
     def kind_of(self, table: T, name: str) -> ColumnKind:
         """As what a column can be compared with a constant.  `other` is always safe, but for a decimal."""
 
+    @abstractmethod
+    def json_columns(self, table: T) -> dict[str, bool]:
+        """Return its JSON columns, each with whether it keeps a document as it was spelled."""
+
     def fixed_columns(self, table: T) -> Collection[str]:
         """Those that an INSERT can set, but not an UPDATE."""
         return ()
@@ -94,6 +98,10 @@ class SqlRows(ABC, Generic[T]):
     @abstractmethod
     def data(self, table: T, resource: str, row: Row) -> dict[str, Any]:
         """A row with all columns, as the event of a scan has it."""
+
+    def logged_data(self, table: T, resource: str, row: Row) -> dict[str, Any]:
+        """Like `data`, but with JSON in the form that a change in the log has."""
+        return self.data(table, resource, row)
 
     # -- writing
 
@@ -114,6 +122,10 @@ class SqlRows(ABC, Generic[T]):
     @abstractmethod
     def literal(self, table: T, name: str, value: Any) -> str:
         """For a value that `read` has returned."""
+
+    @abstractmethod
+    def written_literal(self, table: T, name: str, value: Any) -> str:
+        """For a value of a write: any for a JSON column, and otherwise a text."""
 
     @abstractmethod
     def has_value(self, table: T, name: str, value: Any) -> str:

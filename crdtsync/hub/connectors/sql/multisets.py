@@ -8,6 +8,8 @@ has seen it already, or if it is read again.  A count may show a later change, w
 
 The hub's own change is not counted, since a later edit would pass for a part of it.  Its echo has the number that was
 written, which the writer notes unless it is the obvious one.
+
+Only an update that keeps the row's name is written as an update; see `row_forms`.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import closing
 from dataclasses import replace
 from datetime import datetime, timedelta
-from itertools import groupby
+from itertools import chain, groupby
 from typing import Any
 from uuid import UUID
 
@@ -27,6 +29,7 @@ from crdtsync.hub.connectors.numbering import ROW_EXISTS
 from crdtsync.hub.connectors.sql import row_names
 from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Row, SqlRows
 from crdtsync.hub.connectors.sql.refusals import Refused, Results
+from crdtsync.hub.connectors.sql.row_forms import RowForms
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import binary_key
 from crdtsync.hub.spec import COPIES, ROW, Flow
@@ -60,6 +63,7 @@ class Multiset:
         self._mapped = {field: column for field, path in flow.map.items() for column in sql.columns_in([path])}
         self._personal = {name for name, field in flow.fields.items() if field.pii}
         self._texts = {name for name, field in flow.fields.items() if field.type == "string"}
+        self._forms = RowForms(db, flow, table)
         self._found: dict[Key, Data] = {}  # a copy of each row that `rows_with` has found, since naming is costly
 
     # -- names
@@ -90,7 +94,7 @@ class Multiset:
         for some in chunks(list(found), KEYS_AT_ONCE):
             wanted = set(some)
             for row in db.read(table, select + self._narrowing(some)):
-                data = self.named(db.data(table, self._flow.resource, row), 1)
+                data = self.named(db.logged_data(table, self._flow.resource, row), 1)
                 if (key := self.key_of(data)) in wanted:
                     found[key].append(row)
                     self._found.setdefault(key, data)
@@ -139,11 +143,18 @@ class Multiset:
     def counted(self, changes: Sequence[Event]) -> list[list[Event]]:
         """For each change of the log, the events of the row before and after it.  Queries must see the changes."""
         sides = [self._sides(change) for change in changes]
-        edited = (key for change, rows in zip(changes, sides, strict=True) if not change.own for key in rows)
-        counts = {key: len(rows) for key, rows in self.rows_with(edited).items()}
+        looked_up = (
+            key
+            for change, rows in zip(changes, sides, strict=True)
+            for key, (_, is_gone) in rows.items()
+            if not change.own or (is_gone and self._forms.columns and self._notes.get(self._note(key)))
+        )
+        counts = {key: len(rows) for key, rows in self.rows_with(looked_up).items()}
 
         def event(change: Event, key: Key, data: Data, is_gone: bool) -> Event:
             copies = (self._notes.get(self._note(key)) or int(not is_gone)) if change.own else counts[key]
+            if is_gone and copies and counts.get(key):
+                data = self._as_remaining(key, data, is_echo=bool(change.own))
             found = Event(change.resource, data | {COPIES: copies}, not copies, "", change.time, change.version)
             found.current, found.own, found.transaction = change.current, change.own, change.transaction
             found.type = "delete" if not copies else "insert" if copies == 1 and not is_gone else "update"
@@ -151,6 +162,15 @@ class Multiset:
 
         pairs = zip(changes, sides, strict=True)
         return [[event(change, key, *side) for key, side in rows.items()] for change, rows in pairs]
+
+    def _as_remaining(self, key: Key, gone: Data, *, is_echo: bool) -> Data:
+        """Return a deleted row's data in the form of a copy that is left, which would otherwise get the deleted form.
+
+        An echo leaves such values out, since the copy may show a later edit.
+        """
+        left = self._found[key]
+        others = {name: left[name] for name in self._forms.columns if name in gone and gone[name] != left[name]}
+        return {name: value for name, value in gone.items() if name not in others} if is_echo else gone | others
 
     def _sides(self, change: Event) -> dict[Key, tuple[Data, bool]]:
         """The rows of a change, each with whether the change has taken it away."""
@@ -197,21 +217,31 @@ class Multiset:
         present, results = self.rows_with(keys.values()), Results()
         surplus: dict[Key, int] = {}
         new: list[tuple[int, Data]] = []
+        updates: dict[int, list[str]] = {}
         for index, write in writes.items():
             had, wanted = len(present[keys[index]]), 0 if write.deleted else write.data.get(COPIES, 1)
             if write.only_new and had:
                 results[index] = Result("stale", ROW_EXISTS)
             elif type(wanted) is not int or wanted < 0:
                 results[index] = Result("rejected", f"`{COPIES}` must be the number of equal rows. Correct the record.")
-            elif wanted != had and (had or self._flow.creates):
-                self._note_copies(keys[index], had, wanted)
+            elif had or self._flow.creates:
+                if 0 < wanted < had:  # the first ones are deleted
+                    present[keys[index]].sort(key=lambda row: not self._forms.lacking(row, write.data))
+                # With more copies than before, the write's form may be that of only the new ones.
+                if 0 < wanted <= had and (statements := self._updates(write, present[keys[index]][-wanted:])):
+                    updates[index] = statements
+                if wanted != had or index in updates:
+                    self._note_copies(keys[index], had, wanted)
                 surplus |= {keys[index]: had - wanted} if had > wanted else {}
-                new += [(index, self._row_of(write))] * (wanted - had)
-        self._db.run(self._deletions(surplus, present))
+                new += [(index, self._row_of(write))] * (wanted - had) if wanted > had else []
+        self._db.run(chain(self._deletions(surplus, present), *updates.values()))
         if new:
             insert(new)
-            present |= self.rows_with(keys[index] for index, _ in new)
-            changed = {index: self._stored_differently() for index, _ in new if not present[keys[index]]}
+        if stored := [*updates, *(index for index, _ in new)]:
+            for index in updates:
+                del self._found[keys[index]]
+            present |= self.rows_with(keys[index] for index in stored)
+            changed = {index: self._stored_differently() for index in stored if not present[keys[index]]}
             if changed and can_undo:
                 raise Refused(self._stored_differently(), at_fault=changed)
             results |= changed
@@ -235,6 +265,20 @@ class Multiset:
             f"The table {self._flow.resource} has no key, so its rows are known by their values, and it would store "
             "this one with other values. Give it the columns and types of its source, or give both a primary key.",
         )
+
+    def _updates(self, write: Write, rows: list[Row]) -> list[str]:
+        """Return the statements that give these copies the forms of the write's changed values."""
+        db, table, statements = self._db, self._table, []
+        for row in rows:
+            if lacking := self._forms.lacking(row, write.changed):
+                values = {name: db.written_literal(table, name, value) for name, value in lacking.items()}
+                # MySQL's ON UPDATE CURRENT_TIMESTAMP would give the row another name, unless the column is assigned.
+                times = (name for name, kind in self._kinds.items() if kind == "datetime")
+                values |= {name: table.quote(name) for name in times if name not in self._computed}
+                assignments = ", ".join(f"{table.quote(name)} = {value}" for name, value in values.items())
+                condition = f"{self._narrowing([self.key_of(write.key_data)])} AND {self._exactly(row)}"
+                statements.append(f"UPDATE {table.rows} SET {assignments} WHERE {condition}")
+        return list(dict.fromkeys(statements))
 
     def _deletions(self, surplus: Mapping[Key, int], present: Mapping[Key, list[Row]]) -> Iterator[str]:
         delete = f"DELETE FROM {self._table.rows} WHERE "

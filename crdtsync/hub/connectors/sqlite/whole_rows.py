@@ -78,6 +78,9 @@ class SQLiteRows(SqlRows[Layout]):
         declared = table.columns[name].declared.upper()
         return next((kind for pattern, kind in COMPARABLE if re.search(pattern, declared)), "other")
 
+    def json_columns(self, table: Layout) -> dict[str, bool]:
+        return {name: True for name, kind in table.kinds.items() if kind == "json"}
+
     def resources(self) -> dict[Address, str]:
         return {address_of(flow.resource): flow.resource for flow in self._flows}
 
@@ -126,8 +129,11 @@ class SQLiteRows(SqlRows[Layout]):
             connection.text_factory = values.text
 
     def data(self, table: Layout, resource: str, row: Row) -> dict[str, Any]:
+        return as_none(self.logged_data(table, resource, row))
+
+    def logged_data(self, table: Layout, resource: str, row: Row) -> dict[str, Any]:
         plain = [value[0] if type(value) is list else value for value in row]
-        return as_none(values.record(table.columns, plain, table.kinds))
+        return values.record(table.columns, plain, table.kinds)
 
     # -- writing
 
@@ -155,6 +161,9 @@ class SQLiteRows(SqlRows[Layout]):
         if isinstance(value, list):
             return f"CAST(X'{value[0].hex()}' AS TEXT)"
         return _text(value) if isinstance(value, str) else f"{value:d}"
+
+    def written_literal(self, table: Layout, name: str, value: Any) -> str:
+        return self.literal(table, name, table.writable({name: value})[name])
 
     def in_seconds(self, table: Layout, name: str, moments: Sequence[datetime]) -> str:
         """A time is a text that begins with its date, which may be that of another zone.  SQLite may round it up."""
