@@ -9,6 +9,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config.editor import FileEditor
 from crdtsync.hub.operations.comparison import Comparison
 from crdtsync.hub.operations.verify import verify_own
+from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.streams import PageReader
 from crdtsync.hub.stages.outbound.moves import Mover
 from crdtsync.hub.store import state
@@ -553,3 +554,45 @@ def test_a_key_changes_before_the_backfill_has_reached_its_row_in_a_former_copy(
     both.have(both.all, colour=colours)
     both.rest()
     assert office.run("SELECT * FROM wall") == branch.run("SELECT * FROM wall") == walls
+
+
+@pytest.mark.long
+def test_an_update_that_overtakes_the_backfill_undoes_no_change_from_before_a_change_of_key(sites):
+    both = sites("sqlite", "sqlite")
+    office, branch = both
+    office.run("ALTER TABLE colour ADD price integer", "ALTER TABLE colour ADD stock integer")
+    both.start(branch, two_way=False, tables=["colour"])
+    both.settle(branch, tables=["colour"])
+    with both.undelivered():
+        office.run(update("colour", "red", shade=2), update("colour", "red", name="pink"))
+        office.run(update("colour", "pink", price=5), update("colour", "pink", name="rose"))
+    text = both.text(branch, tables=["colour"])
+    clock.stall("scan/branch")
+    both.run(text)
+    clock.sleep(1)
+    branch.run(update("colour", "red", stock=7))
+    clock.sleep(1)
+    clock.stall()
+    both.rest()
+    for site in both:
+        assert site.run("SELECT * FROM colour ORDER BY name") == [("blue", 1, None, None), ("rose", 2, 5, 7)]
+
+
+@pytest.mark.long
+def test_the_cascade_of_the_hubs_move_undoes_no_change_of_a_row_that_the_backfill_has_not_reached(sites):
+    both, office, branch = painted(sites, two_way=False)
+    with both.undelivered():
+        office.run(update("wall", "north", colour="blue"), update("colour", "red", name="pink"))
+    scan = Backfills._scan
+
+    def after_the_move(backfills, worker, route, *others):
+        if (route.flow.system, route.flow.entity) == ("branch", "wall"):
+            while branch.run("SELECT colour FROM wall") != [("pink",)]:
+                yield 0.5
+        yield from scan(backfills, worker, route, *others)
+
+    with mock.patch.object(Backfills, "_scan", after_the_move):
+        both.start(branch, tables=["colour", "wall"])
+        both.have(both.all, colour=[("pink", 2), ("blue", 1)])
+        both.rest()
+    assert office.run("SELECT * FROM wall") == branch.run("SELECT * FROM wall") == [("north", "blue")]

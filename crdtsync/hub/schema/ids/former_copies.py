@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Any
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.schema.ids.keys import as_id
 from crdtsync.hub.schema.ids.restores import likeness
 from crdtsync.hub.spec import Flow, HubConfig
@@ -34,17 +35,35 @@ class History:
     def __init__(self, copy: Copy, *, is_whole: bool = False) -> None:
         """`is_whole`: the log has every change that may not have reached the copy."""
         self._copy, self._is_whole, self._changes = copy, is_whole, list[Change]()
+        self._under_former_keys: list[Change] = []  # only those that may not have reached the copy
 
     @staticmethod
     def of(store: State, entity: str, copy: Copy, keys: Collection[str]) -> dict[str, History]:
-        """By key.  It reads the log once for all."""
+        """By key.  It reads the log once for all, and again for each step of the longest chain of due renames."""
         log = ChangeLog(store)
         is_whole = log.start(entity) * 1e6 <= copy.delivered_until  # versions are microseconds
         found = {key: History(copy, is_whole=is_whole) for key in keys}
         for entry in log.entries(entity, mentioning=keys) if keys else ():
             if entry.change.key in found:
                 found[entry.change.key]._changes.append(entry.change)
+        renames = {each: rename for each in found.values() if (rename := _last_rename(each._undelivered))}
+        while renames:
+            renames = History._follow_back(log, entity, renames)
         return found
+
+    @staticmethod
+    def _follow_back(log: ChangeLog, entity: str, renames: dict[History, Change]) -> dict[History, Change]:
+        """Add the changes under the key that each record had before its rename.  Return the renames before those."""
+        keys = {rename.other_key for rename in renames.values()}
+        logged = (entry.change for entry in log.entries(entity, mentioning=keys) if entry.change.key in keys)
+        by_key, earlier = grouped(logged, lambda change: change.key), dict[History, Change]()
+        for history, rename in renames.items():
+            versions = range(history._copy.delivered_until, min(rename.other_version + 1, rename.version))
+            changes = _since_last_turn([each for each in by_key.get(rename.other_key, ()) if each.version in versions])
+            history._under_former_keys += changes
+            if previous := _last_rename(changes):
+                earlier[history] = previous
+        return earlier
 
     @property
     def _undelivered(self) -> list[Change]:
@@ -62,17 +81,29 @@ class History:
 
     def may_be_behind_in(self, field: str) -> bool:
         """Whether the copy may still have an earlier value of the field."""
-        return any(field in (change.old or ()) for change in self._undelivered)
+        return any(field in (change.old or ()) for change in self._under_former_keys + self._undelivered)
 
     @property
     def possible_values(self) -> list[Snapshot]:
         """What the copy can have from the hub, beside the present values.  Each has only some fields."""
-        return [values for change in self._undelivered for values in (change.old, change.new) if values]
+        changes = self._under_former_keys + self._undelivered
+        return [values for change in changes for values in (change.old, change.new) if values]
 
     @property
     def last_values(self) -> Snapshot:
         """Of a record that is deleted.  Empty if the log has lost them."""
         return next((change.old or {} for change in reversed(self._changes) if change.kind == "delete"), {})
+
+
+def _since_last_turn(changes: list[Change]) -> list[Change]:
+    """Of the changes under one key, leave out those from before a record last came to it or left it by a rename."""
+    turns = [place for place, change in enumerate(changes) if change.kind in ("rename", "vacate")]
+    return changes[max(turns, default=0) :]
+
+
+def _last_rename(changes: list[Change]) -> Change | None:
+    """Of the changes under one key, return the rename that has brought its present record there, if any."""
+    return next((change for change in _since_last_turn(changes) if change.kind == "rename"), None)
 
 
 def is_alike(config: HubConfig, flow: Flow, states: list[Snapshot], row: Row) -> bool:

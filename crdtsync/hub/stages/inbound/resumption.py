@@ -219,10 +219,13 @@ class _CopiedRows:
         self._assume_written(record, link, EXISTS, True, True)
         for name in values.keys() & merged.values.keys() - self._fields.ledgers:
             found, ours = values[name], merged.values[name]
+            # When the hub moves a parent, the cascade gives a row that is behind a value that its record never had.
+            is_cascade = reading.arrival.follows_move and self._route.two_way and history.may_be_behind_in(name)
+            is_earlier = is_cascade or any(name in each and self._is_form(found, each[name]) for each in states)
             # An earlier value can look like a form of the present one, as 2 does of 2.4.
             if found == ours or (self._is_form(found, ours) and not history.may_be_behind_in(name)):
                 self._assume_written(record, link, name, ours, found)
-            elif has_edits and not any(name in each and self._is_form(found, each[name]) for each in states):
+            elif has_edits and not is_earlier:
                 self._assume_written(record, link, name, ours, ours)
             elif ours is not None or merged.time_of(name) > BLANK:  # a value that replaces none counts
                 link.assume(name, found)
