@@ -43,7 +43,7 @@ def test_what_a_body_changes_is_read_from_its_text(lexicon, text, stamps, change
 
 
 @pytest.fixture
-def triggers_of(database, tmp_path, request):
+def connector_of(database, tmp_path, request):
     def connect(shop):
         if isinstance(shop, SQLiteShop):
             system = f'type = "sqlite"\npath = "{shop.path}"'
@@ -54,9 +54,14 @@ def triggers_of(database, tmp_path, request):
         config = parse(f"[entities.sale]\n[systems.db]\n{system}\n[[flows]]\n{flow}", tmp_path / "hub.toml")
         connector = new_connector(config, "db")
         request.addfinalizer(connector.close)
-        return connector.triggers()
+        return connector
 
     return connect
+
+
+@pytest.fixture
+def triggers_of(connector_of):
+    return lambda shop: connector_of(shop).triggers()
 
 
 def read(triggers):
@@ -203,6 +208,28 @@ def test_mysql_has_the_effect_once_wherever_the_replacement_is_cut_off(database,
     assert [(row[0], row[-1]) for row in shop.definitions()] == [
         ("lower_stock", mysql_guards.OPENING + LOWER_STOCK + mysql_guards.CLOSING)
     ]
+
+
+@long
+@pytest.mark.parametrize("kind", ["mariadb", "mysql"])
+def test_mysql_lists_a_trigger_while_it_is_replaced_and_has_a_new_version_after(database, connector_of, kind):
+    """A copy would drop a trigger that its model does not list, and get it back only with a new version."""
+    (shop,) = shops(database, kind)
+    lower_stock(shop)
+    connector = connector_of(shop)
+    catalogue, triggers, drop = connector.catalogue(), connector.triggers(), Replacer._drop
+    before = catalogue.schema_version()
+
+    def drop_and_die(replacer, name):
+        drop(replacer, name)
+        raise Killed
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(Killed):
+        patch.setattr(Replacer, "_drop", drop_and_die)
+        set_all(triggers, is_wanted=True)
+    assert [each.id.name for each in catalogue.schema_objects() if each.id.kind == "trigger"] == ["lower_stock"]
+    triggers.recover()
+    assert catalogue.schema_version() != before
 
 
 @long

@@ -211,10 +211,16 @@ def _has_globally(db: Database, *privileges: str) -> bool:
     return not granted.isdisjoint(["ALL PRIVILEGES", *privileges])
 
 
+def original_name(body: str) -> str:
+    """Return the name of the trigger that a spare with this body stands in for, or an empty string."""
+    opening = SPARE_OPENING.match(body)
+    return bytes.fromhex(opening[1]).decode() if opening else ""
+
+
 def _original_of(spare: Definition) -> Definition | None:
     """The trigger that a spare stands in for."""
     head, body = guards.split(spare.text, spare.sql_mode)
     if not (opening := SPARE_OPENING.match(body)):
         return None
     text = head + body[opening.end() : -len(guards.CLOSING)]
-    return replace(spare, name=bytes.fromhex(opening[1]).decode(), text=text)
+    return replace(spare, name=original_name(body), text=text)

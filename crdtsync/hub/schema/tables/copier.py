@@ -282,6 +282,8 @@ class Copier:
         self._copied.note(changes)
 
     def _has_changed(self, wanted: SchemaObject) -> bool:
+        if wanted.id.kind == "trigger" and not wanted.definition:  # MySQL has none to show while a guard is being set
+            return False
         return self._copied.digests.get(wanted.id) not in (None, _digest(wanted))
 
     def _make_all(self, work: Pass, objects: list[SchemaObject], new: set[ObjectId]) -> None:

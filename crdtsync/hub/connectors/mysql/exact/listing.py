@@ -25,10 +25,15 @@ class Listing:
     def __init__(self, db: Database, tables: Tables) -> None:
         self._db, self._tables = db, tables
         self.objects: list[MySQLObject] = []
-        self.version = ""
+        self._digest, self._changes = "", 0
         self._by_definition: dict[str, list[MySQLObject]] = {}  # of each table
         self._counters: list[object] = []
         self._changed_at = self._stale_at = 0.0
+
+    @property
+    def version(self) -> str:
+        """It never returns to an earlier value.  Its reader may have got the objects of the time between the two."""
+        return f"{self._changes}/{self._digest}"
 
     def forget(self) -> None:
         self._stale_at = 0.0
@@ -39,7 +44,9 @@ class Listing:
             self._changed_at = self._stale_at = now
         if now >= self._stale_at:
             self.objects, self._counters = self._read(), counters
-            self.version = sha256(repr([(each.id, each.definition) for each in self.objects]).encode()).hexdigest()
+            digest = sha256(repr([(each.id, each.definition) for each in self.objects]).encode()).hexdigest()
+            if digest != self._digest:
+                self._digest, self._changes = digest, self._changes + 1
             self._stale_at = now + min(max(now - self._changed_at, 1.0), KEPT_SECONDS_MAX)
         return self
 

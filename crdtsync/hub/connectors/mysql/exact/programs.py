@@ -10,6 +10,7 @@ import pymysql
 from crdtsync.hub.connectors.mysql import guards
 from crdtsync.hub.connectors.mysql.database import DENIED, Database, error_number, quote
 from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
+from crdtsync.hub.connectors.mysql.replacement import original_name
 from crdtsync.hub.connectors.mysql.tables import Relation
 from crdtsync.hub.connectors.sql.definitions import mentioned
 from crdtsync.hub.connectors.sql.tokens import tokens
@@ -20,8 +21,8 @@ ROUTINES = """
     ORDER BY 1, 2
 """
 TRIGGERS = """
-    SELECT trigger_name, event_object_table FROM information_schema.triggers WHERE trigger_schema = database()
-    ORDER BY event_object_table, action_order, trigger_name
+    SELECT trigger_name, event_object_table, action_statement FROM information_schema.triggers
+    WHERE trigger_schema = database() ORDER BY event_object_table, action_order, trigger_name
 """
 EVENTS = "SELECT event_name FROM information_schema.events WHERE event_schema = database() ORDER BY 1"
 NAME = r"""`(?:[^`]|``)*`|"(?:[^"]|"")*"|'(?:[^']|'')*'|[\w$.%-]+"""
@@ -30,7 +31,7 @@ GONE = (1146, 1305, 1356, 1360)  # errors: it has just been dropped, or uses wha
 
 
 class Programs:
-    """An object without statements is one whose definition the user may not read."""
+    """An object without statements is one whose definition the user may not read, or that is being replaced."""
 
     def __init__(self, db: Database, tables: Mapping[str, Relation], kinds: Mapping[str, str]) -> None:
         """Both are by name.  `kinds` has the views and sequences too, as SHOW FULL TABLES says."""
@@ -52,7 +53,7 @@ class Programs:
         for id in self._views:
             _, text, _, collation, *_ = self._shown(id)
             yield self._program(id, text, "", collation)
-        for name, table in self._db.texts(TRIGGERS):
+        for name, table in self._triggers():
             if not name.startswith(OWN_PREFIXES) and table.lower() in self._tables:
                 id = ObjectId("trigger", name, self._tables[table.lower()].label)
                 _, sql_mode, text, _, collation, *_ = self._shown(id)
@@ -73,6 +74,11 @@ class Programs:
             if (first.name, dot.word) == (home, ".") and before.word != "." and is_object:
                 text = text[: first.start] + text[second.start :]
         return text
+
+    def _triggers(self) -> list[tuple[str, str]]:
+        """Return their names and tables.  One whose guard is being changed is missing for a moment, but has a spare."""
+        rows = self._db.texts(TRIGGERS)
+        return list(dict.fromkeys((original_name(body or "") or name, table) for name, table, body in rows))
 
     def _shown(self, id: ObjectId) -> list[str]:
         try:
