@@ -40,7 +40,9 @@ def _settings(values):
 
 
 class Hub:
-    def __init__(self, folder, text):
+    def __init__(self, folder, text, *, has_admin_socket=False):
+        """Only through that socket can `hub init` reach a running hub.  It needs a `folder` with a short path."""
+        self._admin = [] if has_admin_socket else ["--admin", "127.0.0.1:0"]
         self._folder, self.address, self._process = folder, f"127.0.0.1:{free_port()}", None
         self.file, self.log = folder / "hub.toml", folder / "hub.log"
         self.log.touch()
@@ -55,7 +57,7 @@ class Hub:
         if self._process is not None:
             return
         command = [sys.executable, "-m", "crdtsync", "start", "node", "--hub", "hub.toml", "--serve", self.address]
-        command += ["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--metrics", ""]
+        command += ["--listen", "127.0.0.1:0", *self._admin, "--metrics", ""]
         starts = self._starts()
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(

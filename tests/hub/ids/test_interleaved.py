@@ -10,9 +10,10 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.plan import plan
 from crdtsync.hub.schema.tables import keeper
+from tests.cli.running import call
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import connect, database
-from tests.hub.leaving.removing import remove, schema, warnings
+from tests.hub.leaving.removing import edit, remove, schema, warnings
 from tests.hub.servers import mysql
 from tests.hub.whole_databases.databases import MariaDB, has, init, status_of
 
@@ -235,6 +236,40 @@ def test_a_copy_turns_two_way_and_a_third_database_joins(mariadb, database, conn
     for db in (one, other, postgres):
         has(db, POSTS, made)
     running.stop()
+
+
+@pytest.mark.long
+def test_a_table_that_comes_back_keeps_its_ids_and_one_that_the_hub_never_had_is_compared(mariadb, hub, tmp_path):
+    one, other, file = mariadb(1), mariadb(2), tmp_path / "hub.toml"
+    one.run(*BLOG)
+    for db, name in ((one, "ours"), (other, "theirs")):
+        db.run(
+            "CREATE TABLE tags (id int AUTO_INCREMENT PRIMARY KEY, name text)", f"INSERT INTO tags VALUES (1, '{name}')"
+        )
+    assert init(tmp_path, one, other, options=[*TWO_WAY, "--tables", "posts,texts"]).code == 0
+    with crdtsync.open(tmp_path / "node") as node:
+        running = hub(file.read_text(), node=node)
+        has(other, "SELECT count(*) FROM posts", [(3,)])
+        until(lambda: status_of(running)["state"] == "healthy")
+        edit(running, lambda editor: editor.remove_entity("posts"))
+        hub(file.read_text(), node=node).stop()
+    other.run("UPDATE posts SET title = 'edited' WHERE id = 3")
+    made = sorted((post(db, name), name) for db, name in ((one, "a"), (other, "b")))
+
+    before = file.read_text()
+    with crdtsync.open(tmp_path / "node"):  # so the command cannot read it
+        advice = call("hub", "init", str(file), "--tables", "posts").err
+    assert '"interleaved" before, put that back into the file before you apply it: posts.' in advice
+    file.write_text(before)
+
+    assert call("hub", "init", str(file), "--tables", "posts,tags").code == 0
+    entities = tomllib.loads(file.read_text())["entities"]
+    assert (entities["posts"]["ids"], entities["tags"]["ids"]) == ("interleaved", "local")
+    with crdtsync.open(tmp_path / "node") as node:
+        running = hub(file.read_text(), node=node)
+        for db in (one, other):
+            has(db, "SELECT id, title FROM posts WHERE id > 2 ORDER BY id", [(3, "edited"), *made])
+        running.stop()
 
 
 @pytest.mark.long

@@ -64,7 +64,9 @@ class Trial:
         self.writers = self.sites[: None if plan.setup.starts_two_way else 1]
         self.ids = Ids(self.sites, self.writers, are_interleaved=plan.setup.is_interleaved)
         self.departed = {}  # by site that has left the file, the schema and the rows that it had then
-        self.journal, self.hub = Journal(), Hub(folder, "")
+        # A table that comes back keeps its interleaved ids only if `hub init` can ask the hub.
+        has_admin_socket = plan.setup.is_interleaved and plan.setup.changes_file
+        self.journal, self.hub = Journal(), Hub(folder, "", has_admin_socket=has_admin_socket)
         self.hub.file.unlink()  # `hub init` writes it
         self.application = Application(oracle, self.journal)
         self.schema = self.application.schema

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from crdtsync.hub import HubConfig
     from crdtsync.hub.config.renames import Followed
     from crdtsync.hub.spec import Naming
+    from crdtsync.hub.store.inventory.decisions import Decisions
     from crdtsync.hub.store.state import State
 
 REQUEST_SECONDS = 15.0
@@ -83,13 +84,37 @@ def _followed_nearby(config: HubConfig) -> Iterator[Followed]:
 def _followed_at(config: HubConfig, directory: Path, *, is_named: bool) -> Followed:
     from crdtsync.hub.config.added import followed_in
     from crdtsync.hub.config.renames import Followed
-    from crdtsync.hub.operations.plan.scratch import states_of
 
     with ExitStack() as stack:
-        remote = Remote((str(directory),), REQUEST_SECONDS, "table", token=read_token(None))
-        stores = states_of(opened_copies(directory, stack) or [stack.enter_context(remote.client())], config)
+        stores = _states_at(config, directory, stack)
         followed = followed_in(stores, config)
         return followed if any(followed) and (is_named or has_run(config, stores[0])) else Followed()
+
+
+def stored_decisions(directory: Path | None, config: HubConfig, entities: Sequence[str]) -> dict[str, Decisions]:
+    """Return what the file's hub has decided about these entities, or nothing if that hub is not found.
+
+    Without a `directory`, it looks beside the file and in the working directory.  Otherwise a failure is an error.
+    """
+    from crdtsync.hub.store.inventory.decisions import load
+
+    if directory is not None:
+        with ExitStack() as stack:
+            store = _states_at(config, directory, stack)[0]
+            return {entity: load(store, entity) for entity in entities}
+    with suppress(OSError):
+        for nearby in _directories(config.folder, Path.cwd()):
+            with suppress(CrdtsyncError, OSError), ExitStack() as stack:
+                if has_run(config, store := _states_at(config, nearby, stack)[0]):
+                    return {entity: load(store, entity) for entity in entities}
+    return {}
+
+
+def _states_at(config: HubConfig, directory: Path, stack: ExitStack) -> list[State]:
+    from crdtsync.hub.operations.plan.scratch import states_of
+
+    remote = Remote((str(directory),), REQUEST_SECONDS, "table", token=read_token(None))
+    return states_of(opened_copies(directory, stack) or [stack.enter_context(remote.client())], config)
 
 
 def _directories(*folders: Path) -> Iterator[Path]:

@@ -7,6 +7,7 @@ import re
 import shlex
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -14,7 +15,7 @@ import click
 
 from crdtsync.cli.commands.hub.common import plural
 from crdtsync.cli.commands.hub.directories import Advice, advice_for
-from crdtsync.cli.commands.hub.finding import Migrations
+from crdtsync.cli.commands.hub.finding import Migrations, stored_decisions
 from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import FilePath, output_option
 from crdtsync.cli.output import Printer, say
@@ -89,7 +90,7 @@ def _edit(file: Path, request: Request, node: Path | None) -> None:
     from crdtsync.hub.operations.setup.revision import edit_hub_file
 
     migrations = Migrations(node)
-    outcome = edit_hub_file(file, request, migrations.find_namings)
+    outcome = edit_hub_file(file, request, migrations.find_namings, partial(stored_decisions, node))
     say(f"Changed {file}:" if outcome.changes else f"There is nothing to change in {file}.")
     for line in (*(f"  {change}" for change in outcome.changes), *outcome.notes):
         say(line)

@@ -27,6 +27,7 @@ These edit an existing one, with the same rules and with `config/editor.py`:
 | `lookup`         | finds the file's systems by their URLs or names               |
 | `layout`         | reads the file as a source with targets                       |
 | `later_subjects` | the tables that it has and gains, and their ids               |
+| `returning`      | the gained tables that a hub has had before                   |
 | `later_shop`     | adds a shop                                                   |
 | `directions`     | turns one-way into two-way, and back                          |
 | `flow_tables`    | changes the `[[flows]]` of one system                         |

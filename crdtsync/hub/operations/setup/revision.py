@@ -38,6 +38,7 @@ from crdtsync.hub.operations.setup.later_subjects import LaterSubjects
 from crdtsync.hub.operations.setup.layout import Layout, source_of
 from crdtsync.hub.operations.setup.names import listed
 from crdtsync.hub.operations.setup.request import Outcome, Request
+from crdtsync.hub.operations.setup.returning import FindDecisions, Returning
 from crdtsync.hub.operations.setup.revised_text import Revision
 from crdtsync.hub.operations.setup.selection import Selection, select
 from crdtsync.hub.operations.setup.structures import about_structures
@@ -49,7 +50,7 @@ from crdtsync.hub.spec import HubConfig, Ids, Naming
 IF_RENAMED = "After a rename, let the hub follow it first, and pass the hub's directory with --node."
 
 
-def edit_hub_file(path: Path, request: Request, find_namings: FindNamings = lambda _: ()) -> Outcome:
+def edit_hub_file(path: Path, request: Request, find_namings: FindNamings, find_decisions: FindDecisions) -> Outcome:
     """The outcome has no `changes` if the file had all this already.
 
     Raises Rejected, NotFound for a database that cannot be read, ConfigError and OSError, and has then changed nothing.
@@ -60,7 +61,7 @@ def edit_hub_file(path: Path, request: Request, find_namings: FindNamings = lamb
     if (shop := shops.shop_address(request.source)) is not None:
         outcome = Outcome(add_shop(editor, shop, request), {})
     else:
-        outcome = _Steps(editor, request, find_namings(editor.config)).run()
+        outcome = _Steps(editor, request, find_namings(editor.config), find_decisions).run()
     editor.save()
     return Outcome(outcome.notes, passwords | outcome.passwords, differences.changes(before, str(editor.toml)))
 
@@ -68,8 +69,10 @@ def edit_hub_file(path: Path, request: Request, find_namings: FindNamings = lamb
 class _Steps:
     """For databases and lakes.  It changes the editor's text, and does not save it."""
 
-    def __init__(self, editor: FileEditor, request: Request, namings: Sequence[Naming]) -> None:
-        self._namings = namings
+    def __init__(
+        self, editor: FileEditor, request: Request, namings: Sequence[Naming], find_decisions: FindDecisions
+    ) -> None:
+        self._namings, self._find_decisions = namings, find_decisions
         self._editor, self._request, self._notes = editor, request, list[str]()
         self._filled: set[str] = set()  # the targets that a hub has run with
         self._layout = layout = Layout(with_namings(editor.config, namings), source_of(editor.config, request.source))
@@ -127,7 +130,9 @@ class _Steps:
             revision.apply(self._editor.toml)
             return self._edited()
 
-        about_rows = choose_ids(layout.source, subjects.all, compared, write)
+        returning = Returning(self._editor.config, subjects.new, compared, self._find_decisions)
+        about_rows = choose_ids(layout.source, subjects.all, returning.without_linked(layout.source, write), write)
+        about_rows += returning.notes() if self._filled else []
         references.keep_needed(subjects.all)
         self._notes += [*selection.notes, *subjects.notes, *self._about(revision, write()), *about_rows]
 
