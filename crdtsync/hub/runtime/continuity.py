@@ -16,7 +16,7 @@ from crdtsync.hub.config.ids import column_of, field_of, has_local_ids, holds_ro
 from crdtsync.hub.config.routes import places_name
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.runtime import keyless
-from crdtsync.hub.runtime.lifecycle.copies import has_read_all_rows
+from crdtsync.hub.runtime.lifecycle.copies import has_read_all_rows, is_read
 from crdtsync.hub.safety.gate.addresses import holds_records
 from crdtsync.hub.safety.gate.claims import UNSURVEYED, Claims, Survey
 from crdtsync.hub.spec import Entity, Flow, HubConfig
@@ -104,6 +104,7 @@ class _Noting:
         self._stored, self._cursors = decisions.Stored(pipeline.state), cursors.load_all(pipeline.state)
         self._streamed = {flow.system for flow in self._config.whole.flows if flow.inbound}
         self._has_local_ids = has_local_ids(self._config)
+        self._completely_read = set(self._completely_read_tables())
         self._next_second = math.floor(self._store.clock.time()) + 1
         self._changes: dict[tuple[str, str], list[str]] = defaultdict(list)  # the entities, by sentence and system
 
@@ -117,6 +118,7 @@ class _Noting:
             holder = now.holders.get(link) or Holder(present[0].system)
             if holder.is_read and has_read_all_rows(self._store, holder):
                 holder.resumed_at, holder.copy, holder.has_missed_changes = 0, None, False
+            holder.was_read_completely |= (entity, link) in self._completely_read
             if holder.is_only_written:
                 self._note_deliveries(entity, link, holder, present, becomes_local=becomes_local)
             last_places = _places_of(entity, link, holder)
@@ -128,6 +130,14 @@ class _Noting:
             keyless.rename_records(self._pipeline, entity, before)
             self._note_references(self._config.entities[entity], now)
         decisions.save(self._store, entity, now)
+
+    def _completely_read_tables(self) -> Iterator[tuple[str, str]]:
+        """Yield (entity, link) for each flow that this file changes or removes after a complete backfill."""
+        for flow in self._store.rows.get(state.CONFIG, {}).get("flows", ()):
+            route, fingerprint = self._pipeline.routes.get(flow["name"]), flow.get("fingerprint")
+            is_unchanged = route is not None and route.fingerprint == fingerprint
+            if fingerprint and not is_unchanged and is_read(self._store, flow["name"], fingerprint):
+                yield flow["entity"], flow["link"]
 
     def _note_deliveries(
         self, entity: str, link: str, holder: Holder, flows: list[Flow], *, becomes_local: bool

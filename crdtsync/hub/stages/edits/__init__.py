@@ -10,6 +10,7 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `records`        | shows a reading's snapshot to the links of its records            |
 | `filters`        | notes that a row has left the flow's `where`, or is back          |
 | `overlaps`       | tells apart the rows of a system that have one key for a while    |
+| `reused_keys`    | recognises a new row under a deleted record's key in a backfill   |
 | `echoes`         | leaves out of an echo what may have happened in a gap of the log  |
 | `missed_edits`   | marks the edits that may have been made within a gap of the log   |
 | `defaults`       | dates a column's default so that it loses to a user's value       |

@@ -9,7 +9,7 @@ from typing import Any
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.safety.privacy.screen import Screen
 from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Outcome, Reading
-from crdtsync.hub.stages.edits import echoes, missed_edits, slow_reads
+from crdtsync.hub.stages.edits import echoes, missed_edits, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.filters import Filter
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
@@ -227,8 +227,7 @@ class RecordReader:
         baseline = self._is_baseline(record, link, arrival)
         has_returned = baseline and link.exists and NEVER < record.merged.deleted_at < link.created_at
         if baseline:
-            self._assume_totals(record, link, snapshot)
-            self._assume_forms(record, link, snapshot)
+            self._assume_before_baseline(work, record, link, snapshot, arrival)
         if event.own:
             echoed = self._observe_echo(record, link, snapshot, arrival)
             link.pending |= awaited
@@ -336,6 +335,15 @@ class RecordReader:
         for name in (link.edits.keys() & names) - self._fields.ledgers:
             if link.edits[name].time == INITIAL:
                 link.edits[name].time = record.merged.deleted_at + TICK
+
+    def _assume_before_baseline(
+        self, work: Work, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival
+    ) -> None:
+        """Give the link what the system must have had, so that the snapshot's first values are judged against that."""
+        if snapshot[EXISTS]:
+            reused_keys.note_free_key(work, self._route, record, arrival)
+        self._assume_totals(record, link, snapshot)
+        self._assume_forms(record, link, snapshot)
 
     def _assume_totals(self, record: Record, link: Link, snapshot: Snapshot) -> None:
         """A system whose first value of a sum is the total only shows it, and does not add to it."""

@@ -38,6 +38,7 @@ class Holder(Struct):
     reader: str = ""  # the name of the flow that reads it in the last file, if any
     writer: str = ""  # likewise
     was_ever_read: bool = False
+    was_read_completely: bool = False  # by a flow that a later file has changed or removed
     had_shared_keys: bool = False  # so its ids from that time are the keys of records
     had_ranges: bool = False  # so it keeps equal ids with the other such tables
     copy: Copy | None = None  # until all its rows have been read

@@ -1,0 +1,33 @@
+"""Recognises a new row under the key of a deleted record while a table is read again.
+
+In a first backfill, such a row is an old one, and the record's deletion is still due there.  But once a table has been
+read completely, every row of a record has a link.  A row without one has only taken a free key, and creates the record
+again.  Links say nothing of a key that its record has left, or whose record was deleted before it was delivered.
+"""
+
+from __future__ import annotations
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.stages.core.pages import Arrival
+from crdtsync.hub.store.inventory import decisions
+from crdtsync.hub.store.links.edit import EXISTS, NEVER
+from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
+
+
+def note_free_key(work: Work, route: Route, record: Record, arrival: Arrival) -> None:
+    """Note in a new row's link that the system has had the record's deletion.  Call it before `Link.observe`."""
+    link, merged = work.link(record, route.link_prefix), record.merged
+    if merged.exists or merged.deleted_at == NEVER or link.known or link.written:
+        return
+    is_news = route.exact and not arrival.event.own and arrival.version > link.version
+    if is_news and route.flow.name in arrival.origin.filling and _has_linked_all_rows(work, route):
+        link.assume_form(EXISTS, False, False, merged.deleted_at)
+
+
+def _has_linked_all_rows(work: Work, route: Route) -> bool:
+    """A former copy has no links, and a restore or a failover may have left rows without theirs."""
+    holder, gap = decisions.holder_of(work.state, route.flow), verifications.open_gap(work.state, route.flow.name)
+    is_in_doubt = gap is not None and (gap.at_takeover or gap.state_time > 0 or gap.may_have_gone_back)
+    return holder.was_read_completely and holder.copy is None and not is_in_doubt
