@@ -156,6 +156,5 @@ class Stepper:
 
 
 def _increment_of(counter: Counter) -> HubObject:
-    """One that several tables share keeps its increment for as long as the hub has any of them."""
-    table, *others = {flow.resource for flow in counter.interleaved}
-    return HubObject(INCREMENT, counter.sequence.name, "" if others else table, former=1)
+    """It stays until its system leaves.  A table may come back, and its new ids must not be those of another site."""
+    return HubObject(INCREMENT, counter.sequence.name, former=1)
