@@ -1,5 +1,8 @@
 # Merging changes into blocks. Contract: `blocks_merge` in crdtsync/kernels/pure/blocks.py.
 
+cdef enum:
+    OVERLAP = -2
+
 
 def blocks_merge(list blocks not None, Entries puts not None, Entries deletes not None, tuple spans, Py_ssize_t size):
     if not BLOCK_SIZE_MIN <= size <= BLOCK_SIZE_MAX:
@@ -26,9 +29,13 @@ cdef class _BlockMerge:
     cdef size_t blocks_room, keys_room, old_room, items_room  # in bytes
     cdef Entries puts, deletes
     cdef Entries packed  # the new blocks, by their upper bounds
+    cdef Entries opened  # the entries of the packed items that a change falls into
+    cdef Entries spread  # the puts, unpacked, if a packed one has another entry among its own
+    cdef Entries made  # the items that the merge has packed
 
     def __cinit__(self, Entries puts, Entries deletes):
         self.puts, self.deletes, self.packed = puts, deletes, Entries.__new__(Entries)
+        self.opened, self.spread, self.made = Entries.__new__(Entries), Entries.__new__(Entries), Entries.__new__(Entries)
 
     def __dealloc__(self):
         PyMem_RawFree(self.blocks)
@@ -94,7 +101,8 @@ cdef class _BlockMerge:
     cdef int run(
         self, Py_ssize_t put, Py_ssize_t put_stop, Py_ssize_t delete, Py_ssize_t delete_stop, size_t size
     ) except -1 nogil:
-        cdef BlockText low, high
+        cdef unsigned char[BLOCK_KEY_MAX] room
+        cdef BlockText low, high, first
         cdef Py_ssize_t count, number
         low.data, low.size = <const unsigned char*>b"", 0
         high = low
@@ -103,18 +111,90 @@ cdef class _BlockMerge:
             high = block_string(self.blocks + self.block_count - 1, HIGH_STRING)
         if low.size > BLOCK_KEY_MAX or high.size > BLOCK_KEY_MAX:
             return fail_disordered()
-        count = self.unpack()
-        make_room(<void**>&self.items, &self.items_room, (count + max(put_stop - put, 0)) * sizeof(BlockItem))
-        count = items_merge(self.items, self.old, count, self.puts, put, put_stop, self.deletes, delete, delete_stop)
+        if not self.change(self.puts, put, put_stop, delete, delete_stop):
+            self.spread.size = self.spread.used = 0
+            unpack_puts(self.puts, put, put_stop, self.spread)
+            sort_entries(self.spread.entries, self.spread.size, self.spread.data)
+            if not self.change(self.spread, 0, self.spread.size, delete, delete_stop):
+                return fail_disordered()
+        count = items_pack_fields(self.items, self.item_count, self.made)
         for number in range(count):
             if self.items[number].key.size > BLOCK_KEY_MAX:
                 return fail_disordered()
-        if count and text_order(self.items[0].key, low) <= 0:
-            return fail_disordered()
+        if count:
+            first_key(self.items, room, &first)
+            if text_order(first, low) <= 0:
+                return fail_disordered()
         if count and high.size and text_order(self.items[count - 1].key, high) > 0:
             return fail_disordered()
         self.item_count = count
         return items_pack(self.packed, self.items, count, low, high, size)
+
+    cdef bint change(
+        self, Entries puts, Py_ssize_t put, Py_ssize_t put_stop, Py_ssize_t delete, Py_ssize_t delete_stop
+    ) except -1 nogil:
+        """Fill `items` with the entries after the changes. False: a packed put has another entry among its own."""
+        cdef Py_ssize_t count = self.unpack()
+        if self.open_changed(count, puts, put, put_stop, delete, delete_stop):
+            count = self.splice_opened(count)
+        make_room(<void**>&self.items, &self.items_room, (count + max(put_stop - put, 0)) * sizeof(BlockItem))
+        self.item_count = items_merge(self.items, self.old, count, puts, put, put_stop, self.deletes, delete, delete_stop)
+        return self.item_count != OVERLAP
+
+    cdef bint open_changed(
+        self, Py_ssize_t count, Entries puts, Py_ssize_t put, Py_ssize_t put_stop, Py_ssize_t delete,
+        Py_ssize_t delete_stop,
+    ) except -1 nogil:
+        """Unpack into `opened` each old item that a change falls into, and set its `place` to its end there."""
+        cdef unsigned char[BLOCK_KEY_MAX] item_room, put_room
+        cdef BlockText start, put_start
+        cdef BlockItem* item
+        cdef Py_ssize_t at, known = -1  # the put that `put_start` belongs to
+        cdef bint is_hit
+        cdef int attempt
+        self.opened.size = self.opened.used = 0
+        for at in range(count):
+            item = &self.old[at]
+            if not item.shape.size:
+                continue
+            # Most items are far from any change, so the first attempt spares decoding their first key.
+            start = (item - 1).key if at else text_from(item.key.data, 0)
+            for attempt in range(2):
+                while put < put_stop and text_order(item_at(puts, put).key, start) < 0:
+                    put += 1
+                while delete < delete_stop and text_order(item_at(self.deletes, delete).key, start) < 0:
+                    delete += 1
+                if put < put_stop and known != put:
+                    item_of_put(puts, put, put_room, &put_start)
+                    known = put
+                is_hit = (put < put_stop and text_order(put_start, item.key) <= 0) or (
+                    delete < delete_stop and text_order(item_at(self.deletes, delete).key, item.key) <= 0
+                )
+                if attempt or not is_hit:
+                    break
+                first_key(item, item_room, &start)
+            if is_hit:
+                item_unpack(item, self.opened)
+                item.place = self.opened.size
+        return self.opened.size > 0
+
+    cdef Py_ssize_t splice_opened(self, Py_ssize_t count) except -1 nogil:
+        """Replace the old items that have been unpacked with their entries, and return the new number."""
+        cdef Py_ssize_t at, total = 0, taken = 0
+        make_room(<void**>&self.items, &self.items_room, (count + self.opened.size) * sizeof(BlockItem))
+        for at in range(count):
+            if self.old[at].place == 0:
+                self.items[total] = self.old[at]
+                total += 1
+            while taken < <Py_ssize_t>self.old[at].place:
+                self.items[total] = item_at(self.opened, taken)
+                self.items[total].source = self.old[at].shape.data[0]
+                if total and text_order(self.items[total - 1].key, self.items[total].key) >= 0:
+                    return fail_disordered()
+                total, taken = total + 1, taken + 1
+        self.old, self.items = self.items, self.old
+        self.old_room, self.items_room = self.items_room, self.old_room
+        return total
 
     cdef Py_ssize_t unpack(self) except -1 nogil:
         """Fill `old` with the entries of the blocks, and return their number. The values stay in the blocks."""
@@ -140,6 +220,7 @@ cdef class _BlockMerge:
                 memcpy(key + prefix.size, suffix.data, suffix.size)
                 item.key.data, item.key.size = key, prefix.size + suffix.size
                 item.value = block_string(block, KEY_STRINGS + block.count + number)
+                item.shape, item.fresh, item.source, item.place = block_shape(block, number), False, 0, 0
                 if item != self.old and text_order((item - 1).key, item.key) >= 0:
                     return fail_disordered()
                 key += item.key.size
@@ -171,6 +252,7 @@ cdef inline BlockItem item_at(Entries entries, Py_ssize_t number) noexcept nogil
     cdef const Entry* entry = &entries.entries[number]
     item.key.data, item.key.size = entries.data + entry.at, entry.key
     item.value.data, item.value.size = item.key.data + entry.key, entry.value
+    item.shape.data, item.shape.size, item.fresh, item.source, item.place = NULL, 0, True, 0, 0
     return item
 
 
@@ -178,19 +260,23 @@ cdef Py_ssize_t items_merge(
     BlockItem* items, const BlockItem* old, Py_ssize_t old_count, Entries puts, Py_ssize_t put, Py_ssize_t put_stop,
     Entries deletes, Py_ssize_t delete, Py_ssize_t delete_stop,
 ) except -1 nogil:
-    """Fill `items` with the entries that remain, in strictly ascending order. Return their number."""
+    """Fill `items` with the entries that remain, in strictly ascending order. Return their number, or OVERLAP."""
+    cdef unsigned char[BLOCK_KEY_MAX] room
+    cdef BlockText first
     cdef Py_ssize_t count = 0, at = 0
     cdef BlockItem item
     cdef int order
     while at < old_count or put < put_stop:
         if put < put_stop and (at == old_count or text_order(item_at(puts, put).key, old[at].key) < 0):
-            item = item_at(puts, put)
+            item = item_of_put(puts, put, room, &first)
             puts.hint_ahead(put)
             put += 1
             order = text_order(items[count - 1].key, item.key) if count else -1
             if order > 0:
                 with gil:
                     raise ValueError("the entries to put are not sorted")
+            if count and (item.shape.size or items[count - 1].shape.size) and text_order(items[count - 1].key, first) >= 0:
+                return OVERLAP
             count -= order == 0
         else:
             item = old[at]
@@ -214,19 +300,54 @@ cdef inline size_t text_shared(BlockText x, BlockText y, size_t most) noexcept n
 
 
 cdef int items_pack(
-    Entries packed, const BlockItem* items, Py_ssize_t count, BlockText low, BlockText high, size_t size
+    Entries packed, BlockItem* items, Py_ssize_t count, BlockText low, BlockText high, size_t size
 ) except -1 nogil:
     cdef Py_ssize_t first = 0, number
     cdef size_t total = 0, shared = items[0].key.size if count else 0, fewer, more, bound
+    cdef size_t shapes = 0, with_shape  # bytes of the block's shapes
     for number in range(count):
         more = 4 + items[number].key.size + items[number].value.size
         bound = high.size if number == count - 1 else items[number].key.size
         fewer = text_shared(items[first].key, items[number].key, shared)
+        with_shape = place_shape(items + first, number - first, shapes)
+        if with_shape:
+            bound += with_shape + 2 * (number + 1 - first)
         if number > first and BLOCK_FIXED + low.size + bound + total + more - (number - first) * fewer > size:
-            block_encode(packed, items + first, number - first, low, items[number - 1].key, shared, total)
+            block_encode(packed, items + first, number - first, low, items[number - 1].key, shared, total, shapes)
             low, first, total, fewer = items[number - 1].key, number, 0, items[number].key.size
-        total, shared = total + more, fewer
-    return block_encode(packed, items + first, count - first, low, high, shared, total)
+            with_shape = place_shape(items + first, 0, 0)
+        total, shared, shapes = total + more, fewer, with_shape
+    return block_encode(packed, items + first, count - first, low, high, shared, total, shapes)
+
+
+cdef inline size_t place_shape(BlockItem* items, Py_ssize_t number, size_t shapes) noexcept nogil:
+    """Set the `place` of a block's item. `shapes` is the bytes of the shapes before it; return those with its own."""
+    cdef BlockItem* item = items + number
+    cdef Py_ssize_t other
+    if not item.shape.size:
+        return shapes
+    for other in range(number - 1, -1, -1):
+        if items[other].shape.size == item.shape.size and (
+            items[other].shape.data == item.shape.data or not text_order(items[other].shape, item.shape)
+        ):
+            item.place = items[other].place
+            return shapes
+    item.place = shapes
+    return shapes + 2 + item.shape.size
+
+
+cdef size_t put_shapes(unsigned char* block, const BlockItem* items, size_t count) noexcept nogil:
+    """Write a block's shapes, and return where they end."""
+    cdef size_t first = BLOCK_FIXED + 6 * count, end = first, number
+    cdef const BlockItem* item
+    for number in range(count):
+        item = &items[number]
+        set16(block + BLOCK_FIXED + 4 * count + 2 * number, first + item.place if item.shape.size else 0)
+        if item.shape.size and first + item.place == end:
+            set16(block + end, item.shape.size)
+            memcpy(block + end + 2, item.shape.data, item.shape.size)
+            end += 2 + item.shape.size
+    return end
 
 
 cdef inline size_t block_put(unsigned char* block, size_t number, size_t at, const unsigned char* data, size_t size) noexcept nogil:
@@ -236,14 +357,17 @@ cdef inline size_t block_put(unsigned char* block, size_t number, size_t at, con
 
 
 cdef int block_encode(
-    Entries packed, const BlockItem* items, size_t count, BlockText low, BlockText high, size_t shared, size_t total
+    Entries packed, const BlockItem* items, size_t count, BlockText low, BlockText high, size_t shared, size_t total,
+    size_t shapes,
 ) except -1 nogil:
     """Add a block under the key `high`. `total` is the size of the entries with their offsets and full keys."""
     cdef Fresh fresh
+    if shapes:
+        total += shapes + 2 * count
     packed.make(high.size, BLOCK_FIXED + low.size + high.size + shared + total - count * shared, &fresh)
     memcpy(fresh.key, high.data, high.size)
     cdef unsigned char* data = fresh.value
-    cdef size_t at = BLOCK_FIXED + 4 * count, number, covered
+    cdef size_t at = put_shapes(data, items, count) if shapes else BLOCK_FIXED + 4 * count, number, covered
     set16(data + 4, count)
     at = block_put(data, LOW_STRING, at, low.data, low.size)
     at = block_put(data, HIGH_STRING, at, high.data, high.size)

@@ -36,13 +36,19 @@ cdef class _BlockWriter:
 
     cdef tuple write(self):
         cdef Py_ssize_t put = 0, delete = 0
-        cdef bytes low, high, block
+        cdef bytes key, low, high, block
+        cdef bint is_begun  # a packed put reaches from the held blocks into the next
         while put < self.puts.size or delete < self.deletes.size:
-            self.find(self.least(put, delete))
+            key = self.least(put, delete)
+            is_begun = len(self.held) > 0 and compare_keys(key, self.last_high()) <= 0
+            if is_begun:
+                self.read_next(self.last_high())
+            else:
+                self.find(key)
             low, high, block = self.low, self.high, self.block
             if self.held and low != self.last_high():
                 self.finish_run()
-            elif len(self.held) >= self.run_blocks or (self.held and len(block) > self.size):
+            elif self.held and not is_begun and (len(self.held) >= self.run_blocks or len(block) > self.size):
                 self.apply()
                 self.store(len(self.held) - 1)
             self.highs.append(high)
@@ -58,11 +64,13 @@ cdef class _BlockWriter:
         return self.highs[len(self.highs) - 1]
 
     cdef bytes least(self, Py_ssize_t put, Py_ssize_t delete):
-        """Return the lower key of a put and a delete, of which at least one exists."""
-        if delete >= self.deletes.size or (
-            put < self.puts.size and text_order(item_at(self.puts, put).key, item_at(self.deletes, delete).key) <= 0
-        ):
-            return block_bytes(item_at(self.puts, put).key)
+        """Return the lowest key of a put and a delete, of which at least one exists."""
+        cdef unsigned char[BLOCK_KEY_MAX] room
+        cdef BlockText first
+        if put < self.puts.size:
+            item_of_put(self.puts, put, room, &first)
+            if delete >= self.deletes.size or text_order(first, item_at(self.deletes, delete).key) <= 0:
+                return block_bytes(first)
         return block_bytes(item_at(self.deletes, delete).key)
 
     cdef int find(self, bytes key) except -1:
@@ -75,6 +83,14 @@ cdef class _BlockWriter:
             self.low = self.high = b""
             self.block = blocks_merge([], self.puts, self.deletes, (0, 0, 0, 0), self.size)[0][1]
             return 0
+        raise ValueError(BLOCK_MISPLACED)
+
+    cdef int read_next(self, bytes bound) except -1:
+        """Read the block after the one with this upper bound."""
+        if self.cursor.set_key(bound) and self.cursor.next():
+            self.read()
+            if self.low == bound:
+                return 0
         raise ValueError(BLOCK_MISPLACED)
 
     cdef int read(self) except -1:
@@ -135,9 +151,7 @@ cdef class _BlockWriter:
         if is_small and self.runs > SCATTERED_RUNS and len(self.held) > 1 and len(last) >= self.size // 8:
             self.even_out()
         elif is_small:
-            if not (self.cursor.set_key(bound) and self.cursor.next()):
-                raise ValueError(BLOCK_MISPLACED)
-            self.read()
+            self.read_next(bound)
             if len(last) + len(self.block) <= self.size or not get16(text_of(last) + 4):
                 self.store(len(self.held) - 1)
                 self.highs.append(self.high)

@@ -237,6 +237,7 @@ cdef class BulkRows:
     cdef readonly list keys
     cdef readonly list images
     cdef readonly list before
+    cdef readonly dict records
     cdef list repeated  # row keys of the events; None while each of `keys` has exactly one
     # Open-addressing index of `keys`. A slot holds the upper half of the key's hash and its index plus one.
     cdef uint64_t* places
@@ -246,6 +247,7 @@ cdef class BulkRows:
         self.keys = []
         self.images = []
         self.before = []
+        self.records = {}
         for held in (self.keys, self.images, self.before):  # long lists of bytes, which cannot form cycles
             PyObject_GC_UnTrack(<void*>held)
 

@@ -18,7 +18,7 @@ cdef bint put_canonical(Buffer* out, value, Py_ssize_t depth, Py_ssize_t end) ex
         return width > 0 and out.size <= end
     if kind is str:
         try:
-            text = PyUnicode_AsUTF8AndSize(value, &size)
+            text = utf8_of(value, &size)
         except UnicodeEncodeError:
             return False
         out.size += text_head(out.data + out.size, size)
@@ -35,8 +35,16 @@ cdef inline bint put_within(Buffer* out, const unsigned char* data, Py_ssize_t s
     if size > end - out.size:
         return False
     reserve(out, size)
-    put_bytes(out, data, size)
+    put_short(out, data, size)
     return True
+
+
+cdef inline const char* utf8_of(text, Py_ssize_t* size) except NULL:
+    """Like PyUnicode_AsUTF8AndSize, but without a call for ASCII."""
+    if not PyUnicode_IS_ASCII(text):
+        return PyUnicode_AsUTF8AndSize(text, size)
+    size[0] = PyUnicode_GET_LENGTH(text)
+    return <const char*>PyUnicode_DATA(text)
 
 
 cdef bint put_items(Buffer* out, tuple items, Py_ssize_t depth, Py_ssize_t end) except -1:

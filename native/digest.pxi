@@ -67,7 +67,7 @@ cdef int put_hashed(Buffer* out, BlockText key, const Image* row) except -1 nogi
     out.size = 0
     reserve(out, size + row.size + 6 * VARINT_MAX)
     put(out, <uint64_t>size)
-    put_bytes(out, key.data, size)
+    put_short(out, key.data, size)
     if row.kind == CELL:
         put(out, row.cell.seq)
         put(out, row.cell.p)
@@ -79,7 +79,7 @@ cdef int put_hashed(Buffer* out, BlockText key, const Image* row) except -1 nogi
         put(out, row.latest.seq)
         put(out, row.latest.expiry)
         put(out, <uint64_t>row.latest.length)
-        put_bytes(out, row.latest.payload, row.latest.length)
+        put_short(out, row.latest.payload, row.latest.length)
     else:
         put_dots(out, row)
     return 0

@@ -64,10 +64,9 @@ cdef class Draft:
         page.caches = len(operations) < PAGE_OPERATIONS
         done = page.run(operations)
         if done == len(operations):
-            self.keys.extend(page.rows.keys)
+            self.keys.extend(page.events)
             return done, page.rows
-        for rowkey, before, image in zip(page.rows.keys, page.rows.before, page.rows.images):
-            self.put(rowkey, before, image)
+        page.put_into_draft()
         self.flat_until = len(self.keys)
         return done, None
 
@@ -116,13 +115,13 @@ cdef class Draft:
             if place is not None and not place.levels and text_of(place.code)[0] == c"l":
                 hashes[count], which[count] = hash(place.prefix), <unsigned char>count
                 count += 1
-        if count == 0 or not dict_probe(<PyObject*>self.bucket.active.rows, hashes, which, count, entries):
+        if count == 0 or not dict_probe(<PyObject*>self.bucket.active.loose, hashes, which, count, entries):
             return 0
         for at in range(count):
             if entries[at] == NULL:
                 which[missing] = <unsigned char>at
                 missing += 1
-        below = self.bucket.cache.generations[0] if self.bucket.frozen is None else self.bucket.frozen.rows
+        below = self.bucket.cache.generations[0] if self.bucket.frozen is None else self.bucket.frozen.loose
         if below is not None:
             dict_probe(<PyObject*>below, hashes, which, missing, entries)
         return 0
@@ -180,7 +179,7 @@ cdef class Draft:
         if found == NULL:
             found = PyDict_GetItemWithError(self.before, rowkey)
         if found == NULL:
-            found = PyDict_GetItemWithError(self.bucket.active.rows, rowkey)
+            found = PyDict_GetItemWithError(self.bucket.active.rows_of(rowkey), rowkey)
         if found != NULL:
             return <object>found
         if (self.bucket.frozen is None and not self.bucket.table_dirty) or self.bucket.objects.is_new(self.bucket, rowkey):
@@ -258,7 +257,7 @@ cdef PyObject* below_in_memory(BucketState bucket, bytes rowkey) except? NULL:
     """Return a row's entry in the frozen memtable or the row cache, borrowed; or NULL."""
     cdef PyObject* found = NULL
     if bucket.frozen is not None:
-        found = PyDict_GetItemWithError((<LayerState?>bucket.frozen).rows, rowkey)
+        found = PyDict_GetItemWithError((<LayerState?>bucket.frozen).rows_of(rowkey), rowkey)
     if found != NULL or not bucket.table_dirty:
         return found
     young, old = bucket.cache.generations
@@ -385,7 +384,7 @@ cdef int install_draft(Writer writer, Draft draft, Py_ssize_t dirty) except -1:
             count = len(draft.keys)
         for rowkey, image in draft.rows.items():
             if count > 1 and at % DICT_PROBES == 0:
-                hint_rows(bucket.active.rows, draft.keys, at, min(count, at + DICT_PROBES))
+                hint_rows(bucket.active.loose, draft.keys, at, min(count, at + DICT_PROBES))
             key = draft.current_name(rowkey)
             if not repeats:
                 log_local_event(bucket.active, draft.actor, draft.first + at, rowkey)

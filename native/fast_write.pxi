@@ -263,7 +263,7 @@ cdef class Writer:
         cdef _OpenCell cell
         if found != NULL:
             return <_OpenCell>found
-        found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
+        found = PyDict_GetItemWithError(bucket.active.loose, rowkey)  # a packed record has no counter
         if found == NULL or <object>found is None or PyDict_GET_SIZE(self.cells) >= OPEN_CELLS_MAX:
             return None
         if PyDict_GET_SIZE(self.cells) == 0 and rowkey == self.last_row:  # its second step opens a run
@@ -443,18 +443,18 @@ cdef class Writer:
         cdef bytes image
         cdef PyObject* found
         if self.loading:  # the filter probably answers, and the memtable's cache miss can overlap with the WAL's append
-            hint_hash(<PyObject*>bucket.active.rows, hash(rowkey))
+            hint_hash(<PyObject*>bucket.active.loose, hash(rowkey))
             if bucket.objects.is_new(bucket, rowkey):
                 return None
             self.loading = False
-        found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
+        found = PyDict_GetItemWithError(bucket.active.rows_of(rowkey), rowkey)
         if found != NULL:
             return <object>found
         if bucket.objects.is_new(bucket, rowkey):
             self.loading = True
             return None
         if bucket.frozen is not None:
-            found = PyDict_GetItemWithError((<LayerState?>bucket.frozen).rows, rowkey)
+            found = PyDict_GetItemWithError((<LayerState?>bucket.frozen).rows_of(rowkey), rowkey)
             if found != NULL:
                 return <object>found
         if not bucket.table_dirty:
@@ -645,21 +645,21 @@ cdef class Writer:
         """Like `install_row`, for a row whose event is already in the memtable's event log."""
         cdef LayerState layer = bucket.active
         cdef Image row
-        cdef Py_ssize_t held = PyDict_GET_SIZE(layer.rows)
+        cdef Py_ssize_t held = PyDict_GET_SIZE(layer.rows_of(rowkey))
         cdef bint fresh
         if before is None:
             bucket.objects.note_name(rowkey)
         if layer.pending is not None:
             PyDict_SetDefault(layer.pending, rowkey, before)
-        layer.rows[rowkey] = image
-        fresh = PyDict_GET_SIZE(layer.rows) != held
+        layer.loose[rowkey] = image
+        fresh = PyDict_GET_SIZE(layer.loose) != held
         if fresh:
             try:
                 if before is not None:
                     layer.origin[rowkey] = before
                 layer._fresh.append(rowkey)
             except BaseException:
-                del layer.rows[rowkey]
+                del layer.loose[rowkey]
                 raise
         if not bucket.objects.is_empty():
             bucket.objects.installed(key, rowkey, before, image)

@@ -112,14 +112,14 @@ cdef class _LookupBatch:
 
 
 def layer_find(BucketState bucket not None, list keys not None):
-    cdef dict rows = bucket.active.rows
+    cdef dict rows = bucket.active.loose
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys)
     cdef PyObject* found
     cdef list images = [None] * count, missing = [], places = []
     for number in range(count):
         if number % DICT_PROBES == 0:
             hint_rows(rows, keys, number, min(number + DICT_PROBES, count))
-        found = PyDict_GetItemWithError(rows, keys[number])
+        found = PyDict_GetItemWithError(bucket.active.rows_of(keys[number]), keys[number])
         if found != NULL:
             images[number] = <object>found
         else:
@@ -132,7 +132,7 @@ def layer_find(BucketState bucket not None, list keys not None):
 
 
 def layer_rows(LayerState layer not None, list keys not None):
-    cdef dict rows = layer.rows
+    cdef dict rows = layer.loose
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys)
     cdef PyObject* found
     cdef bytes key
@@ -141,7 +141,7 @@ def layer_rows(LayerState layer not None, list keys not None):
         if number % DICT_PROBES == 0:
             hint_rows(rows, keys, number, min(number + DICT_PROBES, count))
         key = keys[number]
-        found = PyDict_GetItemWithError(rows, key)
+        found = PyDict_GetItemWithError(layer.rows_of(key), key)
         if found == NULL:
             raise KeyError(key)
         out.append(row_pair(key, <object>found))
@@ -151,7 +151,7 @@ def layer_rows(LayerState layer not None, list keys not None):
 def layer_put(
     LayerState layer not None, list keys not None, list images not None, list before not None, ObjectCache objects=None
 ):
-    cdef dict rows = layer.rows, origin = layer.origin, pending = layer.pending
+    cdef dict rows = layer.loose, origin = layer.origin, pending = layer.pending
     cdef list fresh = layer._fresh
     cdef PyObject* found
     cdef Py_ssize_t number, held, replaced = 0, count = PyList_GET_SIZE(keys)
@@ -171,6 +171,7 @@ def layer_put(
         key = keys[number]
         image = images[number]
         old = before[number]
+        layer.rows_of(key)
         if not same_name:
             name, noted = UNCACHED_NAME if not cached or uncached[number % DICT_PROBES] else name_of(key), False
             if name and number + 1 < count and has_name_of(keys[number + 1], key) and objects.forget_absent(name):
@@ -199,6 +200,19 @@ def layer_put(
         if tracked:
             objects.installed(name, key, old, image)
     return replaced
+
+
+def layer_put_records(LayerState layer not None, dict records not None, ObjectCache objects=None):
+    cdef Fields walk
+    cdef Py_ssize_t held
+    for prefix, record in records.items():
+        fields_of(prefix, record, &walk)
+        if objects is not None:
+            objects.note_record(prefix)
+        held = len(layer.records)
+        PyDict_SetDefault(layer.records, prefix, record)
+        if len(layer.records) > held:
+            layer.packed_rows += <Py_ssize_t>walk.left
 
 
 cdef int hint_rows(dict rows, list keys, Py_ssize_t first, Py_ssize_t last) except -1:

@@ -341,6 +341,9 @@ cdef class ObjectCache:
         cdef list keys = []
         cdef uint32_t hashed = <uint32_t>bytes_hash(text_of(head), name_size(head))
         cdef Merge merge
+        bucket.active.unpack_key(head)
+        if bucket.frozen is not None:
+            (<LayerState?>bucket.frozen).unpack_key(head)
         if not names_of(bucket.active).collect(head, hashed, OBJECT_ROWS_MAX, keys) or (
             bucket.frozen is not None
             and not names_of(<LayerState?>bucket.frozen).collect(head, hashed, OBJECT_ROWS_MAX, keys)
@@ -481,6 +484,13 @@ cdef class ObjectCache:
                 uncached[which[at]] = entries[at] == NULL
         return 0
 
+    cdef int note_record(self, bytes prefix) except -1:
+        """Must be called before a packed record enters the active memtable."""
+        self.note_name(prefix)
+        if self.size and (entry := self.entries.get(name_of(prefix))) is not None:
+            self.remove(entry)
+        return 0
+
     cdef bint forget_absent(self, str name) except -1:
         """Drop a key's entry if it has no rows. Adding a new record's rows one by one would copy it for each."""
         cdef _Cached entry = self.entries.get(name)
@@ -542,24 +552,43 @@ cdef struct Merge:
 
 cdef int merge_blocks(BucketState bucket, BlockCursor cursor, bytes start, list keys, Merge* merge) except -1:
     """The loop of `merge_table` for a cursor whose entries can be read in place."""
-    cdef unsigned char[BLOCK_KEY_MAX] data
-    cdef BlockText key, prefix, suffix
-    key.data = data
+    cdef unsigned char[BLOCK_KEY_MAX] room
+    cdef BlockItem item
     while cursor.current():
-        prefix, suffix = block_string(&cursor.block, PREFIX_STRING), block_string(&cursor.block, KEY_STRINGS + cursor.at)
-        key.size = prefix.size + suffix.size
-        if key.size > BLOCK_KEY_MAX:
+        if not cursor.read_stored(room, &item):
             return False
-        memcpy(data, prefix.data, prefix.size)
-        memcpy(data + prefix.size, suffix.data, suffix.size)
-        if not starts_with(data, key.size, text_of(start), PyBytes_GET_SIZE(start)):
+        if not starts_with(room, item.key.size, text_of(start), PyBytes_GET_SIZE(start)):  # a packed entry has one name
             break
-        if not merge_stored(
-            bucket, key, block_string(&cursor.block, KEY_STRINGS + cursor.block.count + cursor.at), keys, merge
-        ):
+        if item.shape.size:
+            if not merge_packed(bucket, cursor, keys, merge):
+                return False
+        elif merge_stored(bucket, item.key, item.value, keys, merge):
+            cursor.advance()
+        else:
             return False
-        cursor.at += 1
     return True
+
+
+cdef int merge_packed(BucketState bucket, BlockCursor cursor, list keys, Merge* merge) except -1:
+    """Like `merge_stored`, for the rest of the cursor's packed entry, which it moves past."""
+    cdef unsigned char[BLOCK_KEY_MAX] room
+    cdef Py_ssize_t skip = PREFIX + merge.skip
+    cdef size_t item = cursor.at
+    cdef const Field* field
+    cdef unsigned char* image
+    cdef BlockText key
+    while cursor.at == item:
+        key, field = cursor.inner_key(room), &cursor.opened.fields[cursor.inner]
+        if key.size >= ORDERED_KEY_MAX:
+            merge.large = True
+        if merge.large or <Py_ssize_t>key.size < skip or not has_intact_rows(&cursor.opened):
+            return False
+        if not merge_layers(bucket, keys, key.data + PREFIX, key.size - PREFIX, merge):
+            image = merge_room(merge, key.data + skip, key.size - skip, register_size(cursor.opened.actor, field))
+            if image != NULL:
+                set_register(image, cursor.opened.actor, field)
+        cursor.advance()
+    return not merge.large
 
 
 cdef int merge_stored(BucketState bucket, BlockText key, BlockText value, list keys, Merge* merge) except -1:
@@ -571,9 +600,7 @@ cdef int merge_stored(BucketState bucket, BlockText key, BlockText value, list k
     if key.size >= ORDERED_KEY_MAX:
         merge.large = True
         return False
-    if value.size < 6 or value.data[4] != 0:
-        return False
-    if get32(value.data) != crc32(crc32(0, key.data, key.size), value.data + 4, value.size - 4):
+    if not is_plain_row(key, value):
         return False
     if not merge_layers(bucket, keys, key.data + PREFIX, key.size - PREFIX, merge):
         merge_row(merge, key.data + skip, key.size - skip, value.data + 5, value.size - 5)
@@ -596,8 +623,8 @@ cdef int merge_layers(
         merge.taken += 1
         if merge.taken < PyList_GET_SIZE(keys) and compare_keys(keys[merge.taken], rowkey) == 0:  # in both memtables
             merge.taken += 1
-        found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
-        image = (<LayerState>bucket.frozen).rows[rowkey] if found == NULL else <object>found
+        found = PyDict_GetItemWithError(bucket.active.loose, rowkey)
+        image = (<LayerState>bucket.frozen).loose[rowkey] if found == NULL else <object>found
         if image is not None:
             merge_row(
                 merge, text_of(rowkey) + merge.skip, PyBytes_GET_SIZE(rowkey) - merge.skip, text_of(image),
@@ -609,12 +636,26 @@ cdef int merge_layers(
 cdef inline int merge_row(
     Merge* merge, const unsigned char* tail, Py_ssize_t tail_size, const unsigned char* image, Py_ssize_t image_size
 ) except -1:
+    cdef unsigned char* at = merge_room(merge, tail, tail_size, image_size)
+    if at != NULL:
+        memcpy(at, image, image_size)
+    return 0
+
+
+cdef inline unsigned char* merge_room(
+    Merge* merge, const unsigned char* tail, Py_ssize_t tail_size, Py_ssize_t image_size
+) except? NULL:
+    """Add a row, and return where its encoding has to be written. NULL: the key is too large."""
     cdef Py_ssize_t size = ROW_HEAD + tail_size + image_size
+    cdef unsigned char* at
     merge.count += 1
     if merge.count > OBJECT_ROWS_MAX or merge.out.size + size > OBJECT_BYTES_MAX:
         merge.large = True
-        return 0
+        return NULL
     reserve(&merge.out, size)
-    set_row(merge.out.data + merge.out.size, tail, tail_size, image, image_size)
+    at = merge.out.data + merge.out.size
+    set32(at, <uint32_t>tail_size)
+    set32(at + 4, <uint32_t>image_size)
+    copy_short(at + ROW_HEAD, tail, tail_size)
     merge.out.size += size
-    return 0
+    return at + ROW_HEAD + tail_size

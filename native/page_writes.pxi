@@ -8,6 +8,8 @@ cdef class _Page:
     cdef Draft draft
     cdef BucketState bucket
     cdef BulkRows rows
+    cdef list events  # their row keys; a packed record's prefix stands for those of its fields
+    cdef uint64_t seq  # of the next event
     cdef set written  # the objects' row key prefixes
     cdef bint caches  # see `Draft.is_page`
     cdef bint was_new  # whether the key taken last has never had a row; the next ones probably have none either
@@ -15,12 +17,13 @@ cdef class _Page:
 
     def __cinit__(self, Draft draft):
         self.draft, self.bucket, self.rows, self.written = draft, draft.bucket, BulkRows.__new__(BulkRows), set()
+        self.events, self.seq = [], draft.first
 
     cdef Py_ssize_t run(self, list operations) except -1:
         """Return the index of the first operation that does not belong in a page. It has added no row."""
         cdef object last = None
         cdef int fast_path = SLOW_PATH
-        cdef Py_ssize_t at, count
+        cdef Py_ssize_t at, count, events
         cdef PlaceState place
         cdef bint done
         for at in range(len(operations)):
@@ -31,15 +34,30 @@ cdef class _Page:
                 last, fast_path = verb, verb.fast_path
             if (fast_path != BY_FIELDS and fast_path != BY_VALUE) or not self.take(place):
                 return at
-            count = PyList_GET_SIZE(self.rows.keys)
+            count, events = PyList_GET_SIZE(self.rows.keys), PyList_GET_SIZE(self.events)
             try:
                 done = self.assign(place, argument) if fast_path == BY_FIELDS else self.set(place.prefix, argument)
             except (ValueError, TypeError, OverflowError):  # the slow path raises the error
                 done = False
             if not done:
-                del self.rows.keys[count:], self.rows.images[count:], self.rows.before[count:]
+                del self.rows.keys[count:], self.rows.images[count:], self.rows.before[count:], self.events[events:]
                 return at
         return len(operations)
+
+    cdef int put_into_draft(self) except -1:
+        """Hand the rows over to an ordinary transaction."""
+        cdef Py_ssize_t at = 0
+        cdef Fields walk
+        for key in self.events:
+            record = self.rows.records.get(key)
+            if record is None:
+                self.draft.put(key, self.rows.before[at], self.rows.images[at])
+                at += 1
+                continue
+            fields_of(key, record, &walk)
+            while next_field(&walk):
+                self.draft.put(field_key(&walk), None, field_row(&walk))
+        return 0
 
     cdef inline bint take(self, PlaceState place) except -1:
         """Return whether a place is at the top level, has no deadline, and has not been taken before."""
@@ -65,6 +83,8 @@ cdef class _Page:
             packed = self.bucket.objects.get(self.bucket, place.name, False, not self.caches)
             if packed is None:
                 return False
+        if (self.was_new or (not packed and self.is_unlisted(place.prefix))) and self.add_record(place.prefix, fields):
+            return True
         while next_row(&each):
             rowkey, before = joined(place.prefix, each.tail, each.tail_size), None
             if PyBytes_GET_SIZE(packed):
@@ -78,19 +98,40 @@ cdef class _Page:
             self.add(rowkey, before, each.image, each.image_size)
         return True
 
+    cdef bint is_unlisted(self, bytes prefix) except -1:
+        """Return whether the active memtable has nothing of a key, not even a row that has been collected."""
+        cdef uint32_t hashed = <uint32_t>bytes_hash(text_of(prefix), name_size(prefix))
+        return names_of(self.bucket.active).collect(prefix, hashed, 0, None)
+
+    cdef bint add_record(self, bytes prefix, bytes fields) except -1:
+        """Add the fields of a new key as a packed record. False: they cannot be packed."""
+        cdef Py_ssize_t count = 0
+        cdef bytes record = record_pack(prefix, self.draft.actor, self.seq, self.first_stamp(), fields, &count)
+        if record is None:
+            return False
+        self.rows.records[prefix] = record
+        self.events.append(prefix)
+        self.seq += count
+        return True
+
+    cdef inline uint64_t first_stamp(self) except? 0:
+        if self.stamp == 0:
+            self.stamp = stamp_after(self.draft.hybrid, self.bucket.stamp_floor)
+        return self.stamp
+
     cdef bint add(self, bytes rowkey, bytes before, const unsigned char* payload, Py_ssize_t size) except -1:
         """Add the row that `register_set` would make if the clock stood still."""
         cdef Image row
         cdef Latest latest
-        latest.actor, latest.seq = self.draft.actor, self.draft.first + PyList_GET_SIZE(self.rows.keys)
+        latest.actor, latest.seq = self.draft.actor, self.seq
         before_event(before, LATEST, latest.actor, latest.seq, &row)
-        if self.stamp == 0:
-            self.stamp = stamp_after(self.draft.hybrid, self.bucket.stamp_floor)
-        latest.stamp = self.stamp
+        latest.stamp = self.first_stamp()
         if before is not None and row.latest.stamp >= self.stamp:
             latest.stamp = stamp_after(self.draft.hybrid, row.latest.stamp)
         latest.expiry, latest.deleted, latest.payload, latest.length = 0, False, payload, size
         self.rows.images.append(with_latest(&row, &latest))
         self.rows.keys.append(rowkey)
         self.rows.before.append(before)
+        self.events.append(rowkey)
+        self.seq += 1
         return True

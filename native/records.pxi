@@ -43,6 +43,23 @@ cdef class FastRecords:
         fields = packed_fields(backend, &limits, place, record, &weight, self.encode)
         return None if fields is None else (RECORD_VERB, place, fields)
 
+    def record_operations(self, backend, records, bint nested):
+        cdef Handles handles = handles_of(backend)
+        cdef list found = []
+        cdef PlaceState place
+        cdef Py_ssize_t weight
+        cdef Limits limits
+        if handles is None or handles.writer is None or type(records) is not dict:
+            return None
+        read_limits(backend, &limits, nested)
+        for key, record in (<dict>records).items():
+            place = handles.recent.make(key, b"m")
+            fields = None if place is None else packed_fields(backend, &limits, place, record, &weight, self.encode)
+            if fields is None:
+                return None
+            found.append(operation_of(RECORD_VERB, place, fields))
+        return found
+
     def expanded(self, list operations not None):
         cdef list found = []
         cdef Rows each
@@ -137,13 +154,13 @@ cdef bytes packed_fields(backend, const Limits* limits, PlaceState place, record
         for field, value in (<dict>record).items():
             if type(field) is not str or (limits.nested and type(value) is dict):
                 return None
-            name = PyUnicode_AsUTF8AndSize(field, &size)
-            if size > limits.key_bytes or memchr(name, 0, size) != NULL:
+            name = utf8_of(field, &size)
+            if size > limits.key_bytes or <Py_ssize_t>strlen(name) != size:
                 return None
             reserve(&out, ROW_HEAD + size + 2)
             head = out.size
             out.size += ROW_HEAD
-            put_bytes(&out, <const unsigned char*>name, size + 1)  # with the NUL that ends the text
+            put_short(&out, <const unsigned char*>name, size + 1)  # with the NUL that ends the text
             put_byte(&out, c"l")
             start = out.size
             if not put_canonical(&out, value, limits.depth, start + limits.value_bytes):

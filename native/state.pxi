@@ -2,7 +2,9 @@
 
 
 cdef class LayerState:
-    cdef public dict rows
+    cdef public dict loose
+    cdef public dict records
+    cdef public Py_ssize_t packed_rows
     cdef public dict origin
     cdef public dict pending
     cdef dict logged
@@ -20,6 +22,50 @@ cdef class LayerState:
     cdef list recent
     cdef uint64_t recent_actor
     cdef uint64_t recent_first
+
+    @property
+    def rows(self):
+        if self.records:
+            for prefix in list(self.records):
+                self.unpack(prefix)
+        return self.loose
+
+    def rows_for(self, bytes rowkey not None):
+        return self.rows_of(rowkey)
+
+    cdef inline dict rows_of(self, bytes rowkey):
+        if self.records and rowkey is not None:
+            self.unpack_row(rowkey)
+        return self.loose
+
+    cdef int unpack_row(self, bytes rowkey) except -1:
+        cdef Py_ssize_t size = name_size(rowkey)
+        if size < PyBytes_GET_SIZE(rowkey) and text_of(rowkey)[size] == c"m":
+            self.unpack(PyBytes_FromStringAndSize(PyBytes_AS_STRING(rowkey), size + 1))
+        return 0
+
+    cdef inline int unpack_key(self, bytes head) except -1:
+        """Unpack the record, if any, of the key whose name with its NUL is `head`."""
+        return self.unpack(head + b"m") if self.records else 0
+
+    cdef int unpack(self, bytes prefix) except -1:
+        cdef Fields walk
+        cdef bytes rowkey
+        cdef Py_ssize_t count = 0
+        record = self.records.get(prefix)
+        if record is None:
+            return 0
+        fields_of(prefix, record, &walk)
+        while next_field(&walk):
+            rowkey = field_key(&walk)
+            if self.pending is not None:
+                PyDict_SetDefault(self.pending, rowkey, None)
+            self.loose[rowkey] = field_row(&walk)
+            self._fresh.append(rowkey)
+            count += 1
+        del self.records[prefix]
+        self.packed_rows -= count
+        return 0
 
     @property
     def log(self):

@@ -117,6 +117,8 @@ class Updates(NamedTuple):
 
 def updates_of(backend: Backend, records: Records, ttl: Duration | None, nested: bool) -> Updates:
     """Encode each record as it is read, since an iterator may reuse one dict. Raises InvalidKey, InvalidValue."""
+    if ttl is None and (all_flat := FAST.record_operations(backend, records, nested)) is not None:
+        return Updates(all_flat, list(range(len(all_flat))))
     operations: list[Operation] = []
     starts = []
     for item in records.items() if isinstance(records, Mapping) else records:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.kernels.pure.fast_write import BY_ELEMENT, BY_GROWTH, BY_PRESENCE, BY_STEP, BY_VALUE, BY_VALUES, SLOW_PATH
 from crdtsync.kernels.pure.operations import cell_carry
+from crdtsync.kernels.pure.packed_records import PACKED_RECORD
 from crdtsync.kernels.pure.records import BY_FIELDS
 from crdtsync.kernels.pure.requests import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE
 from crdtsync.kernels.pure.table import LENGTH, LOG_KEY, NUMBER, PLAIN, PLAIN_MAX, TableChanges, encode_log, encode_row
@@ -101,7 +102,14 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         keys_unpack,
         name_prefix,
     )
-    from crdtsync.kernels.pure.memtable import layer_find, layer_last, layer_log, layer_put, layer_rows
+    from crdtsync.kernels.pure.memtable import (
+        layer_find,
+        layer_last,
+        layer_log,
+        layer_put,
+        layer_put_records,
+        layer_rows,
+    )
     from crdtsync.kernels.pure.objects import ObjectCache, SetSize
     from crdtsync.kernels.pure.operations import (
         cell_add,
@@ -112,6 +120,8 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         presence_remove,
         values_set,
     )
+    from crdtsync.kernels.pure.packed_entries import puts_unpack
+    from crdtsync.kernels.pure.packed_records import records_keys, records_rows, records_size, table_records
     from crdtsync.kernels.pure.pages import tree_walk
     from crdtsync.kernels.pure.records import FastRecords
     from crdtsync.kernels.pure.requests import operations_read
@@ -204,6 +214,7 @@ else:
         layer_last,
         layer_log,
         layer_put,
+        layer_put_records,
         layer_rows,
         listings_merge,
         log_read,
@@ -219,6 +230,10 @@ else:
         presence_add,
         presence_remove,
         presences_add,
+        puts_unpack,
+        records_keys,
+        records_rows,
+        records_size,
         registers_read,
         row_cell,
         row_cell_value,
@@ -246,6 +261,7 @@ else:
         rows_unpack,
         singles_gather,
         table_read,
+        table_records,
         table_rows,
         texts_check,
         texts_pack,
@@ -278,6 +294,7 @@ __all__ = [
     "LENGTH",
     "LOG_KEY",
     "NUMBER",
+    "PACKED_RECORD",
     "PLAIN",
     "PLAIN_MAX",
     "PRESENCE",
@@ -354,6 +371,7 @@ __all__ = [
     "layer_last",
     "layer_log",
     "layer_put",
+    "layer_put_records",
     "layer_rows",
     "listings_merge",
     "log_read",
@@ -369,6 +387,10 @@ __all__ = [
     "presence_add",
     "presence_remove",
     "presences_add",
+    "puts_unpack",
+    "records_keys",
+    "records_rows",
+    "records_size",
     "registers_read",
     "row_cell",
     "row_cell_value",
@@ -396,6 +418,7 @@ __all__ = [
     "rows_unpack",
     "singles_gather",
     "table_read",
+    "table_records",
     "table_rows",
     "texts_check",
     "texts_pack",

@@ -21,7 +21,7 @@ from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_item
 from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.records import FAST
 from crdtsync.handles.removal import remove_in_steps
-from crdtsync.kernels import Handles, maps_read, row_dead, texts_pack
+from crdtsync.kernels import BY_FIELDS, Handles, maps_read, row_dead, texts_pack
 from crdtsync.membership.placement import PARTITION
 from crdtsync.node import bulk_reads, large_reads
 from crdtsync.node.bulk_reads import COUNTERS, SINGLE
@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
     from crdtsync.storage.txn import Txn as StoreTxn
 
+PAGE_FROM = 65  # from this many records on, one call is written as a page, which packs the new ones
 MAPS_AT_ONCE = 256  # maps read per kernel call, during which the GIL is held: about a millisecond
 
 
@@ -119,6 +120,8 @@ class Bucket(TypedAccessors, BulkCalls):
                 batch.add_all(self.name, FAST.expanded(operations))
             except CrdtsyncError as error:
                 raise self.refused(error) from None
+        elif len(operations) >= PAGE_FROM and operations[0][0].fast_path == BY_FIELDS:
+            self._local.apply_batch(self.name, operations)
         elif self._local.write_refusal is None and (record := self.writer.write_all(self.name, operations)):
             if self._sync_each and record > 0:
                 self._store.wal.wait_durable(record)

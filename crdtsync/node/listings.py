@@ -105,7 +105,7 @@ class Listing:
                 return [], high
             recent: list[bytes] = []
             for layer in (bucket.frozen, bucket.active):
-                if layer is not None and layer.rows:
+                if layer is not None and layer.row_count():
                     found = list(islice(layer.keys(low, high), SLICE))
                     high = keys.name_of(found[-1]) if len(found) == SLICE else high
                     recent += found

@@ -22,6 +22,7 @@ from crdtsync.kernels import (
     BucketState,
     keys_named,
     layer_put,
+    layer_put_records,
     layer_rows,
     listings_merge,
     log_read,
@@ -115,13 +116,13 @@ class Bucket(BucketState):
     def get(self, rowkey: bytes) -> bytes | None:
         """Return the encoded row, or None. Raises RowDamaged if the row is quarantined."""
         with self.lock:
-            image = self.active.rows.get(rowkey, ABSENT)
+            image = self.active.rows_for(rowkey).get(rowkey, ABSENT)
             return self.below(rowkey) if image is ABSENT else image
 
     def below(self, rowkey: bytes) -> bytes | None:
         """Like `get`, for a row that is not in the active memtable. The caller holds the lock."""
         if self.frozen is not None:
-            image = self.frozen.rows.get(rowkey, ABSENT)
+            image = self.frozen.rows_for(rowkey).get(rowkey, ABSENT)
             if image is not ABSENT:
                 return image
         if not self.table_dirty:
@@ -142,7 +143,7 @@ class Bucket(BucketState):
 
     def below_many(self, rowkeys: list[bytes]) -> list[bytes | None]:
         """Like `below`, for many rows. Does not cache them, because they are about to be overwritten."""
-        frozen = {} if self.frozen is None else self.frozen.rows
+        frozen = {} if self.frozen is None else self.frozen.rows_among(rowkeys)
         if not self.table_dirty:
             return list(map(frozen.get, rowkeys))
         found: dict[bytes, bytes | None] = {}
@@ -185,11 +186,11 @@ class Bucket(BucketState):
     def layers(self) -> tuple[tuple[dict[bytes, bytes | None], ...], Callable[[bytes], bytes | None] | None]:
         """Return the in-memory dicts to search for a row, and a function for the rest (None if the table is empty).
 
-        The result is valid only while the caller holds the lock.
+        The result is valid only while the caller holds the lock, and only for objects outside maps.
         """
-        layers = [self.active.rows]
+        layers = [self.active.loose]
         if self.frozen is not None:
-            layers.append(self.frozen.rows)
+            layers.append(self.frozen.loose)
         if not self.table_dirty:
             return tuple(layers), None
         return (*layers, *self.cache.generations), self.below
@@ -254,7 +255,7 @@ class Bucket(BucketState):
             if more:
                 ends.append(found[-1][0])
         for layer in (self.frozen, self.active):
-            if layer is not None and layer.rows:
+            if layer is not None and layer.row_count():
                 keys = list(islice(layer.keys(start, stop), limit))
                 if len(keys) == limit:
                     ends.append(keys[-1])
@@ -406,7 +407,7 @@ class Bucket(BucketState):
 
     def _recent_rows(self, rowkeys: list[bytes]) -> list[Row]:
         """Return the rows of keys that are in the memtables, except for garbage-collected ones."""
-        active, older = self.active.rows, []
+        active, older = self.active.rows_among(rowkeys), []
         if self.frozen is not None:
             older = layer_rows(self.frozen, [key for key in rowkeys if key not in active])
             rowkeys = [key for key in rowkeys if key in active]
@@ -414,7 +415,7 @@ class Bucket(BucketState):
 
     def _in_memtables(self, rowkey: bytes) -> bool:
         """Return whether a memtable has the row, which makes the table's copy stale."""
-        return rowkey in self.active.rows or (self.frozen is not None and rowkey in self.frozen.rows)
+        return any(layer is not None and rowkey in layer.rows_for(rowkey) for layer in (self.active, self.frozen))
 
     def rows_beyond(self, clock: Clock) -> Iterator[Row]:
         """Yield each row that has a maximal event beyond `clock` once, in no particular order.
@@ -499,19 +500,22 @@ class Bucket(BucketState):
         self,
         actor: int,
         first: int,
-        events: list[bytes],
+        events: Sequence[bytes],
         keys: list[bytes],
         images: list[bytes | None],
         before: list[bytes | None],
+        records: dict[bytes, bytes] | None = None,
     ) -> None:
         """Install the rows changed by consecutive local events, starting at seq `first`.
 
         `events` has the row key of each event. `before` has each row's previous encoding, or may have None for a row
-        that is in the active memtable.
+        that is in the active memtable. `records` has the packed records of new keys, whose rows are not in `keys`.
         """
         active = self.active
         updated = self._index(keys, images, before)
         active.replaced += layer_put(active, keys, images, before, self.objects)
+        if records:
+            layer_put_records(active, records, self.objects)
         self.summaries.attach(updated)
         active.note_events(actor, first, events)
         self.clock[actor] = self.unsynced[actor] = first + len(events) - 1
@@ -532,7 +536,7 @@ class Bucket(BucketState):
             if keys[at].startswith(SYSTEM):
                 self.note_system(keys[at], images[at])
             else:
-                changes.append((keys[at], self.active.rows.get(keys[at], before[at]), images[at]))
+                changes.append((keys[at], self.active.rows_for(keys[at]).get(keys[at], before[at]), images[at]))
         return self.summaries.detach(changes) if changes else {}
 
     def note_system(self, rowkey: bytes, image: bytes | None) -> None:
@@ -586,14 +590,15 @@ class Bucket(BucketState):
 
     def is_dirty(self) -> bool:
         """Return whether a checkpoint has anything to write."""
-        return self.meta_dirty or bool(self.active.rows)
+        return self.meta_dirty or self.active.row_count() > 0
 
     def count(self) -> int:
         """Return the number of rows in the table and the memtables."""
         total = self.rows
         for layer in (self.active, self.frozen):
             if layer is not None:
-                total += sum((image is not None) - (key in layer.origin) for key, image in layer.rows.items())
+                total += layer.packed_rows
+                total += sum((image is not None) - (key in layer.origin) for key, image in layer.loose.items())
         return total
 
     # -- the digest
@@ -613,14 +618,14 @@ class Bucket(BucketState):
         """Return the digest as of the frozen memtable, given the sum that the checkpoint hashed outside the lock."""
         with self.lock:
             if self.frozen is not None:
-                self.frozen.take_folded(folded)
+                self.frozen.seal(folded)
             return None if self._digest is None else (self._digest + folded) % 2**128
 
     def after_checkpoint(self, frozen: Memtable, size: int) -> list[Attribute]:
         """Return the assignments to make once the frozen memtable is in the table. `size` is its keys and rows in
         bytes.
         """
-        self.cache.replace(frozen.rows, size)  # safe to do early: the frozen memtable still shadows these rows
+        self.cache.replace(frozen.loose, frozen.records, size)  # safe early: the frozen memtable still shadows them
         digest = None if self._digest is None else self._digest + frozen.fold()
         return [(self, "_digest", digest), (self, "table_version", self.table_version + 1), (self, "frozen", None)]
 

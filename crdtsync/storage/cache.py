@@ -6,7 +6,7 @@ share of the limit and grows to at most half of it.
 
 from __future__ import annotations
 
-from crdtsync.kernels import CacheState, ObjectCache, SetSize
+from crdtsync.kernels import CacheState, ObjectCache, SetSize, records_keys
 from crdtsync.storage.table.cursors import TableError, open_cursor
 
 ROW_OVERHEAD = 150  # approximate bytes that Python needs per row, beyond its key and encoding
@@ -95,13 +95,20 @@ class Cache(CacheState):
             self._set_generations({}, self._young)
         self._young_bytes += size
 
-    def replace(self, rows: dict[bytes, bytes | None], size: int) -> None:
-        """Replace stale entries with rows that a checkpoint has just written. `size` is their total bytes."""
+    def replace(self, rows: dict[bytes, bytes | None], records: dict[bytes, bytes], size: int) -> None:
+        """Replace stale entries with rows that a checkpoint has just written. `size` is their total bytes.
+
+        The fields of its packed `records` are not cached, but must no longer be known to be absent.
+        """
         size += ROW_OVERHEAD * len(rows)
         if not self._fits(size):
             self._clear_rows()
             return
         self._make_room(size)
+        if records and (self._young or self._old):
+            for key in records_keys(list(records), records):
+                self._young.pop(key, None)
+                self._old.pop(key, None)
         self._young.update(rows)
 
     def clear(self) -> None:

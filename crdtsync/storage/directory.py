@@ -16,7 +16,7 @@ from crdtsync.support.portable import sync_directory, sync_file, sync_name
 MARKER, LOCK, TABLE, JOURNAL = "CRDTSYNC", "lock", "table.mdb", "journal"
 # Entries that a file system puts into the root of an empty volume: ext4; NetApp and others; ZFS; Snapper on btrfs.
 VOLUME_ENTRIES = frozenset(("lost+found", ".snapshot", ".zfs", ".snapshots"))
-MAJOR, MINOR = 2, 0
+MAJOR, MINOR = 3, 0
 TEXT = "crdtsync store, format {}.{}; see docs/reference/store-format.md\n"
 
 _open: dict[tuple[int, int], Directory] = {}  # by (device, inode): the directories that this process has open

@@ -108,13 +108,13 @@ class GarbageCollector:
 
         Large memtables are skipped: they will soon be in the table, which indexes its tombstones.
         """
-        active = bucket.active.rows
+        active = bucket.active.loose  # a packed record has no tombstone, and hides none in a memtable
         memtables = [memtable for memtable in (bucket.active, bucket.frozen) if memtable is not None]
-        if sum(len(memtable.rows) for memtable in memtables) > MEMTABLE_ROWS_MAX:
+        if sum(len(memtable.loose) for memtable in memtables) > MEMTABLE_ROWS_MAX:
             return
         for memtable in memtables:
-            for key, image in memtable.rows.items():
-                if image is not None and row_dead(image) and (memtable.rows is active or key not in active):
+            for key, image in memtable.loose.items():
+                if image is not None and row_dead(image) and (memtable.loose is active or key not in active):
                     yield key, image
 
     def _tombstones_in_table(self, bucket: Bucket, stable: Clock, done: GcResult) -> Iterator[tuple[bytes, bytes]]:
@@ -126,7 +126,7 @@ class GarbageCollector:
             return
         from_start, before = not bucket.walk, done.waiting
         for key in self._indexed_tombstones(bucket):
-            if key not in bucket.active.rows and (bucket.frozen is None or key not in bucket.frozen.rows):
+            if key not in bucket.active.loose and (bucket.frozen is None or key not in bucket.frozen.loose):
                 image = bucket.peek(key)
                 if image is not None and row_dead(image):
                     yield key, image

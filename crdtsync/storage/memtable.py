@@ -3,12 +3,19 @@
 A bucket has an active memtable, and also a frozen one while a checkpoint is writing it. A lookup tries the active
 memtable, the frozen one, the cache of clean rows and the row table, in that order. Identifiers that contain `layer`
 refer to memtables.
+
+A page of new records enters as *packed records* (crdtsync.kernels.pure.packed_records), which become ordinary rows
+when something looks at them. A load that nobody reads thus reaches the checkpoint without an object for each field.
+`rows` unpacks all of them and is always right. `rows_for` and `keys` unpack only what they are asked about. `loose`
+unpacks nothing, and suits code that needs no live field of a map.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import islice
+from typing import overload
 
 from sortedcontainers import SortedList
 
@@ -21,8 +28,10 @@ from crdtsync.kernels import (
     layer_last,
     layer_log,
     layer_put,
+    records_keys,
     rows_digest,
 )
+from crdtsync.rows.keys import MAP
 
 AFTER_SYSTEM = b"\x01"  # the keys of system rows start with a NUL
 SYSTEM_ROWS = (b"", AFTER_SYSTEM)
@@ -34,18 +43,45 @@ ZONE = 128  # consecutive new keys whose least and greatest are noted, so that m
 ZONE_COST = 4  # looking at a zone's bounds costs as much as looking at this many keys
 MANY = 1000  # above this many keys it pays to use Sorter, which releases the GIL
 RUNS_SEARCHED = 256  # above this many batches, it pays to add their events to the event log
-Run = tuple[int, int, list[bytes]]  # actor, seq of the first of consecutive local events, row key of each
+Run = tuple[int, int, Sequence[bytes]]  # actor, seq of the first of consecutive local events, row key of each
 Arrived = tuple[list[bytes], list[bytes | None], list[bytes | None]]  # keys, encoded rows, their previous encodings
 ROW_OVERHEAD = 300  # approximate bytes that Python needs per dirty row, beyond its key and encodings
+
+
+class PageEvents(Sequence[bytes]):
+    """The row key of each event of a page with packed records. The keys are made when one is first needed."""
+
+    def __init__(self, keys: list[bytes], records: dict[bytes, bytes], count: int) -> None:
+        """In `keys`, a record's prefix stands for its fields. `count` is the number of events."""
+        self._keys, self._records, self._count = keys, records, count
+
+    @cached_property
+    def _unpacked(self) -> list[bytes]:
+        return records_keys(self._keys, self._records)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._unpacked)
+
+    @overload
+    def __getitem__(self, index: int) -> bytes: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[bytes]: ...
+    def __getitem__(self, index: int | slice) -> bytes | list[bytes]:
+        return self._unpacked[index]
 
 
 class Memtable(LayerState):
     """Dirty rows by row key. A value of None marks a garbage-collected row."""
 
-    __slots__ = ("_arrived_last", "_arrived_seen", "_ranges", "_searched", "_zones", "replaced")
+    __slots__ = ("_arrived_last", "_arrived_seen", "_is_sealed", "_ranges", "_searched", "_zones", "replaced")
 
     def __init__(self) -> None:
-        self.rows: dict[bytes, bytes | None] = {}
+        self.loose: dict[bytes, bytes | None] = {}  # the rows that are not in a packed record
+        self.records: dict[bytes, bytes] = {}  # packed records by prefix; `loose` has no row with such a prefix
+        self.packed_rows = 0  # their number of fields
         self.origin: dict[bytes, bytes | None] = {}  # each row's encoding below this memtable, if it had one
         # Rows changed since the last `fold`, with the encoding that it counted. None before the first: all rows.
         self.pending: dict[bytes, bytes | None] | None = None
@@ -57,14 +93,25 @@ class Memtable(LayerState):
         self.size = 0  # approximate bytes of the WAL records that produced the rows, of `origin` and of overhead
         self.replaced = 0  # bytes in `origin` that `Core.add_dirty` has yet to add to `size`
         self._folded = 0
-        self._fresh: list[bytes] = []  # row keys in insertion order
+        self._is_sealed = False  # whether `_folded` is final
+        self._fresh: list[bytes] = []  # keys of `loose` in insertion order
         self._sorted = 0  # how many of them are in `_order`
-        self._order: SortedList[bytes] | None = SortedList()  # None if it must be rebuilt from `rows`
+        self._order: SortedList[bytes] | None = SortedList()  # None if it must be rebuilt from `loose`
         # (start, stop) -> how many of `_fresh` were searched, and those in the range; incomplete if more than `FEW`.
         self._ranges: dict[tuple[bytes, bytes], tuple[int, list[bytes]]] = {SYSTEM_ROWS: (0, [])}
         self._searched = 0  # keys of `_fresh` that were looked at for them
         self._zones: list[tuple[bytes, bytes]] = []  # the bounds of each full zone of `_fresh`, as far as known
         self._ragged: set[int] = set()  # actors whose event log is not sorted by seq
+
+    def row_count(self) -> int:
+        """Return the number of rows, including the fields of packed records."""
+        return len(self.loose) + self.packed_rows
+
+    def rows_among(self, rowkeys: list[bytes]) -> dict[bytes, bytes | None]:
+        """Like `rows_for`, for many row keys."""
+        for rowkey in rowkeys if self.records else ():
+            self.rows_for(rowkey)
+        return self.loose
 
     def add_rows(
         self, keys: list[bytes], images: list[bytes | None], before: list[bytes | None], objects: ObjectCache
@@ -73,7 +120,7 @@ class Memtable(LayerState):
         self.replaced += layer_put(self, keys, images, before, objects)
         self.arrived.append((keys, images, before))
 
-    def note_events(self, actor: int, first: int, keys: list[bytes]) -> None:
+    def note_events(self, actor: int, first: int, keys: Sequence[bytes]) -> None:
         """Record consecutive local events starting at seq `first`. They are added to the event log lazily."""
         self.runs.append((actor, first, keys))
 
@@ -148,14 +195,16 @@ class Memtable(LayerState):
             self._note(*run)
         self.runs.clear()
 
-    def _note(self, actor: int, first: int, keys: list[bytes]) -> None:
+    def _note(self, actor: int, first: int, keys: Sequence[bytes]) -> None:
         log = self.log.setdefault(actor, {})
         if log and next(reversed(log)) > first:  # a later single write has already been logged directly
             self._ragged.add(actor)
         log.update(zip(range(first, first + len(keys)), keys, strict=True))
 
     def keys(self, start: bytes, stop: bytes | None) -> Iterable[bytes]:
-        """Return the row keys with start <= key < stop, in order."""
+        """Return the row keys with start <= key < stop, in order. Their rows are then in `loose`."""
+        if self.records:
+            self._unpack_range(start, stop)
         if stop is not None and len(self._fresh) - self._sorted > MANY:
             few = self._few_keys(start, stop)
             if few is not None:
@@ -165,6 +214,11 @@ class Memtable(LayerState):
             order = self._order = self._ordered()
         found: Iterable[bytes] = order.irange(start, stop, (True, False))
         return found
+
+    def _unpack_range(self, start: bytes, stop: bytes | None) -> dict[bytes, bytes | None]:
+        """Like `rows_for`, for a range. One that reaches beyond a single key unpacks all records."""
+        name = start.partition(b"\0")[0]
+        return self.rows_for(name + b"\0" + MAP) if stop is not None and stop <= name + b"\1" else self.rows
 
     def _few_keys(self, start: bytes, stop: bytes) -> list[bytes] | None:
         """Like `keys`, but without sorting every row. Return None if the range has many rows, or too many were scanned.
@@ -211,7 +265,7 @@ class Memtable(LayerState):
         # Invalidate the order first, so that it is rebuilt if KeyboardInterrupt leaves the merge half done.
         self._order, self._sorted = None, len(self._fresh)
         if order is None:
-            order, fresh = SortedList(), list(self.rows)
+            order, fresh = SortedList(), list(self.loose)
         if len(fresh) > MANY:
             sorter = Sorter()
             sorter.add(fresh)
@@ -220,16 +274,18 @@ class Memtable(LayerState):
         order.update(fresh)
         return order
 
-    def take_folded(self, folded: int) -> None:
-        """Set the result of `fold`, for a caller that has hashed all the rows itself."""
-        self.pending, self._folded = {}, folded
+    def seal(self, folded: int) -> None:
+        """Set the result of `fold` for a frozen memtable, whose rows the checkpoint has hashed itself."""
+        self._folded, self._is_sealed = folded, True
 
     def fold(self) -> int:
         """Return this memtable's change to the digest: its rows minus those they replace. Hashes only new changes."""
+        if self._is_sealed:
+            return self._folded
         rows, origin, folded = self.rows, self.origin, self._folded
         counted = [(key, origin.get(key)) for key in rows] if self.pending is None else list(self.pending.items())
         for at in range(0, len(counted), FOLD):  # in slices, so that other threads can run
             before = counted[at : at + FOLD]
             folded += rows_digest([(key, rows[key]) for key, _ in before]) - rows_digest(before)
-        self.take_folded(folded)  # only at the end: an interrupted fold must not be counted twice
+        self.pending, self._folded = {}, folded  # only at the end: an interrupted fold must not be counted twice
         return folded

@@ -277,7 +277,7 @@ class Store:
                 "actors": len(core.actors.ids),
                 "rows": sum(bucket.rows for bucket in buckets),
                 "dead_rows": sum(bucket.dead for bucket in buckets),
-                "dirty_rows": sum(len(bucket.active.rows) for bucket in buckets),
+                "dirty_rows": sum(bucket.active.row_count() for bucket in buckets),
                 "dirty_bytes": core.dirty,
                 "cache_bytes": sum(bucket.cache.size for bucket in buckets),
                 "damaged_rows": sum(len(bucket.damaged) for bucket in buckets),

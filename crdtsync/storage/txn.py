@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any
 
 from sortedcontainers import SortedList
 
 from crdtsync.errors import InvariantViolated
-from crdtsync.kernels import Draft
+from crdtsync.kernels import Draft, records_size
 from crdtsync.rows.packed import Row
+from crdtsync.storage.memtable import PageEvents
 
 if TYPE_CHECKING:
     from crdtsync.clocks.hybrid import HybridClock
@@ -26,7 +27,7 @@ class Txn:
 
     __slots__ = (
         "_active", "_bucket", "_draft", "_hybrid", "_order", "actor", "before", "bulk", "first", "is_edge", "keys",
-        "next", "node", "on_commit", "result", "rows", "syncs",
+        "next", "node", "on_commit", "packed_rows", "records", "result", "rows", "saved_bytes", "syncs",
     )  # fmt: skip
 
     def __init__(self, bucket: Bucket, actor: int, hybrid: HybridClock, node: str = "", is_edge: bool = False) -> None:
@@ -36,7 +37,7 @@ class Txn:
         # Called under the store's lock once the rows are installed, before any listener. An interrupt may repeat it.
         self.on_commit: Callable[[Txn], None] | None = None
         self._bucket, self._hybrid, self.is_edge = bucket, hybrid, is_edge
-        self._active = bucket.active.rows  # the store's lock is held for the whole life of a transaction
+        self._active = bucket.active  # the store's lock is held for the whole life of a transaction
         self._order: SortedList | None = None  # sorted keys of `rows`, built by the first scan after many puts
         self.actor = actor  # index that this transaction writes under
         self.first = self.next = bucket.clock.get(actor, 0) + 1  # seq of the first event, and of the next
@@ -44,6 +45,8 @@ class Txn:
         self.before: dict[bytes, bytes | None] = {}  # the previous encoding of every row read or written
         self.keys: list[bytes] = []  # row key of each event
         self.bulk: BulkRows | None = None  # the output of a bulk call or a page; replaces `rows` and `before`
+        self.records: dict[bytes, bytes] = {}  # a page's packed records; in `keys`, each prefix stands for its fields
+        self.packed_rows = self.saved_bytes = 0  # their fields, and the bytes that packing saves in the WAL
         self._draft = Draft(bucket, hybrid, actor, self.first, self.rows, self.before, self.keys)
 
     def get(self, rowkey: bytes) -> bytes | None:
@@ -54,14 +57,14 @@ class Txn:
         before = self.before
         if rowkey in before:
             return before[rowkey]
-        active = self._active
+        active = self._active.rows_for(rowkey)
         image = before[rowkey] = active[rowkey] if rowkey in active else self._bucket.below(rowkey)
         return image
 
     def preload(self, rowkeys: list[bytes]) -> None:
         """Read rows in bulk, for `get`. They are not cached, because they are about to be written."""
         if len(rowkeys) > 1:
-            before, active = self.before, self._active
+            before, active = self.before, self._active.rows_among(rowkeys)
             unread = [key for key in rowkeys if key not in before and key not in active]
             before.update(zip(unread, self._bucket.below_many(unread), strict=True))
 
@@ -105,7 +108,10 @@ class Txn:
     def run_page(self, operations: list[Any]) -> int:
         """Like `run_fast` from index 0, for a batch that is the entire transaction. See `Draft.run_page`."""
         stopped, self.bulk = self._draft.run_page(operations)
-        self.next = self.first + len(self.keys)
+        if self.bulk is not None and self.bulk.records:
+            self.records = self.bulk.records
+            self.packed_rows, self.saved_bytes = records_size(self.records)
+        self.next = self.first + len(self.events())
         return stopped
 
     def run_fast(self, operations: list[Any], first: int) -> int:
@@ -129,12 +135,21 @@ class Txn:
         return layers, None if below is None else self._bucket.below_many
 
     def columns(self) -> tuple[list[bytes], list[bytes | None], list[bytes | None]]:
-        """Return the written keys, their new encodings and their old ones (which may be None for memtable rows)."""
+        """Return the written keys, their new encodings and their old ones (which may be None for memtable rows).
+
+        The fields of `records` are not among them.
+        """
         if self.bulk is not None:
             return self.bulk.keys, self.bulk.images, self.bulk.before
         keys, before = list(self.rows), self.before
         aligned = len(before) == len(keys) and list(before) == keys  # no other row was read, which is usual
         return keys, list(self.rows.values()), list(before.values() if aligned else map(before.get, keys))
+
+    def events(self) -> Sequence[bytes]:
+        """Return the row key of each event."""
+        if not self.records:
+            return self.keys
+        return PageEvents(self.keys, self.records, len(self.keys) - len(self.records) + self.packed_rows)
 
     def stamping(self) -> tuple[int, int]:
         """Return the inputs of `stamp`: the timestamp of the local time, and the stamp floor."""
@@ -150,7 +165,7 @@ class Txn:
 
     def check(self) -> None:
         """Raise InvariantViolated if an event has no matching put."""
-        if self.first + len(self.keys) != self.next:
+        if self.first + len(self.events()) != self.next:
             raise InvariantViolated("an event without a put of its own")
 
     def stamp(self, after: int) -> int:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from crdtsync.errors import ActorsExhausted, BatchTooLarge, CrdtsyncError, DiskFull, EnvironmentFault, Overloaded
+from crdtsync.kernels import records_rows
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.checkpointer import Checkpointer
@@ -63,7 +64,7 @@ class LocalWrites:
         core = self._core
 
         def apply() -> None:
-            bucket.install_events(txn.actor, txn.first, txn.keys, keys, images, before)
+            bucket.install_events(txn.actor, txn.first, events, keys, images, before, txn.records)
             if request is not None:
                 core.dirty += core.requests.add(request, txn.actor, txn.next - 1)
             if txn.on_commit is not None:
@@ -71,29 +72,42 @@ class LocalWrites:
 
         try:
             head = (record_types.WRITE,) if request is None else (record_types.ANSWER, request)
-            keys, images, before = txn.columns()
+            (keys, images, before), events = txn.columns(), txn.events()
             if core.writer.guard is not None:
                 core.writer.guard(keys, images)
-            data = record_types.payload_of([(keys, images)], *head, bucket.number, txn.actor, txn.next - 1)
-            if len(data) > core.config.cluster.batch_bytes_max:
-                limit = core.config.cluster.batch_bytes_max
-                raise BatchTooLarge.fitting(
-                    f"A batch of {len(keys):,} rows takes {len(data):,} bytes; batch_bytes_max is {limit:,}.",
-                    len(keys) * limit / len(data),
-                )
+                core.writer.guard(*records_rows(txn.records))
+            packed = [(list(txn.records), list(txn.records.values()))] if txn.records else []
+            data = record_types.payload_of([(keys, images), *packed], *head, bucket.number, txn.actor, txn.next - 1)
+            size = self._checked_size(txn, len(keys), len(data))
             if new_bucket:
                 self._catalog.add(bucket)
             if txn.actor != core.writer.own:
                 self._identity.claim_writer(txn.actor)
-            rows_before = len(bucket.active.rows)
-            record = core.wal.record(data, apply, (bucket, keys, True) if core.on_change else None)
+            rows_before = bucket.active.row_count()
+            notification = (bucket, list(events) if txn.records else keys, True) if core.on_change else None
+            record = core.wal.record(data, apply, notification)
         except CrdtsyncError as error:
             core.errors.count(error)
             raise
-        core.add_dirty(bucket, len(data), len(bucket.active.rows) - rows_before)
+        core.add_dirty(bucket, size, bucket.active.row_count() - rows_before)
         if txn.syncs:
             core.wal.sync_under_lock()
         return record
+
+    def _checked_size(self, txn: Txn, loose: int, logged: int) -> int:
+        """Return the bytes that a WAL record would have without packing. Raises BatchTooLarge.
+
+        Limits go by that size, because a reader may unpack the records, and peers get their rows in one chunk.
+        """
+        rows, limit = loose + txn.packed_rows, self._core.config.cluster.batch_bytes_max
+        size = logged + txn.saved_bytes
+        if txn.records:
+            size += len(record_types.rows_head(rows)) - len(record_types.rows_head(loose + len(txn.records)))
+        if size > limit:
+            raise BatchTooLarge.fitting(
+                f"A batch of {rows:,} rows takes {size:,} bytes; batch_bytes_max is {limit:,}.", rows * limit / size
+            )
+        return size
 
     def check_actors(self, bucket: Bucket) -> None:
         """Raise ActorsExhausted if the bucket's version vector, which all members must accept, has no room left.

@@ -38,6 +38,7 @@ RELEASES = {"0.2.0": "25300da8", "0.3.0": "05d7b637", "0.4.0": "8e82e4b8"}
 NEW = Path(crdtsync.__file__).parent.parent
 NAMES = ("a", "b", "c")
 PATIENCE = 120
+NEWER_STORE = "has format 3.0; this crdtsync reads up to 2."
 # Beside the shop: a mirror with personal data, and a two-way pair of databases.
 MORE = """
 [entities.person.fields]
@@ -405,12 +406,8 @@ def test_a_cluster_is_upgraded_one_node_at_a_time(old, tmp_path):
         ]
         look_at_everything(a, old)
         look_at_everything(c, NEW)
-        replace(b, old)  # a rollback
-        replace(a, old)
-        replace(c, NEW)
-        replace(a, NEW)
         assert (a.row(state.FORMAT_KEY), a.settled("person")) == (1, 0)
-        replace(b, NEW)
+        replace(c, NEW)
         until(lambda: c.is_converted("person"), PATIENCE)
         assert (c.row(state.FORMAT_KEY), c.status()["warnings"]) == (2, [])
         assert c.settled("person") >= 50
@@ -422,11 +419,11 @@ def test_a_cluster_is_upgraded_one_node_at_a_time(old, tmp_path):
             c.stop()
             c.launch(old)
             assert c.process.wait(PATIENCE) != 0
-            assert refusal in c.log.read_text()
+            assert NEWER_STORE in c.log.read_text()
             c.start(NEW)
     for member in (a, b, c):
         text = member.log.read_text()
-        assert not [line for line in text.splitlines() if "Error" in line and refusal not in line]
+        assert not [line for line in text.splitlines() if "Error" in line and NEWER_STORE not in line]
 
 
 ORDERS_ONLY = """

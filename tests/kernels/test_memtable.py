@@ -27,8 +27,8 @@ if "native" in implementations():
 def empty(impl: Any) -> Any:
     """Return an empty memtable state."""
     layer = impl.LayerState()
-    layer.rows, layer.origin, layer.log, layer._fresh, layer._ragged = {}, {}, {}, [], set()
-    layer.pending = None
+    layer.loose, layer.origin, layer.log, layer._fresh, layer._ragged = {}, {}, {}, [], set()
+    layer.records, layer.pending = {}, None
     return layer
 
 
@@ -76,7 +76,7 @@ def test_implementations_agree_on_lookups() -> None:
     for frozen, dirty in ((None, False), (None, True), (empty(_native), False)):
         bucket = Compiled()
         bucket.active, bucket.frozen, bucket.table_dirty = empty(_native), frozen, dirty
-        bucket.active.rows = {b"here": b"image", b"gone": None}
+        bucket.active.loose = {b"here": b"image", b"gone": None}
         keys = [b"here", b"gone", b"elsewhere"]
         found = _native.layer_find(bucket, keys)
         assert found == layer_find(bucket, keys)

@@ -200,13 +200,13 @@ def test_fast_and_slow_paths_agree(steps: list[Any], cache: int, on_disk: bool) 
 
 @pytest.mark.long
 @COMPILED
-@pytest.mark.parametrize("fields", [1, 7, 8, 33_000])
+@pytest.mark.parametrize("fields", [1, 7, 8, 64 * 512])  # more than 64 records would be a page
 def test_a_record_writes_the_same_wal_bytes_on_both_paths(fields: int) -> None:
     disks = []
     for fast in (True, False):
         disk = MemoryDisk()
         store = open_store_on(disk, MemoryMap(), segment_bytes=1 << 24)
-        replica, record = Replica(store, fast), {str(number): number for number in range(min(fields, 200))}
+        replica, record = Replica(store, fast), {str(number): number for number in range(min(fields, 512))}
         replica.bucket.flag("first").enable()
         with replica.kernels():
             replica.bucket.update_many({f"k{number}": record for number in range(fields // len(record))})

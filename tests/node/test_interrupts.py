@@ -250,16 +250,16 @@ app.node.pncounter("c").increment()
 
 def test_a_write_from_a_finalizer_in_a_checkpoint_is_refused(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """A write there would deadlock with a `digest` caller that holds the store lock and waits for the checkpoint."""
-    refused, take_folded = list[bool](), Memtable.take_folded
+    refused, seal = list[bool](), Memtable.seal
 
     def finalize(layer: Memtable, folded: int) -> None:
         with pytest.raises(SignalMisuse):
             node.pncounter("late").increment()
         refused.append(True)
-        take_folded(layer, folded)
+        seal(layer, folded)
 
     node.pncounter("c").increment()
-    monkeypatch.setattr(Memtable, "take_folded", finalize)
+    monkeypatch.setattr(Memtable, "seal", finalize)
     node._store.checkpoint()
     assert refused
 

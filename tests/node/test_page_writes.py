@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import random
+from collections.abc import Callable
 from contextlib import ExitStack
 from decimal import Decimal
 from functools import partial
@@ -20,9 +21,12 @@ from crdtsync.handles import key_calls
 from crdtsync.handles.records import FAST
 from crdtsync.kernels.pure.records import FastRecords
 from crdtsync.rows import values
+from crdtsync.storage.table.encoding import unpack
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.txn import Txn
+from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.disk import MemoryDisk
+from crdtsync.storage.wal.record_types import WRITE
 from tests.lengths import cases
 from tests.node.test_fast_paths import COMPILED, PLAIN, Replica, bucket_on, outcome
 from tests.storage.helpers import NOW, check_invariants, open_store, open_store_on, publish, pull, rows_of
@@ -65,20 +69,30 @@ def on_the_slow_path(replica: Replica, seed: int) -> None:
         write_page(replica, seed)
 
 
+def logged(replica: Replica, write: Callable[[], None]) -> tuple[Any, list[Any]]:
+    """Return the outcome of a write and its WAL records, with the rows that replay makes of them."""
+    wal = replica.store.wal
+    with mock.patch.object(wal, "record", wraps=wal.record) as record:
+        result = outcome(write)
+    payloads = [unpack(call.args[0]) for call in record.call_args_list]
+    return result, [[*each[:-1], record_types.rows_of(each[-1])] if each[0] == WRITE else each for each in payloads]
+
+
 @COMPILED
 @pytest.mark.parametrize("seed", range(6))
-def test_pages_write_the_same_rows_and_wal_bytes_as_the_slow_path(seed: int) -> None:
-    generator, disks = random.Random(seed), (MemoryDisk(), MemoryDisk())
+def test_pages_write_and_log_the_same_rows_as_the_slow_path(seed: int) -> None:
+    generator, writes = random.Random(seed), 0
     with ExitStack() as stores:
-        fast, slow = (Replica(open_store_on(disk, MemoryMap()), disk is disks[0]) for disk in disks)
+        fast, slow = (Replica(open_store_on(MemoryDisk(), MemoryMap()), is_fast) for is_fast in (True, False))
         peer = Replica(open_store(seed=2, now=NOW + 1000), True)  # its stamps are later than those of a page
         for replica in (fast, slow, peer):
             stores.callback(replica.store.abandon)
             publish(replica.store)
         for _ in range(10):
             page = generator.getrandbits(32)
-            assert outcome(partial(write_page, fast, page)) == outcome(partial(on_the_slow_path, slow, page))
-            assert [disks[0].read(name) for name in disks[0].list()] == [disks[1].read(n) for n in disks[1].list()]
+            result, records = logged(fast, partial(write_page, fast, page))
+            assert (result, records) == logged(slow, partial(on_the_slow_path, slow, page))
+            writes += sum(record[0] == WRITE for record in records)
             step = generator.choice(["checkpoint", "freeze", "collect", "remote", "read"])
             if step == "remote":
                 write_page(peer, page + 1)
@@ -89,7 +103,7 @@ def test_pages_write_the_same_rows_and_wal_bytes_as_the_slow_path(seed: int) -> 
             else:
                 for replica in (fast, slow):
                     outcome(partial(getattr(replica, step), None))
-        assert rows_of(fast.store) == rows_of(slow.store)
+        assert writes and rows_of(fast.store) == rows_of(slow.store)
         assert fast.notified == slow.notified
         check_invariants(fast.store)
 

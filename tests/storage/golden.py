@@ -1,8 +1,8 @@
 """Generates the golden store for the current format: `python -m tests.storage.golden`.
 
-A committed golden store is never changed. It contains every row kind, a long key, two buckets, members, a GC horizon, a
-deletion log, a cursor, an unfinished snapshot transfer, idempotency keys, WAL records that no checkpoint covers
-(including a run), and a torn tail.
+A committed golden store is never changed. It contains every row kind, packed entries, a long key, two buckets,
+members, a GC horizon, a deletion log, a cursor, an unfinished snapshot transfer, idempotency keys, WAL records that no
+checkpoint covers (including a run and a packed record), and a torn tail.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from typing import Any
 
 from crdtsync.clocks.tokens import make_token
 from crdtsync.datatypes import cursor
-from crdtsync.kernels import cell_add, cell_at, row_cell
+from crdtsync.kernels import cell_add, cell_at, latest_set, records_keys, row_cell
+from crdtsync.kernels.pure.packed_records import record_pack
 from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.storage.idempotency_table import DIGEST_BYTES, Entry, Request
 from crdtsync.storage.store import Store
@@ -39,7 +40,7 @@ from tests.storage.helpers import (
     set_values,
 )
 
-GOLDEN = Path(__file__).parents[1] / "golden" / "storage-v2"
+GOLDEN = Path(__file__).parents[1] / "golden" / "storage-v3"
 SETTINGS = {"segment_bytes": 1 << 14, "map_bytes": 1 << 22}
 
 
@@ -66,11 +67,13 @@ def write_history(store: Store, other: Store) -> None:
     store.staging.add("third", other.buckets.clock("default"), store.applier.decode("third", part), after or b"x")
     write_once(store, "default", "in-the-table", lambda txn: add(txn, "s", "asked"))
     write_once(store, "default", "with-a-result", lambda txn: setattr(txn, "result", 42))
+    store.transact("second", write_record)
     store.checkpoint()
     store.gc.collect("default", store.buckets.clock("default"), 1 << 63)
     write_once(store, "second", "in-the-journal", lambda txn: increment(txn, "only", 2))
     write_once(store, "second", "changes-nothing", lambda txn: None)
     store.transact("default", lambda txn: [add(txn, "s", "after the checkpoint"), set_values(txn, "v", 3)])
+    journal_record(store)
     journal_run(store)
     store.flush()
     store.transact("second", lambda txn: set_register(txn, "last", "before the torn tail"))
@@ -79,6 +82,23 @@ def write_history(store: Store, other: Store) -> None:
 def write_once(store: Store, bucket: str, request: str, ops: Callable[[Txn], object]) -> None:
     """Write with an idempotency key."""
     store.idempotency.transact_once(bucket, Request(request, request[:DIGEST_BYTES].encode()), ops)
+
+
+def write_record(txn: Txn) -> None:
+    """Write the fields of a map, which the checkpoint packs."""
+    for field in (b"sku", b"", b"price"):
+        txn.put(
+            b"in the table\0m%s\0l" % field, latest_set(None, *txn.next_event(), txn.stamp(0) + len(field), b"\x01")
+        )
+
+
+def journal_record(store: Store) -> None:
+    """Append a packed record to the WAL like a compiled page does, but in a way that works on any kernels."""
+    bucket, actor = store.core.named["second"], store.core.actors.index[store.identity.actor()]
+    key, first = b"in the journal\0m", bucket.clock[actor] + 1
+    records = {key: record_pack(actor, first, store.core.hybrid.now(), [(b"sku", b"\x02"), (b"name", b"\xa1x")])}
+    store.wal.journal.append(payload(record_types.WRITE, bucket.number, actor, first + 1, [key, records[key]]))
+    bucket.install_events(actor, first, records_keys([key], records), [], [], [], records)
 
 
 def journal_run(store: Store) -> None:

@@ -170,7 +170,8 @@ def test_salvage_loses_few_entries_to_any_flipped_byte_and_invents_none(tmp_path
 
 
 def values_start(block: bytes) -> int:
-    return len(block) - sum(len(value) for _, value in Block(block).pairs())
+    held = Block(block)
+    return len(block) - sum(len(held.item(number).value) for number in range(held.count))
 
 
 @pytest.mark.parametrize("sizes", [[], [40_000], [0, 3, 20]])

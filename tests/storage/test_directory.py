@@ -203,10 +203,10 @@ def test_lmdb_page_errors_are_reported_as_corruption(tmp_path: Path, monkeypatch
 def test_a_newer_format_is_refused(tmp_path: Path) -> None:
     open_store(tmp_path / "s").close()
     marker = tmp_path / "s" / "CRDTSYNC"
-    marker.write_text(marker.read_text().replace("format 2.0", "format 3.0"))
-    with pytest.raises(UnsupportedFormat, match=r"3\.0"):
+    marker.write_text(marker.read_text().replace("format 3.0", "format 4.0"))
+    with pytest.raises(UnsupportedFormat, match=r"4\.0"):
         open_store(tmp_path / "s")
-    marker.write_text("crdtsync store, format 2.7; see elsewhere\n")
+    marker.write_text("crdtsync store, format 3.7; see elsewhere\n")
     open_store(tmp_path / "s").close()
 
 

@@ -31,7 +31,8 @@ def normalized(description: dict) -> dict:  # type: ignore[type-arg]
 
 
 def test_there_is_a_golden_store_of_this_version() -> None:
-    assert [path.name for path in STORES] == ["storage-v1", *(f"storage-v1.{n}" for n in range(1, 6)), "storage-v2"]
+    versions = ["1", *(f"1.{minor}" for minor in range(1, 6)), "2", "3"]
+    assert [path.name for path in STORES] == [f"storage-v{version}" for version in versions]
     assert STORES[-1] == GOLDEN
 
 

@@ -175,7 +175,7 @@ def test_a_conversion_that_cannot_write_says_so_and_continues_later(tmp_path: Pa
     size = (tmp_path / "m").stat().st_size
     limit = f"import resource; resource.setrlimit(resource.RLIMIT_FSIZE, ({size}, {size}))"
     failed = subprocess.run([sys.executable, "-B", "-c", limit + CONVERT, tmp_path / "m"], capture_output=True)
-    assert b"The conversion to store format 2.0 has stopped" in failed.stderr
+    assert b"The conversion of the row table has stopped" in failed.stderr
     assert content_of(tmp_path / "m", upgrade=True) == content
 
 

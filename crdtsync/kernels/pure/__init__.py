@@ -29,6 +29,10 @@ Storage:
     blocks      adjacent entries packed into one LMDB value
     sorting     sorting without the GIL
 
+Packing:
+    packed_records  the fields of a new record as one row, in the write-ahead log and the memtable
+    packed_entries  the fields of a map as one entry of a block
+
 Fast paths and API:
     state       attributes that compiled code accesses as C fields
     handles     places and handles by key name

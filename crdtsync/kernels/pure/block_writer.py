@@ -9,8 +9,9 @@ from bisect import bisect_left
 from collections.abc import Callable
 from typing import Any
 
-from crdtsync.kernels.pure.blocks import KEY_MAX, MISPLACED, SIZE_MIN, Pair, block_head, blocks_merge
+from crdtsync.kernels.pure.blocks import MISPLACED, SIZE_MIN, Pair, block_head, blocks_merge
 from crdtsync.kernels.pure.entries import Entries
+from crdtsync.kernels.pure.packed_entries import KEY_MAX, item_keys, item_of_put
 
 LAST = b"\xff" * KEY_MAX  # the LMDB key of the last block, which has no upper bound
 # Runs of adjacent blocks after which a commit counts as scattered. One with fewer may append, so blocks stay full.
@@ -59,17 +60,18 @@ class _BlockWriter:
 
     def write(self) -> tuple[list[bytes], list[bytes]]:
         puts, deletes, held = self._puts, self._deletes, self._held
-        key = _least(puts.key(0), deletes.key(0))
+        key = _least(_first_key(puts, 0), deletes.key(0))
         while key is not None:
-            low, high, block = self._find(key)
+            is_begun = bool(held) and key <= held[-1][0]  # a packed put reaches from the held blocks into the next
+            low, high, block = self._read_next(held[-1][0]) if is_begun else self._find(key)
             if held and low != held[-1][0]:
                 self._finish_run()
-            elif len(held) >= self._run_blocks or (held and len(block) > self._size):
+            elif held and not is_begun and (len(held) >= self._run_blocks or len(block) > self._size):
                 self._apply()
                 self._store(len(held) - 1)
             held.append((high, block))
             self._stale.add(high or LAST)
-            key = _least(puts.key(puts.after(high)), deletes.key(deletes.after(high))) if high else None
+            key = _least(_first_key(puts, puts.after(high)), deletes.key(deletes.after(high))) if high else None
         if held:
             self._finish_run()
         return self._written, sorted(self._stale)
@@ -83,6 +85,12 @@ class _BlockWriter:
         elif not self._cursor.first():  # a new database
             return b"", b"", blocks_merge([], self._puts, self._deletes, (0, 0, 0, 0), self._size)[0][1]
         raise ValueError(MISPLACED)
+
+    def _read_next(self, bound: bytes) -> tuple[bytes, bytes, bytes]:
+        """Like `_find`, for the block after the one with this upper bound."""
+        if not (self._cursor.set_key(bound) and self._cursor.next()) or (found := self._read())[0] != bound:
+            raise ValueError(MISPLACED)
+        return found
 
     def _read(self) -> tuple[bytes, bytes, bytes]:
         key, block = map(bytes, self._cursor.item())
@@ -117,9 +125,7 @@ class _BlockWriter:
         if is_small and self._runs > SCATTERED_RUNS and len(self._held) > 1 and len(last) >= self._size // 8:
             self._even_out()
         elif is_small:
-            if not (self._cursor.set_key(bound) and self._cursor.next()):
-                raise ValueError(MISPLACED)
-            _, high, block = self._read()
+            _, high, block = self._read_next(bound)
             if len(last) + len(block) <= self._size or not block_head(last)[2]:
                 self._store(len(self._held) - 1)
                 self._held.append((high, block))
@@ -144,6 +150,11 @@ class _BlockWriter:
             self._written.append(key)
             self._stale.discard(key)
         del self._held[:count]
+
+
+def _first_key(puts: Entries, number: int) -> bytes | None:
+    """Return the first key that a put stands for, or None if there is no such put."""
+    return next((item_keys(item_of_put(*pair))[0] for pair in puts.pairs(number, number + 1)), None)
 
 
 def _least(one: bytes | None, other: bytes | None) -> bytes | None:

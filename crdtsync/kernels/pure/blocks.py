@@ -1,9 +1,13 @@
 """Blocks: adjacent entries of the row table, packed into one LMDB value.
 
-    u32 crc; u16 n; (3 + 2n) x u16 offset; low; high; prefix; n key suffixes; n values
+    u32 crc; u16 n; (3 + 2n) x u16 offset; shapes; low; high; prefix; n key suffixes; n values
 
 Each offset is where one of the strings starts. A string ends where the next one starts, and the last at the end of the
 block. The crc covers everything between itself and the values, which have checksums of their own.
+
+`shapes` is empty unless the block has a packed entry (see packed_entries.py). It then has n x u16, the offset of each
+entry's shape or 0, and each distinct shape once, after its length as u16. Only this module sees packed entries: a merge
+packs the entries that it adds, and unpacks those among which a change falls, and a cursor reads them unpacked.
 
 A block holds all keys with low < key <= high. An empty `low` or `high` is no bound. Each block's `low` is the `high` of
 the one before it, so a lookup that arrives at the wrong block notices that, and does not report a key as missing.
@@ -13,20 +17,28 @@ from __future__ import annotations
 
 import struct
 import zlib
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import accumulate, pairwise
+from operator import itemgetter
 from typing import Any
 
 from crdtsync.kernels.pure.entries import Entries
+from crdtsync.kernels.pure.packed_entries import (
+    KEY_MAX,
+    MALFORMED,
+    Item,
+    item_keys,
+    item_of_put,
+    item_pairs,
+    items_pack,
+)
 from crdtsync.kernels.pure.table import table_read
 
 HEAD = struct.Struct("<IH")  # crc, number of entries
 FIXED = HEAD.size + 3 * 2  # bytes of a block besides its strings and the offsets of its entries
-KEY_MAX = 511
 SIZE_MIN, SIZE_MAX = 256, 32768  # of the size that blocks are filled to; offsets have 16 bits
-MALFORMED = "a block of entries fails its checksum"
 MISPLACED = "a block of entries is missing or out of place"
 DISORDERED = "a block's keys are out of order"
 
@@ -42,9 +54,10 @@ class Block:
         if len(data) < FIXED + 4 * count:
             raise ValueError(MALFORMED)
         at = [*struct.unpack_from(f"<{3 + 2 * count}H", data, HEAD.size), len(data)]
-        if at[0] != FIXED + 4 * count or at != sorted(at) or crc != zlib.crc32(data[4 : at[3 + count]]):
+        if at[0] < FIXED + 4 * count or at != sorted(at) or crc != zlib.crc32(data[4 : at[3 + count]]):
             raise ValueError(MALFORMED)
         self._data, self._at, self.count = data, at, count
+        self._shapes = _shapes(data[: at[0]], count)
         self.low, self.high, self._prefix = data[at[0] : at[1]], data[at[1] : at[2]], data[at[2] : at[3]]
 
     def holds(self, key: bytes) -> bool:
@@ -54,11 +67,33 @@ class Block:
     def key(self, number: int) -> bytes:
         return self._prefix + self._data[self._at[3 + number] : self._at[4 + number]]
 
-    def value(self, number: int) -> bytes:
-        return self._data[self._at[3 + self.count + number] : self._at[4 + self.count + number]]
+    def item(self, number: int) -> Item:
+        value = self._data[self._at[3 + self.count + number] : self._at[4 + self.count + number]]
+        return Item(self.key(number), value, self._shapes[number] if self._shapes else b"")
 
     def pairs(self) -> list[Pair]:
-        return [(self.key(number), self.value(number)) for number in range(self.count)]
+        """Return all entries, unpacked. Raises ValueError."""
+        return [pair for number in range(self.count) for pair in item_pairs(self.item(number))]
+
+
+def _shapes(head: bytes, count: int) -> list[bytes]:
+    """Return each entry's shape, or [] if none is packed. `head` is the block up to its strings. Raises ValueError."""
+    first = FIXED + 6 * count
+    if len(head) == FIXED + 4 * count:
+        return []
+    if len(head) < first:
+        raise ValueError(MALFORMED)
+    places = struct.unpack_from(f"<{count}H", head, FIXED + 4 * count)
+    shapes = {at: shape_at(head, at) for at in set(places)}
+    if any(at and (at < first or not shape) for at, shape in shapes.items()):
+        raise ValueError(MALFORMED)
+    return [shapes[at] for at in places]
+
+
+def shape_at(head: bytes, at: int) -> bytes:
+    """Return the shape at an offset, or b"" if there is none."""
+    end = at + 2 + int.from_bytes(head[at : at + 2], "little")
+    return head[at + 2 : end] if at and end <= len(head) else b""
 
 
 def _shared(one: bytes, other: bytes) -> bytes:
@@ -68,16 +103,25 @@ def _shared(one: bytes, other: bytes) -> bytes:
     return one[: size - (different.bit_length() + 7) // 8]
 
 
-def _encode(low: bytes, high: bytes, pairs: list[Pair]) -> bytes:
-    prefix = _shared(pairs[0][0], pairs[-1][0]) if pairs else b""
-    strings = [low, high, prefix, *(key[len(prefix) :] for key, _ in pairs), *(value for _, value in pairs)]
-    offsets = accumulate(map(len, strings[:-1]), initial=FIXED + 4 * len(pairs))
-    covered = struct.pack(f"<{1 + len(strings)}H", len(pairs), *offsets) + b"".join(strings[: 3 + len(pairs)])
-    return struct.pack("<I", zlib.crc32(covered)) + covered + b"".join(strings[3 + len(pairs) :])
+def _encode(low: bytes, high: bytes, items: list[Item]) -> bytes:
+    prefix, shapes = _shared(items[0].key, items[-1].key) if items else b"", _encode_shapes(items)
+    strings = [low, high, prefix, *(item.key[len(prefix) :] for item in items), *(item.value for item in items)]
+    offsets = accumulate(map(len, strings[:-1]), initial=FIXED + 4 * len(items) + len(shapes))
+    covered = struct.pack(f"<{1 + len(strings)}H", len(items), *offsets) + shapes + b"".join(strings[: 3 + len(items)])
+    return struct.pack("<I", zlib.crc32(covered)) + covered + b"".join(strings[3 + len(items) :])
+
+
+def _encode_shapes(items: list[Item]) -> bytes:
+    places, shapes = {b"": 0}, b""
+    for item in items:
+        if item.shape not in places:
+            places[item.shape] = FIXED + 6 * len(items) + len(shapes)
+            shapes += struct.pack("<H", len(item.shape)) + item.shape
+    return shapes and struct.pack(f"<{len(items)}H", *(places[item.shape] for item in items)) + shapes
 
 
 def block_head(block: bytes) -> tuple[bytes, bytes, int]:
-    """Verify a block. Return its bounds and its number of entries. Raises ValueError."""
+    """Verify a block. Return its bounds and its number of entries, of which a packed one is one. Raises ValueError."""
     held = Block(block)
     return held.low, held.high, held.count
 
@@ -94,35 +138,65 @@ def blocks_merge(
     if not SIZE_MIN <= size <= SIZE_MAX:
         raise ValueError("the size of a block is out of range")
     low = high = b""
-    old: list[Pair] = []
+    old: list[Item] = []
     for number, block in enumerate(map(Block, blocks)):
         if number and (block.low != high or not high):
             raise ValueError(MISPLACED)
         low, high = low if number else block.low, block.high
-        old += block.pairs()
-    if len(low) > KEY_MAX or len(high) > KEY_MAX or any(one[0] >= other[0] for one, other in pairwise(old)):
+        old += map(block.item, range(block.count))
+    if len(low) > KEY_MAX or len(high) > KEY_MAX or any(one.key >= other.key for one, other in pairwise(old)):
         raise ValueError(DISORDERED)
-    held = dict(old)
-    for key, _ in deletes.pairs(*spans[2:]):
-        held.pop(key, None)
-    held.update(puts.pairs(*spans[:2]))
-    if any(len(key) > KEY_MAX or key <= low or (high and key > high) for key in held):
+    added = [item_of_put(*pair) for pair in puts.pairs(*spans[:2])]
+    items = _changed(old, added, [key for key, _ in deletes.pairs(*spans[2:])])
+    if any(len(item.key) > KEY_MAX or (high and item.key > high) for item in items):
         raise ValueError(DISORDERED)
-    return _pack(low, high, sorted(held.items()), size)
+    if items and item_keys(items[0])[0] <= low:
+        raise ValueError(DISORDERED)
+    return _pack(low, high, items, size)
 
 
-def _pack(low: bytes, high: bytes, pairs: list[Pair], size: int) -> list[Pair]:
+def _changed(old: list[Item], puts: list[Item], deletes: list[bytes]) -> list[Item]:
+    """Return the items after the changes, in order."""
+    ranges = sorted([(key, key) for key in deletes] + [(item_keys(item)[0], item.key) for item in puts])
+    reached = list(accumulate((last for _, last in ranges), max))  # the highest key of the ranges so far
+    held: list[Item] = []
+    fresh, gone = {item.key for item in puts}, set(deletes)
+    for item in old:
+        begun = bisect_right(ranges, item.key, key=itemgetter(0)) if item.shape else 0
+        if begun and reached[begun - 1] >= item_keys(item)[0]:
+            held += _unpacked([item])
+            fresh.update(item_keys(item))
+        else:
+            held.append(item)
+    held = sorted([item for item in held if item.key not in gone] + puts, key=itemgetter(0))
+    if any(one.key >= item_keys(other)[0] for one, other in pairwise(held) if one.shape or other.shape):
+        if not any(item.shape for item in puts):
+            raise ValueError(DISORDERED)
+        return _changed(old, _unpacked(puts), deletes)  # a packed put has another entry among its own
+    return items_pack(list({item.key: item for item in held}.values()), fresh)
+
+
+def _unpacked(items: list[Item]) -> list[Item]:
+    return [Item(*pair) for item in items for pair in item_pairs(item)]
+
+
+def _pack(low: bytes, high: bytes, items: list[Item], size: int) -> list[Pair]:
     packed: list[Pair] = []
     first = total = 0
-    for number, (key, value) in enumerate(pairs):
-        total += 4 + len(key) + len(value)
-        bound = high if number == len(pairs) - 1 else key
-        saved = (number - first) * len(_shared(pairs[first][0], key))
-        if number > first and FIXED + len(low) + len(bound) + total - saved > size:
-            last = pairs[number - 1][0]
-            packed.append((last, _encode(low, last, pairs[first:number])))
-            low, first, total = last, number, 4 + len(key) + len(value)
-    return [*packed, (high, _encode(low, high, pairs[first:]))]
+    shapes: set[bytes] = set()
+    for number, (key, value, shape) in enumerate(items):
+        total += 4 + len(key) + len(value) + (2 + len(shape) if shape and shape not in shapes else 0)
+        places = 2 * (number + 1 - first) if shape or shapes else 0
+        bound = high if number == len(items) - 1 else key
+        saved = (number - first) * len(_shared(items[first].key, key))
+        if number > first and FIXED + len(low) + len(bound) + total + places - saved > size:
+            last = items[number - 1].key
+            packed.append((last, _encode(low, last, items[first:number])))
+            low, first, shapes = last, number, set()
+            total = 4 + len(key) + len(value) + (2 + len(shape) if shape else 0)
+        if shape:
+            shapes.add(shape)
+    return [*packed, (high, _encode(low, high, items[first:]))]
 
 
 class BlockCursor:
@@ -147,13 +221,15 @@ class BlockCursor:
             raise ValueError("each flag must be one byte")
         self._cursor, self._closed, self._fault, self._correct = cursor, closed, fault, correct
         self._block: Block | None = None
-        self._at = 0
+        self._at = self._inner = 0  # the current item, and the current one of the entries that it stands for
+        self._pairs: list[Pair] = []  # those entries, once they are needed
         self._stop: bytes | None = None
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key, or None. It moves the cursor."""
         block = self._seek(key)
-        return block.value(self._at) if self._at < block.count and block.key(self._at) == key else None
+        found, value = self._pair(block) if self._at < block.count else (None, None)
+        return value if found == key else None
 
     def set_range(self, start: bytes, stop: bytes | None = None) -> bool:
         """Move to the first key with start <= key < stop, and return whether there is one."""
@@ -175,7 +251,7 @@ class BlockCursor:
         while len(rows) < most and size > 0 and (pair := self._current()) is not None:
             if not table_read([pair], min(key_max, KEY_MAX + 1), rows):
                 break
-            self._at += 1
+            self._advance()
             size -= len(pair[0]) + len(pair[1])
         return rows
 
@@ -190,8 +266,21 @@ class BlockCursor:
         pair = self._current()
         if pair is None:
             raise StopIteration
-        self._at += 1
+        self._advance()
         return pair
+
+    def _advance(self) -> None:
+        self._inner += 1
+        if self._inner == len(self._pairs):
+            self._at, self._inner, self._pairs = self._at + 1, 0, []
+
+    def _pair(self, block: Block) -> Pair:
+        if not self._pairs:
+            try:
+                self._pairs = item_pairs(block.item(self._at))
+            except ValueError:
+                raise self._fault(MALFORMED) from None
+        return self._pairs[self._inner]
 
     def _check_open(self) -> None:
         if self._closed[0][0] or self._closed[1][0]:
@@ -213,6 +302,9 @@ class BlockCursor:
             if not block.holds(key):
                 raise self._fault(MISPLACED)
         self._block, self._at = block, bisect_left(range(block.count), key, key=block.key)
+        self._inner, self._pairs = 0, []
+        while self._at < block.count and self._pair(block)[0] < key:
+            self._inner += 1
         return block
 
     def _load(self) -> Block:
@@ -239,5 +331,5 @@ class BlockCursor:
             self._block, self._at = self._load_next(block), 0
         if block is None:
             return None
-        key = block.key(self._at)
-        return (key, block.value(self._at)) if self._stop is None or key < self._stop else None
+        pair = self._pair(block)
+        return pair if self._stop is None or pair[0] < self._stop else None

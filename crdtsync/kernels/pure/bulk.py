@@ -137,13 +137,14 @@ def _texts(offsets: Any, data: Any, first: int, last: int) -> Iterator[tuple[int
 class BulkRows:
     """The rows that bulk calls have written, in columns. Each row appears once, in order of first use."""
 
-    __slots__ = ("_places", "before", "events", "images", "keys")
+    __slots__ = ("_places", "before", "events", "images", "keys", "records")
 
     def __init__(self, expected: int = 0) -> None:
         """Create an empty set of rows with capacity for `expected` of them."""
         self.keys: list[bytes] = []
         self.images: list[bytes | None] = []
         self.before: list[bytes | None] = []  # previous versions of the rows that are not in the first layer
+        self.records: dict[bytes, bytes] = {}  # packed records, by prefix; only a page has any
         self.events: list[bytes] = []  # row key of each event
         self._places: dict[bytes, int] = {}
 

@@ -27,7 +27,8 @@ class Draft:
         """Begin a transaction with a batch, for as long as it sets distinct top-level registers and flat records.
 
         Returns the index at which `run` has to continue. If that is the end, it also returns the rows, which it has not
-        put into the dicts: nothing else may then run in the transaction. It reads the clock once for all rows.
+        put into the dicts: nothing else may then run in the transaction. It reads the clock once for all rows. The
+        fields of a new key are then a packed record, whose prefix takes the place of their row keys in `keys`.
         """
         return 0, None
 

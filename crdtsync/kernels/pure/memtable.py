@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.kernels.pure.objects import ObjectCache, size_change
+from crdtsync.kernels.pure.packed_records import Records, records_size
 from crdtsync.kernels.pure.rows import row_context, row_log_dots
 from crdtsync.kernels.pure.state import LayerState
 from crdtsync.kernels.pure.table import NO_DOTS
@@ -14,7 +15,9 @@ Images = list[bytes | None]
 
 def layer_find(bucket: Any, keys: list[bytes]) -> Images:
     """Return a BucketState's encoded row, or None, for each key. Needs the store's lock. Raises RowDamaged."""
-    active = bucket.active.rows
+    active = bucket.active.loose
+    for key in keys if bucket.active.records else ():
+        bucket.active.rows_for(key)
     if bucket.frozen is None and not bucket.table_dirty:
         return [active.get(key) for key in keys]
     missing = [key for key in keys if key not in active]
@@ -24,7 +27,7 @@ def layer_find(bucket: Any, keys: list[bytes]) -> Images:
 
 def layer_rows(layer: LayerState, keys: list[bytes]) -> list[tuple[bytes, bytes | None]]:
     """Return (key, row) pairs from a memtable that contains all of `keys`."""
-    return list(zip(keys, map(layer.rows.__getitem__, keys), strict=True))
+    return [(key, layer.rows_for(key)[key]) for key in keys]
 
 
 def layer_put(
@@ -37,9 +40,10 @@ def layer_put(
     """
     if not len(keys) == len(images) == len(before):
         raise ValueError("lists differ in length")
-    rows, origin, pending = layer.rows, layer.origin, layer.pending
+    origin, pending = layer.origin, layer.pending
     replaced = 0
     for key, image, old in zip(keys, images, before, strict=True):
+        rows = layer.rows_for(key)
         if pending is not None and key not in pending:
             pending[key] = rows.get(key, old)
         size = None
@@ -60,6 +64,18 @@ def layer_put(
         if size is not None:
             size.live = live
     return replaced
+
+
+def layer_put_records(layer: LayerState, records: Records, objects: ObjectCache | None = None) -> None:
+    """Install packed records in a memtable, and update `objects`.
+
+    Their keys must have no row, and none in this memtable that has been collected. A repeated call changes nothing.
+    """
+    for prefix, record in records.items():
+        count, _ = records_size({prefix: record})
+        if prefix not in layer.records:
+            layer.records[prefix] = record
+            layer.packed_rows += count
 
 
 def layer_last(images: Images, last: dict[int, int]) -> None:

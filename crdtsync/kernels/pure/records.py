@@ -33,6 +33,10 @@ class FastRecords:
         """
         return None
 
+    def record_operations(self, backend: Any, records: Any, nested: bool) -> list[Any] | None:
+        """Return the `record_operation` of each item of a dict, or None unless all have one."""
+        return None
+
     def expanded(self, operations: list[Any]) -> list[Any]:
         """Return the operations, with the assignments of each record operation in its place."""
         return operations

@@ -8,17 +8,20 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.kernels.pure.objects import ObjectCache
+from crdtsync.kernels.pure.packed_records import records_rows
 
 
 class LayerState:
     """The dirty rows of a bucket; see crdtsync.storage.memtable.Memtable."""
 
     __slots__ = (
-        "_folded", "_fresh", "_order", "_ragged", "_sorted", "arrived", "log", "origin", "pending", "rows", "runs",
-        "size",
+        "_folded", "_fresh", "_order", "_ragged", "_sorted", "arrived", "log", "loose", "origin", "packed_rows",
+        "pending", "records", "runs", "size",
     )  # fmt: skip
 
-    rows: dict[bytes, bytes | None]
+    loose: dict[bytes, bytes | None]
+    records: dict[bytes, bytes]
+    packed_rows: int
     origin: dict[bytes, bytes | None]
     pending: dict[bytes, bytes | None] | None
     arrived: list[Any]
@@ -30,6 +33,28 @@ class LayerState:
     _sorted: int
     _order: Any
     _ragged: set[int]
+
+    @property
+    def rows(self) -> dict[bytes, bytes | None]:
+        """All rows. This unpacks every packed record, and returns `loose`."""
+        for prefix in list(self.records):
+            self._unpack(prefix)
+        return self.loose
+
+    def rows_for(self, rowkey: bytes) -> dict[bytes, bytes | None]:
+        """Like `rows`, but complete only for the map or other object at the top level that a row key belongs to."""
+        if self.records and (prefix := rowkey[: rowkey.find(0) + 2]) in self.records:
+            self._unpack(prefix)
+        return self.loose
+
+    def _unpack(self, prefix: bytes) -> None:
+        keys, images = records_rows({prefix: self.records[prefix]})
+        if self.pending is not None:
+            self.pending.update(dict.fromkeys(keys))
+        self.loose.update(zip(keys, images, strict=True))
+        self._fresh += keys
+        del self.records[prefix]
+        self.packed_rows -= len(keys)
 
     def logged_between(self, actor: int, after: int, until: int) -> dict[int, bytes]:
         """Return the part of an actor's `log` with after < seq <= until, in no particular order.

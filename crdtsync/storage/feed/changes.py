@@ -355,7 +355,7 @@ def read_objects(
     if bucket is None:
         return [([], 0, True)] * len(heads)
     if SINGLE_ROW.issuperset(map(itemgetter(-1), heads)) and any(
-        layer is not None and not layer.rows.keys().isdisjoint(heads) for layer in (bucket.active, bucket.frozen)
+        layer is not None and not layer.loose.keys().isdisjoint(heads) for layer in (bucket.active, bucket.frozen)
     ):
         return _single_rows(bucket, heads, bytes_max)
     first, stop = min(heads), after_object(max(heads))
@@ -386,8 +386,8 @@ def read_objects(
 def _single_rows(bucket: Bucket, heads: Sequence[bytes], bytes_max: int) -> list[Object]:
     """Read objects of one row by their keys. A range read would first have to sort the memtable."""
     objects: list[Object] = []
-    active = bucket.active.rows
     for head in heads:
+        active = bucket.active.rows_for(head)
         image = active[head] if head in active else bucket.below(head)
         size = 0 if image is None else len(head) + len(image)
         objects.append(([] if image is None else [(head, image)], size, True))
@@ -411,7 +411,7 @@ def _overlay(below: Object, layer: Memtable, head: bytes, most: int) -> Object:
         return below
     if len(keys) > most:
         return [], 0, False
-    pairs = list(zip(keys, map(layer.rows.__getitem__, keys), strict=True))
+    pairs = list(zip(keys, map(layer.loose.__getitem__, keys), strict=True))
     if below[0]:
         pairs = sorted({**dict(below[0]), **dict(pairs)}.items())
     rows = [(key, image) for key, image in pairs if image is not None]

@@ -7,7 +7,8 @@ import struct
 from collections.abc import Callable
 from itertools import pairwise
 
-from crdtsync.kernels.pure.blocks import FIXED, HEAD, KEY_MAX, Block
+from crdtsync.kernels.pure.blocks import FIXED, HEAD, Block, shape_at
+from crdtsync.kernels.pure.packed_entries import KEY_MAX, Item, item_pairs
 from crdtsync.storage.table.flipped_bits import corrected
 from crdtsync.storage.table.kv import Pairs
 
@@ -17,8 +18,9 @@ Decode = Callable[[bytes, bytes], object]  # returns None for a key and value th
 def block_entries(bound: bytes, block: bytes, decode: Decode) -> Pairs:
     """Return all entries of an intact block, or those of a corrupt one that their own checksums confirm.
 
-    `bound` is the block's LMDB key. The number of entries also follows from the first offset, and the keys' prefix
-    usually begins one of the bounds, so a corrupt byte rarely costs more than two entries.
+    `bound` is the block's LMDB key. The number of entries also follows from the offset of the first string or of the
+    first shape, and the keys' prefix usually begins one of the bounds. A corrupt byte thus rarely costs more than two
+    entries, unless it is in a shape that many share.
     """
     with contextlib.suppress(ValueError):
         return Block(block).pairs()
@@ -28,18 +30,38 @@ def block_entries(bound: bytes, block: bytes, decode: Decode) -> Pairs:
         return []
     stated, first_offset = struct.unpack_from("<HH", block, 4)
     found: dict[bytes, bytes] = {}
-    for count in {stated, (first_offset - FIXED) // 4}:
+    for count in {stated, (first_offset - FIXED) // 4, *_counts_with_shapes(block, first_offset)}:
         if 0 < count <= (len(block) - FIXED) // 4:
             found.update(_confirmed(bound, block, count, decode))
     return sorted(found.items())
 
 
+def _counts_with_shapes(block: bytes, first_offset: int) -> list[int]:
+    """Return each number of entries for which the first packed one would have its shape where the shapes begin."""
+    numbers = struct.unpack_from(f"<{min(first_offset, len(block)) // 2}H", block)
+    return [
+        count
+        for count in range(1, (2 * len(numbers) - FIXED) // 6)
+        if next(filter(None, numbers[FIXED // 2 + 2 * count : FIXED // 2 + 3 * count]), 0) == FIXED + 6 * count
+    ]
+
+
 def _confirmed(bound: bytes, block: bytes, count: int, decode: Decode) -> Pairs:
     offsets = [*struct.unpack_from(f"<{3 + 2 * count}H", block, HEAD.size), len(block)]
     low, _, prefix, *rest = (block[start:end] for start, end in pairwise(offsets))
-    entries = list(zip(rest[:count], rest[count:], strict=True))
+    shapes = [b""] * count
+    if FIXED + 6 * count <= min(offsets[0], len(block)):
+        shapes = [shape_at(block, at) for at in struct.unpack_from(f"<{count}H", block, FIXED + 4 * count)]
+    entries = list(zip(rest[:count], rest[count:], shapes, strict=True))
     samples = entries[0], entries[count // 2], entries[-1]
     stems = {prefix, *(key[:size] for key in (bound, low[:KEY_MAX]) for size in range(len(key) + 1))}
-    likely = [stem for stem in stems if any(decode(stem + suffix, value) is not None for suffix, value in samples)]
-    pairs = ((stem + suffix, value) for stem in likely for suffix, value in entries)
+    likely = [stem for stem in stems if any(_intact(stem, *entry, decode) for entry in samples)]
+    return [pair for stem in likely for entry in entries for pair in _intact(stem, *entry, decode)]
+
+
+def _intact(stem: bytes, suffix: bytes, value: bytes, shape: bytes, decode: Decode) -> Pairs:
+    """Return the intact entries that a stored one stands for. Its shape may be garbage even if it is not packed."""
+    pairs = [(stem + suffix, value)]
+    with contextlib.suppress(ValueError):
+        pairs += item_pairs(Item(stem + suffix, value, shape)) if shape else []
     return [pair for pair in pairs if decode(*pair) is not None]

@@ -164,7 +164,7 @@ class DeltaApplier:
 
         With `strict`, raise BadTransfer for a row that contradicts ours. Raises RowDamaged.
         """
-        empty = not bucket.active.rows and bucket.frozen is None and not bucket.table_dirty
+        empty = not bucket.active.row_count() and bucket.frozen is None and not bucket.table_dirty
         current: Images = [None] * len(keys) if empty else layer_find(bucket, keys)
         joined = self.merge(keys, current, incoming, bucket.clock)
         if len(joined.keys) < len(keys) and None in current and not self._core.config.is_edge:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from crdtsync.clocks.vector import Clock, join
-from crdtsync.kernels import TableChanges, table_rows
+from crdtsync.kernels import TableChanges, table_records, table_rows
 from crdtsync.storage.bucket import HIDDEN, Bucket
 from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.table.encoding import BUCKETS, DEAD, LOG, ROWS, encode_meta, physical, prefix
@@ -21,6 +21,8 @@ class FrozenBucket(NamedTuple):
 
     bucket: Bucket
     layer: Memtable
+    rows: dict[bytes, bytes | None]  # the memtable's loose rows and packed records, which readers do not change
+    packed: dict[bytes, bytes]
     clock: Clock
     durable: Clock  # counts as synced after the commit; empty for a hidden bucket, which may go live meanwhile
     stale: dict[str, list[bytes]]  # database -> keys to delete first
@@ -31,7 +33,9 @@ def freeze(bucket: Bucket) -> tuple[FrozenBucket, list[Attribute]]:
     """Capture a bucket's state. Also return the assignments that freeze its memtable and start a new one."""
     clock = dict(bucket.clock)
     durable = {} if bucket.state == HIDDEN else clock
-    frozen = FrozenBucket(bucket, bucket.active, clock, durable, bucket.stale, bucket.encode())
+    layer = bucket.active
+    rows = layer.loose.copy() if layer.records else layer.loose  # a reader may unpack records into the original
+    frozen = FrozenBucket(bucket, layer, rows, layer.records.copy(), clock, durable, bucket.stale, bucket.encode())
     changes: list[Attribute] = [
         (bucket, "frozen", bucket.active),
         (bucket, "active", Memtable()),
@@ -54,7 +58,7 @@ class TableDelta:
 
 def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
     """Add a frozen bucket's rows, event log and tombstone index entries to a commit. Runs without the store's lock."""
-    number, rows, origin = frozen.bucket.number, frozen.layer.rows, frozen.layer.origin
+    number, rows, origin = frozen.bucket.number, frozen.rows, frozen.layer.origin
     for database, stale in frozen.stale.items():
         changes.delete(database, stale)
     puts, deletes = changes.puts, changes.deletes
@@ -66,6 +70,8 @@ def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
         return physical(number, rowkey)
 
     tally.rows, tally.dead, tally.size, tally.digest = table_rows(number, rows, origin, table_changes, long_key)
+    fields, size, digest = table_records(number, frozen.packed, puts[ROWS], puts[LOG])
+    tally.rows, tally.size, tally.digest = tally.rows + fields, tally.size + size, (tally.digest + digest) % 2**128
     return tally
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, MutableMapping
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from crdtsync.kernels import Entries
+from crdtsync.kernels import Entries, puts_unpack
 
 Pairs = list[tuple[bytes, bytes]]
 BLOCK = 32  # keys per block of a MemoryMap; a block splits at twice this size
@@ -20,7 +20,10 @@ READ_BYTES_MAX = 4 << 20  # a batched read stops after the row that reaches this
 
 
 class Changes:
-    """One commit: per database, keys to delete (applied first) and pairs to put, unordered. No key is put twice."""
+    """One commit: per database, keys to delete (applied first) and pairs to put, unordered. No key is put twice.
+
+    A put to `rows` or `log` may be a packed entry, which stands for several: see crdtsync.kernels.pure.packed_entries.
+    """
 
     __slots__ = ("deletes", "puts")
 
@@ -212,7 +215,8 @@ class MemoryMap:
             gone, entries = changes.deletes.get(name, ()), changes.puts.get(name)
             changed: dict[bytes, bytes | None] = dict.fromkeys(gone)
             if entries is not None:
-                changed.update(entries.pairs(0, len(entries)))
+                unpacked = puts_unpack(entries)
+                changed.update(unpacked.pairs(0, len(unpacked)))
             # Do not add to `_databases` here: `used` may be iterating over it.
             databases[name] = self._databases.get(name, Blocks()).copy()
             databases[name].change(changed)

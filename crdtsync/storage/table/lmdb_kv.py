@@ -53,7 +53,7 @@ PAGES_PER_BYTE = 4  # approximate bytes of pages that a commit touches per byte 
 HEADROOM = 4 << 20
 MAP_BYTES_MIN = 16 << 20  # the smallest map to try when address space is short
 ADDRESS_SPACE_SHARE = 4  # under `ulimit -v`, the map starts with at most a quarter of the limit
-STOPPED = "The conversion to store format 2.0 has stopped without losing data."
+STOPPED = "The conversion of the row table has stopped without losing data."
 ROOM_FOR_ERRORS = 4 << 20  # with fewer free bytes than this, an LMDB I/O error is reported as a full disk
 
 
@@ -102,7 +102,7 @@ class LmdbMap:
 
     def _upgrade(self, name: str) -> None:
         """Move a database's entries into blocks, or continue to."""
-        log.info("%s: converting the database %r to store format 2.0", self.path, name)
+        log.info("%s: converting the database %r to blocks", self.path, name)
         more = True
         while more:
             self.reserve(migration.STEP_BYTES)

@@ -15,7 +15,7 @@ from operator import itemgetter
 from typing import TypeVar
 
 from crdtsync.errors import StoreDamaged
-from crdtsync.kernels import NUMBER, entries_unpack
+from crdtsync.kernels import NUMBER, entries_unpack, puts_unpack
 from crdtsync.storage.table.encoding import META, decode_meta, encode_meta
 from crdtsync.storage.table.kv import Changes, Pairs, Snapshot
 
@@ -83,7 +83,8 @@ class Pending:
             changes = _decode(number, steps[NUMBER.pack(number)])
             for database, puts in changes.puts.items():
                 self.changed[database].update(dict.fromkeys(changes.deletes[database]))
-                self.changed[database].update(puts.pairs(0, len(puts)))
+                unpacked = puts_unpack(puts)
+                self.changed[database].update(unpacked.pairs(0, len(unpacked)))
         self._keys = {database: sorted(changed) for database, changed in self.changed.items()}
 
     def over(

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from crdtsync.kernels import RECORD, RUN, SEALED, SLOTS_SIZE, decode_slots
 
-MAGIC, MAJOR, MINOR = b"CRDTJNL1", 6, 0
+MAGIC, MAJOR, MINOR = b"CRDTJNL1", 7, 0
 CHAINED_BY_STEP = 4  # since this format, the record after a run is chained on the run's last step, not its head
 NEVER_EMPTY = 5  # since this format, no header or run slot is all zeros, so zeros mean a lost sector
 HEADER = struct.Struct("<8sHHIQQQI")  # magic, major, minor, 0, segment, first record, store, seed; then its crc

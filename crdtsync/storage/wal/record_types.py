@@ -8,11 +8,11 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.kernels import cell_at, pairs_pack, row_context
+from crdtsync.kernels import PACKED_RECORD, cell_at, pairs_pack, records_rows, row_context
 from crdtsync.membership.records import Ballot, Holding, MemberRecord
 from crdtsync.storage.table.encoding import pack, unpack
 
-WRITE = 1  # bucket, actor, last seq, rows: local events
+WRITE = 1  # bucket, actor, last seq, rows: local events; since WAL format 7, a row may be a packed record
 JOIN = 2  # bucket, clock, floor, stamp floor, rows: a delta with its sender's version vector
 COLLECT = 3  # bucket, floor, stamp floor, row keys, ms (absent before WAL format 6)
 ACTORS = 4  # first index, ids
@@ -37,8 +37,20 @@ def rows_flat(rows: dict[bytes, bytes | None]) -> list[bytes | None]:
 
 
 def rows_of(items: list[bytes]) -> dict[bytes, bytes | None]:
-    """Decode the output of `rows_flat`."""
-    return dict(zip(items[::2], items[1::2], strict=True))
+    """Decode the output of `rows_flat`, with the rows of its fields in the place of each packed record."""
+    pairs = list(zip(items[::2], items[1::2], strict=True))
+    records = {key: image for key, image in pairs if image and image[0] == PACKED_RECORD}
+    rows: dict[bytes, bytes | None] = {key: image for key, image in pairs if key not in records}
+    rows.update(zip(*records_rows(records), strict=True))
+    return rows
+
+
+def rows_head(rows: int) -> bytes:
+    """Return the MessagePack head of a flat list of so many rows."""
+    count = 2 * rows
+    if count < 16:
+        return bytes((0x90 | count,))
+    return b"\xdc" + count.to_bytes(2, "big") if count < 1 << 16 else b"\xdd" + count.to_bytes(4, "big")
 
 
 def members_flat(records: list[MemberRecord]) -> list[list[Any]]:
@@ -100,11 +112,7 @@ def collect_payload(bucket: int, floor: list[int], stamp_floor: int, rowkeys: li
 
 def payload_of(parts: Sequence[tuple[list[bytes], Sequence[bytes | None]]], *items: Any) -> bytes:
     """Encode a payload of `items` followed by rows in the layout of `rows_flat`. `parts` has the rows as columns."""
-    count = 2 * sum(len(keys) for keys, _ in parts)
-    if count < 16:
-        head = bytes((0x90 | count,))
-    else:
-        head = b"\xdc" + count.to_bytes(2, "big") if count < 1 << 16 else b"\xdd" + count.to_bytes(4, "big")
+    head = rows_head(sum(len(keys) for keys, _ in parts))
     prefix = pack((*items, msgspec.Raw(head)))  # ends with the array header; the rows are appended to it
     columns = [(keys, images if type(images) is list else list(images)) for keys, images in parts]
     if len(columns) == 1:  # the common case, which saves a copy
