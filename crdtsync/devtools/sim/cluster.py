@@ -10,6 +10,7 @@ from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.extended import LAST_EXTENDED, ExtendedWorkload
 from crdtsync.devtools.sim.network import Network
 from crdtsync.devtools.sim.node import SimNode, Written
+from crdtsync.devtools.sim.pages import PageWorkload
 from crdtsync.devtools.sim.placement import Placer
 from crdtsync.devtools.sim.plan import Plan
 from crdtsync.devtools.sim.replica import SimReplica
@@ -41,7 +42,7 @@ class Cluster:
         self.network = Network(world, plan.weather.without_faults())
         self.checkers = Checkers(world)
         self.sessions = Sessions(world, self)
-        self.extended = ExtendedWorkload(self)
+        self.extended, self.pages = ExtendedWorkload(self), PageWorkload(self)
         self.totals: Counter[str] = Counter()  # totals of the nodes' own counters
         self.nodes: dict[str, SimNode] = {}
         self.evicted: set[str] = set()  # nodes that were ever evicted, or that joined through such a node
@@ -184,7 +185,7 @@ class Cluster:
     def operate_on(self, node: SimNode, bucket: str) -> None:
         """Issue one random client operation or batch on a bucket that the node accepts writes to."""
         rng, plan = self.world.rng, self.plan
-        operations = self.extended.choose(node, bucket)
+        operations = self.pages.choose(node, bucket) or self.extended.choose(node, bucket)
         if not operations:
             count = rng.randint(2, 6) if rng.random() < plan.batches else 1
             operations = [choose(rng, plan.cold, plan.counting) for _ in range(count)]

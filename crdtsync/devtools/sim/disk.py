@@ -12,6 +12,7 @@ import random
 from collections.abc import Callable
 
 from crdtsync.errors import DiskFull, StoreDamaged
+from crdtsync.kernels.pure.packed_entries import LOST, Item, item_keys, items_pack
 from crdtsync.storage.checkpointer import IDENTITY, POSITION
 from crdtsync.storage.table.encoding import ACTORS, BUCKETS, LOG, META, PREFIX, REQUESTS, ROWS, decode_meta
 from crdtsync.storage.table.kv import Blocks, Changes, MemoryMap, Paging
@@ -201,8 +202,11 @@ class SimDisk:
         self.flipped.append((name, at))
         return True
 
-    def flip_in_table(self) -> bool:
-        """Flip one bit of a value in the row table, or of a row's key. Return False if nothing was flipped."""
+    def flip_in_table(self, packs: bool = False) -> bool:
+        """Flip one bit of a value in the row table, or of a row's key. Return False if nothing was flipped.
+
+        With `packs`, a flip in a value corrupts all entries that a block would store as one.
+        """
         databases = self.map.databases()
         names = [name for name in FLIP_WEIGHTS if databases.get(name)]
         if not names:
@@ -217,6 +221,9 @@ class SimDisk:
             corrupt = self._flip_bit(key, PREFIX)  # keep the bucket prefix, or no scan would find the row
             self._corrupt_keys.add(corrupt)
             held[corrupt] = held.pop(key)
+        elif packs and name in (ROWS, LOG) and (others := _packed_with(held, key)):
+            self.flipped += [(name, other) for other in others]
+            held.change(dict.fromkeys([key, *others], LOST))
         else:
             held[key] = self._flip_bit(held[key])
         return True
@@ -308,6 +315,12 @@ class SimDisk:
         if self.full:
             self.refused = True
             raise DiskFull(f"simulated: no room for {name}.")
+
+
+def _packed_with(database: Blocks, key: bytes) -> list[bytes]:
+    """Return the other keys of the packed entry that a key would be in."""
+    items = items_pack([Item(*pair) for pair in database.range(b"", None)], set(database))
+    return [other for other in item_keys(next(item for item in items if item.key >= key)) if other != key]
 
 
 class SimMap(MemoryMap):

@@ -222,7 +222,7 @@ class DiskFaults(FaultInjector):
         return self._flip(SimDisk.flip_in_files)
 
     def _flip_in_the_table(self) -> bool:
-        return self._flip(SimDisk.flip_in_table)
+        return self._flip(partial(SimDisk.flip_in_table, packs=self.cluster.plan.pages > 0))
 
     def _flip(self, flip: Callable[[SimDisk], bool]) -> bool:
         """Flip a bit on disk. Only one node at a time has a disk that corrupts data."""

@@ -32,6 +32,7 @@ ALL_FAULTS = WEATHER | CLOCKS | INJECTED | {"delay"}
 FEATURES = ("retirement", "placement", "edges")
 FEATURES_FROM = 20_000_000  # the first seed that draws features; lower seeds keep their schedules
 DISASTERS_FROM = 30_000_000  # from this seed on, every run has edge nodes, and most lose the state of all servers
+PAGES_FROM = 40_000_000  # from this seed on, runs write packed records, and only every fourth has such disasters
 SLOWER = 5.0  # factor on the duration of a run with features: a retirement or a lease takes many heartbeats
 MILD_SHARE = 0.7  # of those runs lose few messages; in the others, little becomes stable before the faults stop
 BUCKETS = ("default", "shop-1", "shop-2")  # of a run with placement or edge nodes
@@ -63,6 +64,7 @@ class Plan(msgspec.Struct):
     tight: bool = False  # minimal buffers, and one transfer at a time
     stretch: float = 1.0  # factor on all durations, so that temporary faults outlast the nodes' timeouts
     extended: float = 0.0  # share of calls that the extended workload makes: extension types, records, expiry
+    pages: float = 0.0  # share of calls that write pages of records, or change those records; needs `extended`
     overlap: float = 0.5  # share of syncs and commits during which clients write
     counting: float = 0.0  # share of the basic workload that only updates, resets and removes counters
     retire_after: int = 0  # the nodes' setting; 0 disables retirement
@@ -104,19 +106,25 @@ def draw(seed: int, features: Collection[str] | None = None) -> Plan:
     _modes(plan, random.Random(f"modes {seed}"))
     plan.extended = random.Random(f"extended share {seed}").choice((0.2, 0.5, 0.8))
     features = _features(seed) if features is None else features
-    has_disasters = seed >= DISASTERS_FROM and "edges" in features
+    has_disasters = _allows_disasters(seed) and "edges" in features
     if has_disasters:
         plan.nodes = random.Random(f"servers {seed}").choice((1, 2, min(plan.nodes, 5)))
     _add_features(plan, seed, features)
     if has_disasters:
         _add_disasters(plan, random.Random(f"disasters {seed}"))
+    if seed >= PAGES_FROM:
+        plan.pages, plan.extended = random.Random(f"pages share {seed}").choice((0.3, 0.7)), max(plan.extended, 0.2)
     return plan
+
+
+def _allows_disasters(seed: int) -> bool:
+    return seed >= DISASTERS_FROM and (seed < PAGES_FROM or seed % 4 == 0)
 
 
 def _features(seed: int) -> list[str]:
     """Draw at least one of `FEATURES`, or none for a seed below `FEATURES_FROM`."""
     subset = random.Random(f"features {seed}").randrange(1, 2 ** len(FEATURES)) if seed >= FEATURES_FROM else 0
-    always = ("edges",) if seed >= DISASTERS_FROM else ()
+    always = ("edges",) if _allows_disasters(seed) else ()
     return [name for bit, name in enumerate(FEATURES) if subset >> bit & 1 or name in always]
 
 
@@ -172,7 +180,7 @@ def names(patterns: Patterns, bucket: str) -> bool:
 
 def basic(seed: int) -> Plan:
     """Return the plan of a seed with the basic workload only. The recorded regression seeds use this plan."""
-    return msgspec.structs.replace(draw(seed), extended=0.0)
+    return msgspec.structs.replace(draw(seed), extended=0.0, pages=0.0)
 
 
 def _modes(plan: Plan, rng: random.Random) -> None:
@@ -272,7 +280,7 @@ def chosen(
     """Return the plan of a seed with some of `ALL_FAULTS` disabled, with or without the extended workload."""
     plan = draw(seed, features)
     if not extended:
-        plan.extended = 0.0
+        plan.extended = plan.pages = 0.0
     for fault in sorted(leave_out):
         plan = without(plan, fault)
     return plan

@@ -11,7 +11,7 @@ from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.history import Clock
 from crdtsync.devtools.sim.plan import EVERYTHING, Patterns, names
 from crdtsync.devtools.sim.settings import BASE
-from crdtsync.kernels import row_context, rows_unpack
+from crdtsync.kernels import records_rows, row_context, rows_unpack
 from crdtsync.membership.placement import ABSENT, DROPPING, LOADING
 from crdtsync.replication import peers as states
 from crdtsync.replication.edge.engine import EdgeEngine
@@ -274,7 +274,12 @@ class SimReplica:
     def image(self, bucket: str, key: bytes) -> bytes | None:
         """Return the encoded row with a local key, or None if it is absent or quarantined."""
         held = self.store.buckets.get(bucket)
-        return held.peek(key) if held is not None else None
+        if held is None:
+            return None
+        prefix = key[: key.find(0) + 2]
+        if prefix in held.active.records:  # a check must not unpack it, or none would stay packed until a checkpoint
+            return dict(zip(*records_rows({prefix: held.active.records[prefix]}), strict=True)).get(key)
+        return held.peek(key)
 
     def row(self, bucket: str, name: bytes, cell: bool) -> bytes | None:
         """Return an encoded row by its name in the history."""

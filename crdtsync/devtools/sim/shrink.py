@@ -73,8 +73,10 @@ def simpler(plan: Plan) -> Iterator[tuple[str, Plan]]:
                 yield f"without {field}", replace(plan, weather=replace(plan.weather, **{field: 0.0}))
     if any(plan.skews):
         yield "correct clocks", replace(plan, skews=(0.0,) * NODES_MAX)
+    if plan.pages:
+        yield "no pages of records", replace(plan, pages=0.0)
     if plan.extended:
-        yield "the basic workload alone", replace(plan, extended=0.0)
+        yield "the basic workload alone", replace(plan, extended=0.0, pages=0.0)
     if plan.retire_after:
         yield "no retirement", replace(plan, retire_after=0)
     if plan.placement:

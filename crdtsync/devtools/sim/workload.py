@@ -143,13 +143,13 @@ class RecordingTxn:
     """A transaction wrapper that records every row written, with the row that it replaced."""
 
     def __init__(self, txn: Txn, changes: list[Change]) -> None:
-        self._txn, self.changes, self.is_edge = txn, changes, txn.is_edge
+        self.txn, self.changes, self.is_edge = txn, changes, txn.is_edge
         self.get, self.scan, self.next_event, self.stamp = txn.get, txn.scan, txn.next_event, txn.stamp
         self.node, self.now_us, self.sync_before_publishing = txn.node, txn.now_us, txn.sync_before_publishing
 
     def put(self, rowkey: bytes, image: bytes) -> None:
-        self.changes.append((rowkey, self._txn.get(rowkey), image))
-        self._txn.put(rowkey, image)
+        self.changes.append((rowkey, self.txn.get(rowkey), image))
+        self.txn.put(rowkey, image)
 
 
 def perform(txn: Txn, operations: list[Operation], changes: list[Change], check_model: bool) -> None:

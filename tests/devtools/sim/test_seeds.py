@@ -10,7 +10,7 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.devtools.sim import run
-from crdtsync.devtools.sim.plan import DISASTERS_FROM, FEATURES, FEATURES_FROM, Plan, basic, draw
+from crdtsync.devtools.sim.plan import DISASTERS_FROM, FEATURES, FEATURES_FROM, PAGES_FROM, Plan, basic, draw
 from tests.lengths import ALL_CASES, cases, first_few, long_cases
 
 CHUNK = cases(50)
@@ -98,6 +98,29 @@ def test_regression_seeds_with_disasters_pass(seed: int) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(DISASTERS_FROM, DISASTERS_FROM + 150, 50))
 def test_seeds_with_rollbacks_and_restores_pass(first: int) -> None:
+    for seed in range(first, first + long_cases(50, at_least=3)):
+        verdict = run(seed)
+        assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
+
+
+@pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="only the compiled kernels pack a page")
+@pytest.mark.long
+def test_seeds_with_packed_records_reach_them() -> None:
+    met: Counter[str] = Counter()
+    for seed in range(PAGES_FROM, PAGES_FROM + FEATURE_SEEDS):
+        plan = draw(seed, ("edges",))
+        plan.nodes = max(plan.nodes, 4)
+        plan.rates["flip in the table"] = 4 / plan.duration
+        verdict = run(seed, plan=plan)
+        assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
+        met.update(verdict.counters)
+    wanted = "packed page", "packed page on an edge node", "change to a packed record", "flip in the table"
+    assert all(met[name] for name in wanted), met
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", range(PAGES_FROM, PAGES_FROM + 150, 50))
+def test_seeds_with_packed_records_pass(first: int) -> None:
     for seed in range(first, first + long_cases(50, at_least=3)):
         verdict = run(seed)
         assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
