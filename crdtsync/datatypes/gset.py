@@ -39,9 +39,14 @@ def members(rows: Sequence[Row], skip: int) -> list[bytes]:
     return [rowkey[skip:] for rowkey, image in rows if not row_dead(image)]
 
 
+def _present(rows: Sequence[Row], skip: int) -> list[Any]:
+    """Like `members`, but decoded. It keeps no encodings, since freeing them all at once would hold the GIL."""
+    return [values.load(rowkey[skip:]) for rowkey, image in rows if not row_dead(image)]
+
+
 def value(rows: Sequence[Row], skip: int) -> set[Any]:
     """Return the elements as a Python set. Raises InvalidValue if two of them are equal in Python."""
-    return exact_set([values.load(element) for element in members(rows, skip)])
+    return exact_set(_present(rows, skip))
 
 
 def exact_set(present: list[Any]) -> set[Any]:
@@ -57,7 +62,7 @@ def exact_set(present: list[Any]) -> set[Any]:
 
 def plain(rows: Sequence[Row], skip: int) -> set[Any] | list[Any]:
     """Like `value`, but return a list instead of raising, so that one such set cannot make a listing fail."""
-    return set_or_list([values.load(element) for element in members(rows, skip)])
+    return set_or_list(_present(rows, skip))
 
 
 def set_or_list(present: list[Any]) -> set[Any] | list[Any]:

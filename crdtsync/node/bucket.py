@@ -7,7 +7,7 @@ may not be returned; all others are returned once, in order.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby
 from typing import TYPE_CHECKING, Any
 
@@ -37,6 +37,7 @@ from crdtsync.rows.txn import SLICE, Verb, first_live, rows_below
 from crdtsync.storage import bulk
 from crdtsync.storage.deadlines import NEVER
 from crdtsync.storage.summaries import SUMMARIZED
+from crdtsync.storage.util.timeslice import free_in_slices
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
@@ -48,6 +49,10 @@ if TYPE_CHECKING:
 
 PAGE_FROM = 65  # from this many records on, one call is written as a page, which packs the new ones
 MAPS_AT_ONCE = 256  # maps read per kernel call, during which the GIL is held: about a millisecond
+
+
+def _live_values(rows: Sequence[Row], start: int) -> dict[str, Any]:
+    return values_by_type([row for row in rows if not row_dead(row[1])], start)
 
 
 class Bucket(TypedAccessors, BulkCalls):
@@ -208,12 +213,18 @@ class Bucket(TypedAccessors, BulkCalls):
             found = large_reads.read_summary(self._local, self.name, place.prefix, view)
             if found is not large_reads.UNREAD:
                 return found
-        return read(self.rows(place), len(place.prefix))
+        return self._decoded(place, read)
+
+    def _decoded(self, place: Place, read: Reader) -> Any:
+        """Return what `read` makes of an object's rows."""
+        rows = self.rows(place)
+        value = read(rows, len(place.prefix))
+        free_in_slices(rows)
+        return value
 
     def lookup(self, places: list[Place]) -> list[dict[str, Any]]:
         """Return {type name: value} of the objects at each of these untyped places."""
-        live = ([row for row in self.rows(place) if not row_dead(row[1])] for place in places)
-        return [values_by_type(rows, len(place.prefix)) for place, rows in zip(places, live, strict=True)]
+        return [self._decoded(place, _live_values) for place in places]
 
     def view(self, place: Place, name: str) -> Any:
         """Return a view of the object's type, or "ttl" or "own_ttl". Raises InvalidValue for any other name."""
@@ -354,8 +365,7 @@ class Bucket(TypedAccessors, BulkCalls):
                 yield self._plain_value(name, keys.MAP) if value is None else value
 
     def _plain_value(self, name: str, code: bytes) -> Any:
-        place = keys.top(name, code, self.key_bytes_max)
-        return TYPES[code].plain(self.rows(place), len(place.prefix))
+        return self._decoded(keys.top(name, code, self.key_bytes_max), TYPES[code].plain)
 
     def scan_columns(self, prefix: str, code: bytes, rows: int) -> Iterator[Columns]:
         """Yield the objects of one type under `prefix`, in key order, in pages of `rows` objects."""

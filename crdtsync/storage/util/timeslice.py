@@ -33,6 +33,12 @@ def sort_in_slices(items: list[Any]) -> Sliced[list[Any]]:
     return found
 
 
+def free_in_slices(items: list[Any]) -> None:
+    """Drop all but one slice of a list's items. Freeing half a million rows at once would hold the GIL for 0.1 s."""
+    while len(items) > SORT_SLICE:
+        del items[-SORT_SLICE:]
+
+
 def run_to_end(turns: Sliced[T]) -> T:
     """Run time-sliced work to completion and return its result."""
     while True:
