@@ -24,4 +24,13 @@ the background within a budget.  After a gap, one runs at once and at full speed
 | `loads`       | how long the rows that a load has left out may still come           |
 | `rollbacks`   | tells an older dump from a reload or a migration                    |
 | `tally`       | counts what a pass finds                                            |
+
+After a gap, a failover or a restore:
+
+- A gap is stored before the position that follows it, and is removed only by a complete pass that saw no further gap.
+- A pass waits up to a minute for the logs of the entity's other databases before it takes an edit, or a later edit
+  would lose without a question.
+- A decision stores no keys.  The next pass finds the records again and applies the answer, which is bound to the gap
+  and the number that the person saw.
+- A link whose missing row waits for a person gets no write, since an update would insert the row again.
 """

@@ -4,6 +4,15 @@ A rename moves a record in the hub at once, and leaves a note for each system th
 system's events under that key then go to the record, and ordinary writes of both keys wait.
 `stages/outbound/moves.py` moves the row, and the note goes.  A system that is only read keeps it until it renames the
 row itself.
+
+- Notes follow the record, so a chain of renames is one move.  Each has the time of its rename, so that the later of two
+  concurrent renames wins.
+- A key that a row has left keeps the version of that event, and an event up to a log's last change of key is a repeat.
+  Otherwise a page that is read again would rename twice, or edit the wrong record.
+- The commit that ends a move gives the link the echo's version, so that the deletion of the key's former row is not
+  read again.
+- A row in the way is deleted only if the hub still owes the target that deletion.
+- The verification of a gap finishes the moves whose rows have left, and starts again if a differing record is renamed.
 """
 
 from __future__ import annotations

@@ -15,4 +15,11 @@
 | `cycles`         | the rows that need each other, and are written together               |
 | `joint`          | one transaction for all partitions, in the main hub                   |
 | `rounds`         | a partition's side of that                                            |
+
+- Requests and retries are rewound to the cursors too, or a repair would be ahead of the rest of the copy.
+- A window takes a quarter of a large backlog, since rewinding reads the rest of the log each time.
+- A flow is left out only after three failures of its own or a slow one, so that the tables come back together after an
+  outage.
+- A first copy waits for those of its parents.  It begins in the log only if that has all records and few other changes,
+  and the target has no rows.
 """
