@@ -1,5 +1,7 @@
 """The history by minute, the report, and the export to Prometheus."""
 
+import math
+import random
 from datetime import UTC, date, datetime
 
 import pytest
@@ -7,8 +9,10 @@ import pytest
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.report import report
 from crdtsync.hub.runtime.lifecycle.copies import COPIED
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import metrics
-from crdtsync.hub.store.logs.stats import Histogram, Stats
+from crdtsync.hub.store.logs.histogram import BOUNDS, NARROW, Histogram
+from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.web.metrics import MetricsServer
 from tests.hub.helpers import until
 from tests.hub.test_sync import start
@@ -43,10 +47,28 @@ def test_minutes_add_up_over_nodes_and_restarts(hub):
     assert (found["success_rate"], found["conflicts"], found["flows"][0]["count"]) == (pytest.approx(0.99), 1, 100)
 
 
-def test_a_percentile_beyond_the_buckets_is_the_highest_bound():
-    histogram = Histogram()
-    histogram.counts[-1] = 1
-    assert metrics.percentile(histogram, 0.5) == 3600
+def test_a_percentile_is_close_to_the_measured_latency_of_its_rank():
+    assert set(BOUNDS) < set(NARROW)
+    draw = random.Random(1)
+    for size in [1, 2, 20, 300] * 50:
+        values, histogram = sorted(10 ** draw.uniform(-3.9, 7) for _ in range(size)), Histogram()
+        histogram.observe(values)
+        for share in (0.5, 0.95, 0.99):
+            assert histogram.percentile(share) == pytest.approx(values[math.ceil(share * size) - 1], rel=0.07)
+
+
+@pytest.mark.parametrize("seconds", [0.3, 11, 64, 301, 86_400])
+def test_the_report_has_the_latency_that_was_measured_also_by_an_earlier_release(hub, seconds):
+    store, stats = hub("").pipeline.state, Stats()
+    stats.count("f", "out", "delivered")
+    stats.latency("f", "total", [seconds])
+    metrics.Recorder(store, stats).record(NOON)
+    wide = [[["f", "total"], stats.totals().latencies["f", "total"].counts, seconds]]
+    day_before = metrics.LAST_MINUTE - int(NOON - 86_400) // 60
+    store.logs.put(f"{state.WIDE_METRICS}{day_before:08x}/run", [[[["f", "out", "delivered"], 1]], [], wide])
+    trend = report(store, date(2999, 3, 2), days=2)["trend"]
+    reported = [day[name] for day in trend for name in ("p50_ms", "p99_ms")]
+    assert reported == pytest.approx([1000 * seconds] * 4, rel=0.07)
 
 
 @pytest.mark.long

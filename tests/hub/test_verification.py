@@ -17,8 +17,9 @@ from crdtsync.hub.safety.verification import budget, passes, verifier
 from crdtsync.hub.stages.inbound import gaps
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.logs.histogram import Histogram
 from crdtsync.hub.store.logs.metrics import Recorder
-from crdtsync.hub.store.logs.stats import Histogram, Stats
+from crdtsync.hub.store.logs.stats import Stats
 from tests.hub import fakes
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until

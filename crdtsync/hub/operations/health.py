@@ -12,7 +12,7 @@ from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.safety.gate.claims import Claims
 from crdtsync.hub.store.logs import cursors, metrics, verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
-from crdtsync.hub.store.logs.stats import Histogram
+from crdtsync.hub.store.logs.histogram import Histogram
 from crdtsync.hub.store.state import State
 
 FAILING = ("open", "fallback", "retrying")

@@ -95,7 +95,8 @@ QUEUES = "queues/"  # + name/id
 EVENTS = "events/"  # + descending time-id-count
 EVENT_IDS = "ids/"  # + day/digest of system and id
 VERIFIED = "verified/"  # + flow: the report of its last verification
-METRICS = "metrics/"
+METRICS = "minutes/"  # + descending minute/run
+WIDE_METRICS = "metrics/"  # the same from releases up to 0.4.0, which cannot read narrow histograms
 TRACED = "traced/"  # + digest of flow and key: the version up to which the record's sampled edits are delivered
 
 

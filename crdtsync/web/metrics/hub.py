@@ -11,7 +11,8 @@ from prometheus_client.registry import Collector
 
 from crdtsync.hub.operations.health import FAILING
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.store.logs.stats import BOUNDS, Totals
+from crdtsync.hub.store.logs.histogram import BOUNDS
+from crdtsync.hub.store.logs.stats import Totals
 from crdtsync.web.metrics import definitions
 from crdtsync.web.metrics.collector import simple_families
 from crdtsync.web.metrics.definitions import COUNTER, GAUGE

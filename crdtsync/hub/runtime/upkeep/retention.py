@@ -103,8 +103,9 @@ class Retainer:
 
     def _metrics(self, worker: Worker) -> None:
         logs, cutoff = self._store.logs, self._pipeline.clock.time() - self._keep.metrics - 60
-        keys = logs.bucket.keys(state.METRICS)
-        logs.delete_all(key for key in keys if metrics.minute_of(key.removeprefix(state.METRICS)) < cutoff)
+        for prefix in metrics.PREFIXES:
+            keys = logs.bucket.keys(prefix)
+            logs.delete_all(key for key in keys if metrics.minute_of(key.removeprefix(prefix)) < cutoff)
 
     def _conflicts(self, worker: Worker) -> Steps[None]:
         closed_before = self._pipeline.clock.time() - self._keep.conflicts

@@ -13,6 +13,7 @@
 | `heartbeats`   | what the hubs that could take a system over have received             |
 | `reloads`      | the request to read the hub file again, and each hub's outcome        |
 | `allowance`    | what an answer with `--always` covers                                 |
+| `histogram`    | latencies in narrow buckets, and their percentiles                    |
 | `stats`        | counters and latencies since this node's hub started                  |
 | `metrics`      | the same for each minute, in the store                                |
 """

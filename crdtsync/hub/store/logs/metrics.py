@@ -6,6 +6,7 @@ counts and histograms, which add up, and percentiles are computed from the sums.
 
 from __future__ import annotations
 
+import heapq
 import itertools
 import threading
 from collections import defaultdict
@@ -13,10 +14,12 @@ from collections.abc import Iterator
 from typing import Any
 
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs.stats import BOUNDS, Histogram, Stats, Totals
+from crdtsync.hub.store.logs.histogram import Histogram
+from crdtsync.hub.store.logs.stats import Stats, Totals
 from crdtsync.hub.store.state import State
 
 LAST_MINUTE = 0xFFFFFFFF
+PREFIXES = (state.METRICS, state.WIDE_METRICS)
 ERRORS = ("quarantined", "dead")  # outcomes that leave a dead letter
 SETBACKS = ("retried", "failed")  # outcomes after which the hub tries again
 
@@ -50,8 +53,7 @@ def _difference(now: Totals, before: Totals) -> list[Any]:
     for key, histogram in now.latencies.items():
         earlier = before.latencies.get(key, Histogram())
         if histogram != earlier:
-            counts = [new - old for new, old in zip(histogram.counts, earlier.counts, strict=True)]
-            latencies.append([key, counts, histogram.total - earlier.total])
+            latencies.append([key, *histogram.since(earlier).as_row()])
     return [list((now.outcomes - before.outcomes).items()), list((now.conflicts - before.conflicts).items()), latencies]
 
 
@@ -62,7 +64,8 @@ def minute_of(name: str) -> int:
 
 def minutes(store: State, since: float = 0) -> Iterator[tuple[int, Totals]]:
     """(start, the totals of all nodes) for each minute with activity, newest first."""
-    for start, rows in itertools.groupby(store.logs.items(state.METRICS), lambda row: minute_of(row[0])):
+    stored = heapq.merge(*map(store.logs.items, PREFIXES), key=lambda row: row[0])
+    for start, rows in itertools.groupby(stored, lambda row: minute_of(row[0])):
         if start + 60 <= since:
             return
         totals = Totals()
@@ -76,18 +79,15 @@ def add(totals: Totals, more: Totals) -> None:
 
 
 def combined(histograms: list[Histogram]) -> Histogram:
-    counts = [sum(column) for column in zip(Histogram().counts, *(one.counts for one in histograms), strict=True)]
-    return Histogram(counts, sum(one.total for one in histograms))
+    found = Histogram()
+    for histogram in histograms:
+        found.add(histogram)
+    return found
 
 
 def percentile(histogram: Histogram, share: float) -> float | None:
-    """Seconds, interpolated within a bucket; the highest bound for the last bucket; None without samples."""
-    rank = share * sum(histogram.counts)
-    for low, high, count in zip((0, *BOUNDS), (*BOUNDS, BOUNDS[-1]), histogram.counts, strict=True):
-        if count and rank <= count:
-            return low + (high - low) * rank / count
-        rank -= count
-    return None
+    """Seconds; None without samples."""
+    return histogram.percentile(share)
 
 
 def summary(totals: Totals, flow: str = "", direction: str = "") -> dict[str, Any]:

@@ -3,22 +3,13 @@
 from __future__ import annotations
 
 import threading
-from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
 from crdtsync.hub.runtime.tasks.steps import Signal
-
-# Upper bounds in seconds; a last bucket holds everything above.
-BOUNDS = (0.001, 0.002, 0.005, 0.01, 0.02, 0.035, 0.05, 0.075, 0.1, 0.2, 0.35, 0.5, 1, 2, 5, 10, 30, 60, 300, 3600)
-
-
-@dataclass
-class Histogram:
-    counts: list[int] = field(default_factory=lambda: [0] * (len(BOUNDS) + 1))
-    total: float = 0
+from crdtsync.hub.store.logs.histogram import Histogram
 
 
 @dataclass
@@ -37,7 +28,7 @@ class Totals:
 
     def as_row(self) -> list[Any]:
         """For `codec.pack`.  It leaves out the webhooks."""
-        latencies = [(key, each.counts, each.total) for key, each in self.latencies.items()]
+        latencies = [(key, *each.as_row()) for key, each in self.latencies.items()]
         return [list(self.outcomes.items()), list(self.conflicts.items()), latencies]
 
     def add_row(self, row: list[Any]) -> None:
@@ -46,8 +37,7 @@ class Totals:
         self.outcomes.update({tuple(key): count for key, count in outcomes})
         self.conflicts.update({tuple(key): count for key, count in conflicts})
         for (flow, stage), counts, total in latencies:
-            own = self.latencies.setdefault((flow, stage), Histogram())
-            own.counts, own.total = [a + b for a, b in zip(own.counts, counts, strict=True)], own.total + total
+            self.latencies.setdefault((flow, stage), Histogram()).add(Histogram.from_row(counts, total))
 
 
 class Stats:
@@ -79,21 +69,16 @@ class Stats:
             self._totals.webhooks[system, status] += 1
 
     def latency(self, flow: str, stage: str, seconds: Iterable[float], weight: int = 1) -> None:
-        values, start = sorted(seconds), 0
+        values = sorted(seconds)
         with self._lock:
             if (histogram := self._totals.latencies.get((flow, stage))) is None:
                 histogram = self._totals.latencies[flow, stage] = Histogram()
-            while start < len(values):
-                bucket = bisect_left(BOUNDS, values[start])
-                end = bisect_right(values, BOUNDS[bucket], start + 1) if bucket < len(BOUNDS) else len(values)
-                histogram.counts[bucket] += (end - start) * weight
-                start = end
-            histogram.total += sum(values[bisect_left(values, 0) :]) * weight
+            histogram.observe(values, weight)
             self.updates += 1
 
     def totals(self) -> Totals:
         """A copy."""
         with self._lock:
             now = self._totals
-            latencies = {key: Histogram(list(one.counts), one.total) for key, one in now.latencies.items()}
+            latencies = {key: one.copy() for key, one in now.latencies.items()}
             return Totals(Counter(now.outcomes), Counter(now.conflicts), Counter(now.webhooks), latencies)
