@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.running import environment
+from tests.cli.running import call, environment
 from tests.cli.test_cluster import on_free_ports
 
 ROOT = Path(__file__).parent.parent.parent
@@ -67,6 +67,6 @@ def test_settings_of_the_unit_exist() -> None:
     """The systemd unit uses only flags that `crdtsync start` has."""
     text = (ROOT / "deploy/crdtsync.service").read_text()
     (unit,) = re.findall(r"^ExecStart=(.*)$", text, re.MULTILINE)
-    reference = "".join((ROOT / "docs/reference" / page).read_text() for page in ("cli.md", "settings.md"))
+    flags = call("start", "--help-all").out
     for flag in re.findall(r"--[a-z-]+", unit):
-        assert flag in reference
+        assert flag in flags

@@ -37,5 +37,6 @@ def test_every_setting_and_call_is_documented() -> None:
 
 def test_error_table_matches_the_code() -> None:
     table = TEXT[TEXT.index("## Errors") : TEXT.index("## Settings")]
-    rows = dict(re.findall(r"^\| `(\w+)` \| (\w+) \|$", table, re.MULTILINE))
+    lines = re.findall(r"^\| ([A-Z_]+) \| (.*) \|$", table, re.MULTILINE)
+    rows = {name: status for status, classes in lines for name in re.findall(r"`(\w+)`", classes)}
     assert rows == {kind.__name__: status.name for kind, status in STATUS.items()}
