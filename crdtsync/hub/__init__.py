@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     )
     from crdtsync.hub.kit.catalogue import Catalogue, Column, ForeignKey, TableDefinition
     from crdtsync.hub.kit.connector_faults import ConnectorBug
+    from crdtsync.hub.kit.gauges import Gauge
     from crdtsync.hub.kit.hub_objects import HubObject, Use
     from crdtsync.hub.kit.identities import Identity, Mark
     from crdtsync.hub.kit.jsontext import to_json
@@ -73,6 +74,7 @@ _MODULES = {
         "Receipt", "Request", "Result", "TransactionRefused", "Transition", "Unavailable", "Write",
     ),
     "kit.connector_faults": ("ConnectorBug",),
+    "kit.gauges": ("Gauge",),
     "kit.hub_objects": ("HubObject", "Use"),
     "kit.identities": ("Identity", "Mark"),
     "kit.jsontext": ("to_json",),
@@ -89,8 +91,8 @@ __all__ = [
     "IDLE_SECONDS", "Backlog", "BrokenReference", "CanDescribe", "CanFence", "CanFetch", "CanIdentify", "CanLookUp",
     "CanPoll", "CanReceive", "CanRemove", "CanScan", "CanStream", "CanTransact", "CanTranslateIds", "CanWrite",
     "Candidate", "CascadedRows", "Catalogue", "Column", "Connector", "ConnectorBug", "Event", "Field", "Flow",
-    "ForeignKey", "Gap", "Hub", "HubConfig", "HubObject", "Identity", "Mark", "Page", "Problem", "Range", "Receipt",
-    "Request", "Result", "Seconds", "System", "Table", "TableDefinition", "TransactionRefused", "Transition",
+    "ForeignKey", "Gap", "Gauge", "Hub", "HubConfig", "HubObject", "Identity", "Mark", "Page", "Problem", "Range",
+    "Receipt", "Request", "Result", "Seconds", "System", "Table", "TableDefinition", "TransactionRefused", "Transition",
     "Unavailable", "Use", "WholeRow", "Write", "bucket_of", "load", "parse", "run", "to_json", "whole_value",
 ]  # fmt: skip
 

@@ -19,6 +19,7 @@ from typing import Any, Protocol
 
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.defaults import Defaults
+from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.messages import Event, Page, Problem, Range, Receipt, Request, Result, Write
@@ -69,6 +70,9 @@ class CanStream(Capability, Protocol):
         yield an empty page every `IDLE_SECONDS`.  The hub resumes the generator only after a page is on disk, so
         acknowledge a page to the system right after its `yield`.  `Page.acknowledges` can spare that wait.
         """
+
+    def retained_log(self) -> Gauge | None:
+        """How many bytes of log the system keeps for the hub, as a gauge of the kind `slot`.  Raises Unavailable."""
 
 
 class CanPoll(Capability, Protocol):

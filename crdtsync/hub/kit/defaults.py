@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.messages import Event, Page, Problem, Range, Receipt, Request, Result, Write
@@ -24,6 +25,9 @@ class Defaults:
 
     def stream(self, position: Any) -> Iterator[Page]:
         raise NotImplementedError
+
+    def retained_log(self) -> Gauge | None:
+        return None
 
     # -- CanPoll
 

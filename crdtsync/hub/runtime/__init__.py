@@ -25,5 +25,6 @@
 | `reloading` | gives the running hub a changed file                            |
 | `leases`    | talks to etcd and Kubernetes                                    |
 | `upkeep`    | the periodic work: metrics, retention, escalation and replays   |
+| `alerts`    | the last week's history, early warnings and notifications       |
 | `tracing`   | OpenTelemetry traces from a source's event to each delivery     |
 """

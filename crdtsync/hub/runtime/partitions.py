@@ -13,6 +13,7 @@ from crdtsync import errors
 from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations import actions, remembered, status, verify, views, why
 from crdtsync.hub.operations.partitions import answer, call_name, in_partition
+from crdtsync.hub.runtime.alerts import figures
 from crdtsync.hub.runtime.reconfiguration import has_values
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, has_record
@@ -38,6 +39,8 @@ OPERATIONS: dict[str, Callable[..., object]] = {
     each.__name__: each
     for each in (
         status.status,
+        figures.counts_of_step,
+        figures.sample_fields,
         verify.verify_own,
         why.why,
         remembered.remembered_answers,

@@ -8,6 +8,8 @@ from crdtsync.hub.commerce.deliveries import extend
 from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config.derived import held_systems
 from crdtsync.hub.runtime import continuity, merging, reconfiguration, upgrade
+from crdtsync.hub.runtime.alerts.gauges import log_meters
+from crdtsync.hub.runtime.alerts.watcher import alert_workers
 from crdtsync.hub.runtime.identities import with_guard
 from crdtsync.hub.runtime.inventories import inventory_takers
 from crdtsync.hub.runtime.partitions import PartitionHost, look_for_strays
@@ -57,6 +59,7 @@ class RoleTasks:
             found = [
                 *merging.workers(pipeline, context, self._exchange, self._budget),
                 *self._upkeep.workers(context),
+                *alert_workers(context),
                 Worker(context, "upgrade", partial(upgrade.convert, pipeline), lane="upkeep"),
             ]
             if self._partitions is not None:
@@ -78,6 +81,7 @@ class RoleTasks:
             workers.append(MigrationWatcher(ranged, role).worker)
         workers += reference_watchers(ranged, role)
         workers += inventory_takers(self._context, role)
+        workers += log_meters(self._context, role)
         workers += copy_meters(ranged, pipeline.routes, role)
         workers += [sequences.worker] if sequences else []
         return with_guard(pipeline, self._context, role, workers, source)

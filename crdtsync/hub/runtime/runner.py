@@ -14,6 +14,7 @@ from crdtsync.errors import ConfigError, ListenFailed, MembershipMisuse, Startin
 from crdtsync.hub.commerce.actions.starts import note_starts
 from crdtsync.hub.config import added, load
 from crdtsync.hub.runtime import continuity, reconfiguration, upgrade
+from crdtsync.hub.runtime.alerts.gauges import DiskMeter
 from crdtsync.hub.runtime.coordination import coordination_for
 from crdtsync.hub.runtime.identities import expect_witnesses, follow_systems
 from crdtsync.hub.runtime.lifecycle import conditions
@@ -127,7 +128,7 @@ class Hub:
         self._drain = WaitTracker(self.pipeline.clock)  # of the tasks in `_released`
         self._receivers = Receivers(self.pipeline, self.context.backpressure)
         self._receivers.configure(file)
-        self._upkeep = Upkeep(self.pipeline)
+        self._upkeep, self._disk = Upkeep(self.pipeline), DiskMeter(self.pipeline.state)
         self._stop_confirming: Callable[[], None] = lambda: None
         self._supervisor = Worker(self.context, "roles", self._supervise)
         self._heartbeat = heartbeats.Writer(self.pipeline.state, self.pipeline.stats)
@@ -402,6 +403,7 @@ class Hub:
         }
         if self.config.partition is None:
             beat["reload"] = self._reloader.outcome.as_row()
+            beat["gauges"] = self._disk.rows()
         self._heartbeat.write(beat | self._coordination.heartbeat(), is_alone=self._coordination.roles.alone)
 
     def workers(self) -> dict[str, dict[str, Any]]:

@@ -320,6 +320,19 @@ def hub_activity(call: Call, minutes: Annotated[int, Meta(ge=1, le=1440)] = 30, 
         return operations.activity.activity(store, minutes)
 
 
+@routes.get("/hub/trends", VIEW_HUB)
+def hub_trends(
+    call: Call, hours: Annotated[int, Meta(ge=1, le=168)] = 168, step_minutes: int = 60, system: str = "",
+    bucket: Bucket = "",
+) -> Row:  # fmt: skip
+    """Get the volume, lag and latency of the last hours, and how full slots, disks and ranges of ids were.
+
+    `step_minutes` is 15, 30, 60, 180 or 360. With a `system`, each of its flows has its own series.
+    """
+    with hub_state(call, bucket) as store:
+        return operations.trends.trends(store, hours, step_minutes, system)
+
+
 @routes.get("/hub/report", VIEW_HUB)
 def hub_report(
     call: Call, day: date | None = None, days: Annotated[int, Meta(ge=1, le=90)] = 7, bucket: Bucket = ""

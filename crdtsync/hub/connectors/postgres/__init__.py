@@ -77,6 +77,7 @@ from crdtsync.hub.connectors.postgres.position import Position, Server
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.renames import Renamer
 from crdtsync.hub.connectors.postgres.replication import Replication
+from crdtsync.hub.connectors.postgres.retention import retained_log
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.postgres.snapshot import Snapshot
 from crdtsync.hub.connectors.postgres.user_triggers import PostgresTriggers
@@ -88,6 +89,7 @@ from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sql.own_tables import needed_tables
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sql.table_sources import columns_read_as_text, columns_with_json_null
+from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
@@ -136,6 +138,10 @@ class Postgres(
     def stream(self, position: Any) -> Iterator[Page]:
         with unavailable_on_error(), closing(Replication(self.db, self.publication, position)) as replication:
             yield from self._counted(replication.follow(Acknowledgements(self.replicated_until)), self._await_commits)
+
+    def retained_log(self) -> Gauge | None:
+        with unavailable_on_error():
+            return retained_log(self.db, self.system.name, self.publication.slot)
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         with unavailable_on_error():

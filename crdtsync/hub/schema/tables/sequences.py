@@ -176,6 +176,9 @@ class SequenceKeeper:
                             [text for part in parts for text in part.keep(is_thorough=is_thorough)][:WARNINGS_MAX]
                         )
                         self._note_look()
+                        if is_thorough:
+                            setters = (part for part in parts if isinstance(part, Setter))
+                            worker.details["gauges"] = [each.as_row() for part in setters for each in part.gauges()]
                 worker.succeeded()
                 yield LOOK_SECONDS
 

@@ -16,4 +16,5 @@
 | `histogram`    | latencies in narrow buckets, and their percentiles                    |
 | `stats`        | counters and latencies since this node's hub started                  |
 | `metrics`      | the same for each minute, in the store                                |
+| `trends`       | the last week in steps of 15 minutes, with lag and what can fill up   |
 """

@@ -11,12 +11,15 @@ from msgspec.structs import replace
 
 from crdtsync.hub.connectors.sequences import HasSequences, Position
 from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.schema.ids.ranges.claims import Claims
 from crdtsync.hub.schema.ids.ranges.counters import Counter, counters_of, has_ranges, table_flows
 from crdtsync.hub.schema.ids.ranges.division import MOVE_AT, WARN_AT, Claim, Division, Span
 from crdtsync.hub.spec import Flow, HubConfig
 
 log = logging.getLogger("crdtsync.hub")
+
+GAUGES_MAX = 5  # of one system: its fullest ranges
 
 _claiming = threading.RLock()  # between nodes, the system with the later name gives way afterwards
 
@@ -27,6 +30,7 @@ class Setting(NamedTuple):
     span: Span | None = None
     last: int | None = None  # where it has to be put
     warning: str = ""
+    gauge: Gauge | None = None
 
 
 def ranged_flows(config: HubConfig, system: str) -> list[Flow]:
@@ -82,6 +86,7 @@ class Setter:
         self.survey = Survey(config, ranged_flows(config, system), catalogue)
         self._source = source_of(config)
         self._seen: dict[str, tuple[Position, str]] = {}  # by sequence, with the warning about it
+        self._gauges: dict[str, Gauge | None] = {}  # by sequence
 
     def keep(self, *, is_thorough: bool) -> list[str]:
         """Set the sequences that need it.  Returns the warnings.  Raises Unavailable and Busy."""
@@ -105,10 +110,17 @@ class Setter:
             # One that was moved is looked at again, even if it has strayed to the same place by then.
             place = position if setting.last is None else Position(None, "")
             self._seen[counter.sequence.name] = (place, setting.warning)
+            self._gauges[counter.sequence.name] = setting.gauge
         self._seen = {counter.sequence.name: self._seen[counter.sequence.name] for counter, _ in found}
         if warnings := [warning for _, warning in self._seen.values() if warning]:
             self.survey.forget()
         return warnings
+
+    def gauges(self) -> list[Gauge]:
+        """Return those of the fullest ranges, as of the last call of `keep`."""
+        self._gauges = {name: self._gauges.get(name) for name in self._seen}
+        found = filter(None, self._gauges.values())
+        return sorted(found, key=lambda gauge: -gauge.used / (gauge.limit or 1))[:GAUGES_MAX]
 
     def settings(self, found: list[tuple[Counter, Position]]) -> list[Setting]:
         """It stores the claims, and changes nothing in the database."""
@@ -144,7 +156,8 @@ class Setter:
         if wanted != last and not sequence.may_set:
             text = f"{self._name(counter)} is outside its range, {shown(counter, span)}, and the hub may not set it."
             return Setting(span, warning=f"{_capital(text)} {grant}")
-        return Setting(span, None if wanted == last else wanted, "".join(self._shortage(counter, after, span)))
+        warning = "".join(self._shortage(counter, after, span))
+        return Setting(span, None if wanted == last else wanted, warning, self._gauge(counter, after, span))
 
     def _division(self, counter: Counter) -> Division:
         return Division(counter.floor, self._claims.of(counter.labels), self._config.systems)
@@ -202,13 +215,21 @@ class Setter:
         return replace(claim, base=free.base, reached=free.base, former=(*claim.former, (claim.base, claim.reached)))
 
     def _shortage(self, counter: Counter, claim: Claim, span: Span) -> Iterator[str]:
-        if claim.reached < span.at(WARN_AT):
-            return
-        free = self._division(counter).next_span(claim)
-        if free is None or free.end - free.base < span.end - span.base:
+        if claim.reached >= span.at(WARN_AT) and self._is_last(counter, claim, span):
             share = (claim.reached - span.base) / (span.end - span.base)
             text = f"{self._name(counter)} has used {share:.0%} of its range, {shown(counter, span)}."
             yield f"{_capital(text)} {_cure(counter, span.end)}"
+
+    def _is_last(self, counter: Counter, claim: Claim, span: Span) -> bool:
+        """Whether no range of the same size is free."""
+        free = self._division(counter).next_span(claim)
+        return free is None or free.end - free.base < span.end - span.base
+
+    def _gauge(self, counter: Counter, claim: Claim, span: Span) -> Gauge:
+        """It has no remedy while the hub can move on by itself, or once `_shortage` warns."""
+        needs_person = claim.reached < span.at(WARN_AT) and self._is_last(counter, claim, span)
+        used, remedy = max(claim.reached - span.base, 0), _cure(counter, span.end) if needs_person else ""
+        return Gauge("ids", self._system, counter.sequence.name, used, span.end - span.base, remedy)
 
     def _name(self, counter: Counter) -> str:
         return f"the sequence {counter.sequence.name} in {self._system}"

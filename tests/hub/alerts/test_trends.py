@@ -1,0 +1,87 @@
+"""The history of the last week."""
+
+import pytest
+
+from crdtsync.hub.operations import NotFound, Rejected, actions
+from crdtsync.hub.operations.trends import trends
+from crdtsync.hub.runtime.alerts import gauges, watcher
+from crdtsync.hub.store.logs import trends as stored
+from tests.hub.clock import clock
+from tests.hub.helpers import flow, ready, system, until
+from tests.hub.kinds.conftest import connect, database
+from tests.hub.whole_databases.databases import has
+
+__all__ = ["connect", "database"]
+
+FILE = system("erp") + system("cache") + flow("erp", "in") + flow("cache", "out")
+ENTITY = '[entities.item]\n{}\n[entities.item.fields]\nname = "lww"\nnote = "lww"\n'
+
+
+@pytest.fixture(autouse=True)
+def quick_looks(monkeypatch):
+    monkeypatch.setattr(watcher, "SAMPLE_SECONDS", 0.3)
+    monkeypatch.setattr(watcher, "REST_FACTOR", 0)
+    for name in ("FIRST_SECONDS", "LOOK_SECONDS", "CALM_SECONDS"):
+        monkeypatch.setattr(gauges, name, 0.2)
+
+
+def known(running, name, figure):
+    (row,) = trends(running.pipeline.state, 2, 15, name)["systems"]
+    return [value for value in row[figure] if value is not None]
+
+
+@pytest.mark.parametrize("partitions", ["", pytest.param("partitions = 2", marks=pytest.mark.long)])
+def test_it_has_volume_latency_and_empty_values_also_after_a_restart(hub, systems, partitions):
+    running = hub(ENTITY.format(partitions) + FILE)
+    until(lambda: known(running, "erp", "count"), 60)
+    for number in range(8):
+        systems["erp"].put(str(number), name="Kettle", note="" if number % 2 else "dented")
+    until(lambda: sum(known(running, "cache", "count")) == 8 and known(running, "erp", "empty_share"), 60)
+    running.stop()
+    running = hub(running.config)
+    systems["erp"].delete("0")
+    until(lambda: sum(known(running, "cache", "count")) == 9, 60)
+    assert known(running, "cache", "p95_ms")
+    steps = [step for _, step in stored.all_flows(running.pipeline.state, 0)]
+    assert [sum(step.filled.get(name, 0) for step in steps) for name in ("name", "note")] == [8, 4]
+    found = trends(running.pipeline.state)
+    assert (len(found["times"]), found["total"]["count"][0], found["flows"]) == (168, None, [])
+    assert [(row["kind"], row["used"][-1] < row["limit"][-1]) for row in found["levels"]] == [("disk", True)]
+
+
+def test_the_highest_lag_of_a_step_stays(hub, systems):
+    running = ready(hub(ENTITY.format("") + FILE))
+    actions.pause(running.pipeline.state, "cache")
+    clock.sleep(1)
+    for key in "ABC":
+        systems["erp"].put(key, name="Kettle")
+    clock.sleep(3)
+    actions.resume(running.pipeline.state, "cache")
+    until(lambda: sum(known(running, "cache", "count")) == 3)
+    assert max(known(running, "cache", "lag")) == 3 and max(known(running, "cache", "lag_seconds")) > 2
+
+
+def test_old_steps_are_removed_and_wrong_arguments_refused(hub, systems):
+    running = hub(ENTITY.format("") + FILE)
+    store, old = running.pipeline.state, stored.step_of(clock.time() - 9 * 86_400)
+    stored.save_levels(store, stored.Levels(old, {}))
+    stored.save_flows(store, old, [stored.FlowStep("erp.item", "in", 5)])
+    until(lambda: old not in stored.recorded_steps(store))
+    assert not stored.load_flows(store, old)
+    with pytest.raises(Rejected, match="15, 30"):
+        trends(store, step_minutes=7)
+    with pytest.raises(NotFound, match="erp, cache"):
+        trends(store, system="crm")
+
+
+@pytest.mark.long
+def test_postgres_reports_its_slot_and_its_ranges(database, connect):
+    source, target = database("postgres"), database("postgres")
+    source.run("CREATE TABLE customer (id serial PRIMARY KEY, name text)", "INSERT INTO customer (name) VALUES ('ann')")
+    running = connect(source, target, options=["--two-way"])
+    has(target, "SELECT name FROM customer", [("ann",)])
+
+    def kinds():
+        return sorted(row["kind"] for row in trends(running.pipeline.state, 1)["levels"])
+
+    until(lambda: kinds() == ["disk", "ids", "ids", "slot", "slot"], 60)
