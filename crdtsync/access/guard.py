@@ -1,4 +1,11 @@
-"""The guard of a node, which its servers share: authenticates callers, checks requests and records the outcome."""
+"""The guard of a node, which its servers share: authenticates callers, checks requests and records the outcome.
+
+The guard compares the policy bucket's version vector on every use. A change listener would take part in every write to
+the store, while the comparison takes no lock and cannot miss a snapshot that replaces the bucket.
+
+A client drops its data on `AccessWithdrawn`, so a node without rules in force answers an end user with `Unavailable`.
+Lifting a block removes its fact without a revocation, so a concurrent block wins.
+"""
 
 from __future__ import annotations
 

@@ -7,6 +7,9 @@ any deletion.
 
 The deadline of a last-write-wins register belongs to the value that it was set for. If a concurrent write of another
 value wins, the deadline is void.
+
+The removal of a register takes the timestamp right after that of the expired value, so writes to a key with a deadline
+leave that one free. A writer that has not heard of the deadline can still take it, and the actor id then decides.
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ in the batch of the write that they describe, so every replica has both or neith
 
 Numbers in a tail take 8 big-endian bytes. A payload is a byte string with the MessagePack form of its struct.
 docs/design/light-clients.md has the reasons.
+
+A trace is kept until every member has it. That of a counter or set then stays for 30 days, or for the sender's next
+10,000 writes.
 """
 
 from __future__ import annotations

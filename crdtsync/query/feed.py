@@ -2,6 +2,12 @@
 
 Nothing here is called by a write. A `Copy` reads the feed when it is asked to, in steps of bounded size. It takes its
 place in the feed before it lists the records, so whatever changes during the listing is read again afterwards.
+
+A query whose backlog keeps growing holds the store's lock during each further step, and doubles the number of steps in
+one hold until it gains on the writers. The background thread never holds them back in this way.
+
+A table is copied again if the feed no longer reaches back to its position, if a snapshot transfer has replaced its
+bucket, or if listing it is cheaper: listing a record costs a quarter of following it.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ Each step waits for all holders' durable vectors. So while a retirement is due o
 announces its vector at once, and polls with exponential back-off, instead of waiting for heartbeats.
 
 Retirement loses nothing, so a wrong guess about which actors have ended costs only another retirement.
+
+The holder with the oldest incarnation is the author. A new marker supersedes competing markers, and one whose author
+has restarted or gone.
 """
 
 from __future__ import annotations

@@ -4,6 +4,14 @@ A counter here is any set of cells whose row keys differ only in the actor, so e
 The fold reads the event log of each newly retired actor, the latest first. Where it meets that actor's live cell, the
 *target*, it resets the counter's other retired cells and adds their amounts to the target's carry.
 docs/design/retirement.md explains why that is exact, and when it may start.
+
+RULE: only stable events are listed, and a cell with a later event is not folded. A later reset has thus seen them all.
+RULE: only the authoring incarnation folds, and it stops when it sees another marker, so two folds never overlap.
+RULE: a fold is on disk before it is sent.
+RULE: the target is the cell that was retired last, so no row's context grows with each retirement.
+RULE: a deletion in steps ends no step within a counter that fits into one, because a reset must cover all cells.
+
+If a fold never finishes, the next one visits its actors too, and those of markers that did not know of each other.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Garbage collection of tombstones whose entire causal context every member is known to hold."""
+"""Garbage collection of tombstones whose entire causal context every member is known to hold.
+
+The GC horizon also rises for a stable reset of a counter cell that this member had already collected. That reset leaves
+no tombstone here, but the edge node that made it keeps one until the horizon covers it.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 Linux with glibc has them all. musl cannot allocate on every file system. macOS has no `fdatasync`, `posix_fallocate` or
 /proc, and its `fsync` leaves the data in the drive's cache.
+
+The fallbacks are tested on Linux by removing each call, and have not been run on macOS or musl.
 """
 
 from __future__ import annotations

@@ -3,6 +3,32 @@
 After every step, a replica's rows must match exactly the events that its version vector covers (`history.expected`): no
 event is missing, no row is ahead of the version vector, no row exists that was never written, and batches are atomic.
 At the end, all replicas must be equal, every lost event must be excused by a fault, and no tombstone may remain.
+
+What the checkers accept
+------------------------
+They require convergence only once no eviction, retry or restore is pending. They also accept these cases:
+
+- Partial mesh: tombstones may remain for 10 minutes after the last fault, instead of 90 s.
+- Forced eviction: rows that a node collected alone, and a register write that lost and is in no rescue file. Also a
+  joiner behind a GC horizon, if an evicted node admitted it or the evicting node did not know it.
+- Corrupt rows in the last member or in a bucket's only copy: the operator gives that node an empty disk.
+- Lost disk, which happens only while two members are writable: data shared only with a node that has left may
+  disappear. After a full resync it must be in the rescue file.
+- Flipped bits: data held only by that disk may be lost, except what its last checkpoint had. The WAL may end silently
+  at a corrupt record that is not known to be synced. A corrupt row need not be in a rescue file.
+- Bounded counters: a node that lost durable state may spend its rights twice, or be overdrawn by a decrement that a
+  power cut took before it was acknowledged.
+- A replaced or copied directory, or a WAL that was cut short: the node may be behind a GC horizon.
+- Clones: what only the earlier process holds may be unknown to the rest, and it may stay `superseded` until a restart.
+- Tokens: one that is declared lost too early is checked only on ordered, lossless links, a fifth of the seeds. It may
+  be declared lost if a member regains its event from an older copy. While an edge node has a lease, there is no answer.
+- A duplicated join request, which TCP never produces: the node may resync once more.
+- Placement: if all holders were evicted or a node lost state, a new holder may begin with less than the old ones had.
+- A counter that a replay reports may have any value, equal on all holders, if the cause is a late reset or lost state.
+  No rescue file has a dropped reset whose cell is gone, or the rows of an outdated hand-back, which hold no value.
+- An edge node keeps the tombstone of a removal that found no row, until its server's GC horizon covers it.
+- An edge node that vanishes loses its unsent writes. If it leaves or drops a bucket after another node has lost state,
+  the events that only it still had are lost.
 """
 
 from __future__ import annotations

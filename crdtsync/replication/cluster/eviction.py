@@ -3,6 +3,8 @@
 A proposal spreads in its proposer's member record. A voter writes its vote durably into its own record before sending
 it, and the proposer counts the votes in its member list. Votes therefore need no messages of their own. A proposal that
 does not pass in time is withdrawn.
+
+After forced evictions, two nodes can each be behind the other's GC horizon. The one with the greater name resyncs.
 """
 
 from __future__ import annotations

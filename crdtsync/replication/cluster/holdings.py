@@ -6,6 +6,11 @@ A bucket that is ready and no longer wanted is being dropped: it takes no local 
 RULE: a copy is given up only when a holder that stays has on disk what this node had when it stopped writing. For what
 arrives later, its sender is still responsible.
 RULE: if the last holders of a bucket all drop it or leave, the one with the least name keeps it.
+
+After a drop the node writes under a new actor, since the bucket may come back without the old actor's last events.
+A record that ends a holder travels with the complete member list, so that a node which stops waiting for that holder
+knows who is loading from it. A store without a cluster keeps all its buckets, because its single actor would repeat
+sequence numbers in a bucket that came back.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Records are versioned per node (membership/records.py) and merged whenever a list arrives. This node's own join or full
 resync is in `bootstrap`, and the removal of other members is in `eviction`.
+
+A sponsor expires its joiner only while it reaches most members, or in a large cluster as many as it keeps links to.
+Other members watch the joiner too, since the sponsor may be gone; one with a link to it renews its record's `revision`.
+`expired` ranks below `member`, so that a sponsor restored from an old copy cannot remove a member by expiring it again.
 """
 
 from __future__ import annotations

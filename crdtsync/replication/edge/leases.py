@@ -2,6 +2,11 @@
 
 The side file `leases` has names, patterns and expiry times, but no version vectors. After a restart, an edge node
 therefore counts as having nothing until it reports again. Losing the file only makes its edge nodes replay.
+
+RULE: a device's vector counts once the server has all of it on disk, so `synced` includes its concurrent writes.
+RULE: a member counts `leased` once it covers `synced`, because those writes must arrive before the tombstone goes.
+RULE: the `synced` in a pull's last chunk does not count while a device lags, since it has no `leased` beside it.
+RULE: a token is never reported lost while a device has a lease on its bucket, since the device may have the events.
 """
 
 from __future__ import annotations

@@ -10,6 +10,13 @@ resumes after a cut or a restart of either node, and with another server. It pro
     after    the key at which this round continues; b"" between rounds
 
 The round that fits one reply ends the transfer: all rows and the sender's version vector are then applied atomically.
+
+Staged pages are dropped if:
+
+- the sender does not cover them, because it has lost events or is another server that lags;
+- the first page's state does not cover the receiver's GC horizon, because the sender may have replayed since;
+- the sender of a full copy has collected beyond them, because no round would report those deletions;
+- a first copy moves to a server with a lower horizon, because the copy would lack tombstones.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 Every report repeats what the peer has not acknowledged. Any report without `more` therefore completes the receiver's
 picture of its author at that moment, whatever was lost before, and an idle session sends no version vectors at all.
+
+An edge node of 0.2.0 has room for only `buckets_max` names. If its patterns match more, the server leaves out the
+emptied buckets that the device has not listed, and its lease does not delay their collection.
 """
 
 from __future__ import annotations

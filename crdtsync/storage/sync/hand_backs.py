@@ -9,6 +9,11 @@ replace its copy, as if it were behind a GC horizon. So each hand-back is announ
 
 Both are deleted registers with the vector as their causal context. Every version can store them, no read returns them,
 and collecting them raises the real GC horizon, which then takes over. docs/design/restores.md gives the rules.
+
+Until then, a server reports the hand-back to its other devices as its horizon, and drops pages that it staged earlier.
+It refuses a hand-back if it, or a linked member, has got more of the lost events since. The device makes a new one.
+A feed position beyond `compared` and short of `horizon` is too old. The feed reports the counters of a fold that is
+handed back, unlike those of other folds, because it may be all that is left of lost increments.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ This module keeps what that needs to know: the counts of the node's own counter 
 reset or fold such a cell and collect it, and only the increments after the last state that it saw may then count.
 
 docs/design/replay.md gives the rules.
+
+Once a server has a state on disk, and this node has all that the server had, the notes of earlier states are dropped.
+The node takes a new actor when its notes reach their limits.
 """
 
 from __future__ import annotations

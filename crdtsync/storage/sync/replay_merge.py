@@ -5,6 +5,16 @@ ordinary join is enough except where the cluster has collected a tombstone or fo
 
 RULE: a dot has one effect everywhere, because another server may already have it. Whatever must differ is a new event.
 New events are ordinary writes to the old bucket, made before its row is joined.
+
+- A register write that has already lost is left out. One at or below the stamp floor, whose row is absent or an older
+  tombstone, is *restamped* just above the floor. The stamp's counter holds the write's age, so the feed reports its
+  original time. A restamp whose original has arrived and was deleted is deleted too.
+- A collected cell of another node, or an own one that a server has acknowledged, is joined only if this node certainly
+  has its reset. Otherwise it is reported.
+- A reset that is kept gets a second dot, because a copy of the directory may leave the first one out after a fold.
+  For that reason, this node also takes no retirement from an ordinary delta while a reset of a retired cell is unsent.
+- These rules also cover other nodes' writes that the fresh copy lacks. In a bucket that it may only read, the node
+  writes no event. It replaces its copy if every server has lost such writes, or at once if one needs a restamp.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Stores the databases `rows` and `log` in LMDB as blocks of adjacent entries.
 
 See blocks.py and block_writer.py in kernels/pure/.
+
+A commit repacks adjacent blocks together, so dense changes leave full pages. A scattered commit splits blocks evenly
+instead, unless the remainder is under an eighth of a page: large remainders would multiply LMDB's leaves, so that each
+new record would copy a leaf as well as a block.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Opening an LMDB file: its options, the checks that precede it, and the errors for its failures."""
+"""Opening an LMDB file: its options, the checks that precede it, and the errors for its failures.
+
+LMDB's `writemap` mode would save the copies of dirty pages, but turns a full disk into a SIGBUS. Under `ulimit -v`, the
+map starts at a quarter of the limit, and grows with the table.
+"""
 
 from __future__ import annotations
 

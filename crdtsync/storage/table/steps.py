@@ -6,6 +6,10 @@ of scattered keys therefore doubles the file. Smaller checkpoints would not help
 So the first commit stores the scattered key ranges sequentially, as a redo run, together with everything else. That
 makes the change atomic and durable. The following commits apply the run in key order. Each page is still copied once,
 and each step reuses the pages that earlier steps have freed.
+
+While steps run, the frozen memtables count as at least half of `dirty_bytes_max`. Otherwise the next checkpoint could
+grow to the entire limit, and stall every writer until its last step. A checkpoint that writes a row key of over 506
+bytes is always one commit. A process with a hub and memory to spare uses steps only above 64 MiB of copied pages.
 """
 
 from __future__ import annotations

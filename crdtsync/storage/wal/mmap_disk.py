@@ -1,4 +1,12 @@
-"""The real disks: memory-mapped segments, and plain pwrite for file systems where mapping is unsafe."""
+"""The real disks: memory-mapped segments, and plain pwrite for file systems where mapping is unsafe.
+
+A sync write-protects the mapped pages, and the page fault at the next write costs more than a system call. So
+`durability="each"` never maps a segment. Otherwise the first eight records after a writer's sync bypass the mapping,
+as does every record of 32 KiB or more, which would fault on each page.
+
+A new segment is zeroed in 64 KiB writes. Linux caches a file in units as large as the writes that created it, and a
+write through the mapping dirties a whole unit.
+"""
 
 from __future__ import annotations
 
