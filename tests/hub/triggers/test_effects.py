@@ -287,6 +287,20 @@ def test_a_third_database_without_the_trigger_is_reported(database, write_file, 
 
 
 @long
+def test_a_new_database_that_will_get_the_trigger_is_not_reported(database, write_file, start, tmp_path, caplog):
+    office, branch = shops(database, "sqlite", "sqlite")
+    lower_stock(office, branch)
+    write_file(office, branch)
+    depot = database("sqlite")
+    added = call("hub", "init", str(tmp_path / "hub.toml"), "--to", depot.url, "--two-way")
+    planned = call("hub", "plan", str(tmp_path / "hub.toml"), "--first-start")
+    running = start((tmp_path / "hub.toml").read_text())
+    has(depot, "SELECT count(*) FROM product", office.rows("SELECT count(*) FROM product"))
+    until(lambda: is_healthy(running))
+    assert (added.code, planned.code) == (0, 0) and "lack that" not in added.err + planned.out + caplog.text
+
+
+@long
 def test_dynamic_sql_is_reported_unless_all_that_it_can_change_arrives(database, write_file, start):
     office, branch = shops(database, "postgres", "postgres")
     dynamic = "EXECUTE 'UPDATE product SET stock = stock - $1' || ' WHERE sku = $2' USING NEW.amount, NEW.sku"

@@ -33,8 +33,13 @@ class Side:
         describe: Callable[[str], TableDefinition | None] | None = None,
         *,
         is_hidden: bool = False,
+        awaits_copy: Callable[[str], bool] = lambda table: False,
     ) -> None:
-        """`is_hidden`: it may have triggers that the hub cannot see."""
+        """`is_hidden`: it may have triggers that the hub cannot see.
+
+        `awaits_copy` says whether the hub has yet to create a table there, together with its triggers.
+        """
+        self.awaits_copy = awaits_copy
         self.name, self.triggers, self.is_hidden, self._describe = name, triggers, is_hidden, describe
         flows = [flow for flow in flows if not flow.dry_run and not flow.movements]
         self.writers = grouped([flow for flow in flows if flow.outbound], lambda flow: flow.resource)

@@ -36,9 +36,9 @@ def _has_triggers(config: HubConfig, system: str) -> bool:
 
 def copied_tables(config: HubConfig, model: str, copy: str) -> set[str]:
     """Those that the hub creates with their triggers, if they are missing."""
-    is_alike = connector_class(config.systems[model].type) is connector_class(config.systems[copy].type)
-    flows = config.flows_of(copy) if is_alike else []
-    return {flow.resource for flow in flows if flow.table_like == model and flow.schema == "whole"}
+    tables = {flow.resource for flow in config.flows_of(copy) if flow.table_like == model and flow.schema == "whole"}
+    is_alike = tables and connector_class(config.systems[model].type) is connector_class(config.systems[copy].type)
+    return tables if is_alike else set()
 
 
 class Reading:
@@ -97,7 +97,15 @@ class Origin:
         is_hidden = bool(self.reading.lacking_privilege) or self.reading.version is UNREAD
         describe = cache(self._table)
         copies = [each for each in coming if describe(each.table) is None]
-        return Side(self.name, self.reading.flows, [*self.reading.triggers, *copies], describe, is_hidden=is_hidden)
+        copied = {table for model in self._config.systems for table in copied_tables(self._config, model, self.name)}
+
+        def awaits_copy(table: str) -> bool:
+            with suppress(Unavailable):
+                return table in copied and describe(table) is None
+            return False
+
+        triggers = [*self.reading.triggers, *copies]
+        return Side(self.name, self.reading.flows, triggers, describe, is_hidden=is_hidden, awaits_copy=awaits_copy)
 
     def _table(self, resource: str) -> TableDefinition | None:
         """Raises Unavailable."""

@@ -117,7 +117,10 @@ class Judge:
         for cause in causes:
             for origin in self._origins(cause.flow.entity):
                 for effect in effects:
-                    (twins if _has_twin(origin, cause, effect, trigger) else lacking).add(origin.name)
+                    if _has_twin(origin, cause, effect, trigger):
+                        twins.add(origin.name)
+                    elif not all(origin.awaits_copy(flow.resource) for flow in origin.readers_of(cause.flow.entity)):
+                        lacking.add(origin.name)
         is_read = any(self._side.readers_of(effect.entity) for effect in effects)
         if hidden := _names({each.name for each in self._others if each.is_hidden} & twins):
             doubt = f"The hub cannot see the triggers in {hidden}." if is_read else ""
