@@ -37,9 +37,9 @@ KEYS_SHOWN = 20
 def why(store: State, name: str) -> Row:
     """`name` is `entity:key`, or a key that only one entity has.
 
-    A field's `others` are the last edits of the other systems.  Their `outcome` is `lost`, `agrees`, `waits` (for a
-    person) or `part` (of a sum or a union).  A `time` of None stands for a value that a backfill found.  A derived
-    record also has `derived_from`.
+    A field's `others` are the last edits of the other systems.  Their `outcome` is `replaced` (by a later edit), `lost`
+    (in a conflict), `agrees`, `waits` (for a person) or `part` (of a sum or a union).  A `time` of None stands for a
+    value that a backfill found.  A derived record also has `derived_from`.
     """
     hub = describe(store)
     if (number := partition_of_record(hub, name)) is not None:
@@ -57,7 +57,7 @@ def why(store: State, name: str) -> Row:
     for field in dict.fromkeys([*hub.entities[entity].fields, *sorted(merged.values)]):
         if field in merged.values or merged.open_conflict(field):
             spec = hub.field(entity, field)
-            row = _field(merged, field, spec, candidates_of(merged, editors, field), _waiting(store, merged, field))
+            row = _field(store, merged, field, spec, candidates_of(merged, editors, field))
             if decided := _resolution(store, merged, field):
                 row["others"] += _overruled(decided, spec)
                 row["note"] = f"Resolved by {decided['by']}: {decided['reason']}"
@@ -100,11 +100,13 @@ def _withheld(store: State, hub: Description, record: Record, sources: list[Row]
 
 
 def locate(work: Work, hub: Description, name: str) -> Record:
-    """The record `entity:key`, or the only one with this key.  Raises NotFound or Rejected."""
+    """The record `entity:key` or `table:key`, or the only one with this key.  Raises NotFound or Rejected."""
     store, (prefix, _, rest) = work.state, name.partition(":")
     places = [(prefix, rest)] if prefix in hub.entities and rest else [(entity, name) for entity in hub.entities]
     records = [work.record(entity, key) for entity, key in places if is_key(key)]
     found = [record for record in records if record.merged.version]
+    if not found and rest and prefix not in hub.entities and store.rows.get(NAMES, {}).get(prefix) in hub.entities:
+        return locate(work, hub, f"{store.rows.get(NAMES)[prefix]}:{rest}")
     if not found:
         letters = [
             row["id"] for entity, key in places if key for row in views.dead_letters(store, entity=entity, key=key)
@@ -181,9 +183,16 @@ def _waiting(store: State, merged: Merged, name: str) -> set[str]:
     return {side["system"] for side in conflict["sides"]} if conflict else set()
 
 
-def _field(merged: Merged, name: str, spec: Field, candidates: list[Candidate], waiting: set[str]) -> Row:
+def _contested(store: State, merged: Merged, name: str) -> set[tuple[str, float | None]]:
+    """Return the system and the time of each edit in a field's last conflict, if that is closed and still logged."""
+    mark = merged.conflicts.get(name)
+    conflict = store.rows.get(state.CLOSED_CONFLICTS + mark.id) if mark else None
+    return {(side["system"], side["time"]) for side in conflict["sides"]} if conflict else set()
+
+
+def _field(store: State, merged: Merged, name: str, spec: Field, candidates: list[Candidate]) -> Row:
     value, (source, time) = merged.values.get(name), _source(merged, name)
-    others = []
+    others, waiting, contested = [], _waiting(store, merged, name), _contested(store, merged, name)
     for one in reversed(candidates):
         system, theirs = RESOLUTION if one.link == RESOLUTION else one.system, one.value
         if spec.merge in ACCUMULATING:
@@ -193,8 +202,13 @@ def _field(merged: Merged, name: str, spec: Field, candidates: list[Candidate], 
         elif system == source and (one.time == time or spec.merge == "ledger"):
             continue
         else:
-            waits = one.system in waiting and (time is None or one.time >= time)
-            outcome = "agrees" if theirs == value else "waits" if waits else "lost"
+            is_earlier = time is not None and one.time < time
+            if theirs == value:
+                outcome = "agrees"
+            elif one.system in waiting and not is_earlier:
+                outcome = "waits"
+            else:
+                outcome = "replaced" if is_earlier and (one.system, one.time) not in contested else "lost"
         row = {"source": system, "value": shown(theirs, personal=spec.pii), "time": instant(one.time)}
         others.append(row | {"outcome": outcome})
     return {

@@ -86,6 +86,7 @@ const STATES = {
   filtered: "The flow's condition or transform leaves it out.",
   current: "The edit that the field has its value from.",
   agrees: "Another system's edit, with the same value.",
+  replaced: "An earlier value, which a later edit has changed. Nothing was in conflict.",
   lost: "An edit that the policy or a person has decided against.",
   waits: "An edit that waits for a person's decision.",
   part: "One system's share of a sum or a set.",
