@@ -55,9 +55,18 @@ class _Names:
             with suppress(msgspec.DecodeError):
                 self._exact = msgspec.msgpack.decode(packed, type=dict[str, str])
         self.tables = set(self._exact.values())
+        self._others: defaultdict[str, list[str]] = defaultdict(list)  # by table, its names in its database
         self._in_any_case: defaultdict[str, set[str]] = defaultdict(set)
         for name, table in self._exact.items():
             self._in_any_case[name.lower()].add(table)
+            if name != table:
+                self._others[table].append(name)
+
+    def own_name(self, table: str) -> str:
+        """Return what its database calls a table, without a schema that the name does not need."""
+        others = self._others.get(table, [])
+        short = (rest for name in others if self._exact.get(rest := name.partition(".")[2]) == table)
+        return min(short, default="") or min(others, default=table)
 
     def table(self, name: str) -> str | None:
         found = self._in_any_case.get(name.lower(), ())
@@ -178,7 +187,8 @@ class Catalogue:
     def tables(self, request: Request) -> Rows:
         """Return the result of `show tables`."""
         found = [each for each in self._all_tables(request.bucket) if self._is_shown(request, request.bucket, each)]
-        return Rows.of(["name"], [[name] for name in found])
+        names = self._names(request.bucket)
+        return Rows.of(["name", "own_name"], [[name, names.own_name(name)] for name in found])
 
     def columns(self, request: Request, selection: Selection) -> Rows:
         """Return the result of `describe`, from the description and the first records. Raises QueryError."""

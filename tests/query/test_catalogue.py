@@ -18,6 +18,10 @@ from tests.web.serving import ok, served
 TYPO = "No table 'prodcut' has any records. Did you mean 'product'?"
 
 
+def names(rows):
+    return [row["name"] for row in rows]
+
+
 def test_an_unknown_table_has_no_rows_and_a_warning(store):  # noqa: F811
     rows = store.sql("select name from prodcut")
     assert (rows, rows.warnings) == ([], (TYPO,))
@@ -35,8 +39,8 @@ def test_the_command_line_and_http_pass_the_warning_on(shop):
         assert (done.code, done.out.split(), done.err) == (0, ["n", "0"], f"Warning: {TYPO}\n")
         assert ok(http.post("sql", json={"query": "select 1 from prodcut"}))["warnings"] == [TYPO]
         assert ok(http.post("sql", json={"query": "show tables"})) == {
-            "columns": ["name"],
-            "rows": [{"name": "product"}],
+            "columns": ["name", "own_name"],
+            "rows": [{"name": "product", "own_name": "product"}],
         }
 
 
@@ -50,7 +54,7 @@ def test_a_natural_join_of_records_says_that_it_compares_their_keys(shop):
 def test_tables_and_columns_are_listed(store):  # noqa: F811
     store.update_many({"sale:1": {"total": 5}, "sale:2": {"total": Decimal("1.250"), "note": None}, "loose": {"a": 1}})
     store.lwwregister("~hub/e/sale:x").set(b"")
-    assert column(store.sql("-- all of them\nSHOW TABLES;")) == ["product", "sale"]
+    assert names(store.sql("-- all of them\nSHOW TABLES;")) == ["product", "sale"]
     assert [tuple(row.values()) for row in store.sql("describe sale")] == [
         ("_key", "text", 0, True, False),
         ("note", "any", 0, False, False),
@@ -64,7 +68,7 @@ def test_tables_and_columns_are_listed(store):  # noqa: F811
 def test_a_caller_learns_only_of_what_it_may_read(secured):  # noqa: F811
     rules = (Rule("read", "default", prefix) for prefix in ("product:A", "salary:bo", "salaries:"))
     client = secured.client("kitchen", *rules)
-    assert column(client.sql("show tables")) == ["product"]
+    assert names(client.sql("show tables")) == ["product"]
     assert "margin" not in [row["name"] for row in client.sql("describe product")]
     assert "'salary'" in secured.client("root", "admin").sql("select 1 from salaries").warnings[0]
     assert "'salary'" not in client.sql("select 1 from salaries").warnings[0]
@@ -85,7 +89,7 @@ def test_a_link_table_needs_no_right_to_the_hubs_rows(secured):  # noqa: F811
     store_row(DESCRIPTIONS + "link", Description(key, key, has_bare_keys=True))
     add_links("2/1", "2/2", "10/1")
     client = secured.client("analyst", Rule("read", "default", "link:2/"))
-    assert column(client.sql("show tables")) == ["link"]
+    assert names(client.sql("show tables")) == ["link"]
     with client.live("select b from Link order by b") as live:
         assert column(next(live)) == [1, 2]
         add_links("10/4", "2/3")

@@ -16,6 +16,7 @@ from crdtsync.query.descriptions import Description
 
 DEFAULT_SCHEMAS = {"postgres": "public", "sqlite": "main"}  # by the type of system
 TEXTS_IN_SQLITE = ("date", "time", "datetime", "uuid")
+MONEY_PLACES = 2  # shown at least.  The columns of `[shop]` have room for the places of any currency and of net prices
 
 
 def model_flow(config: HubConfig, entity: str) -> Flow | None:
@@ -54,6 +55,7 @@ def table_names(config: HubConfig) -> dict[str, str]:
 def describe(config: HubConfig, flow: Flow, table: TableDefinition, before: Description | None) -> Description:
     """Of the records that a flow reads from its table."""
     fields, is_sqlite = config.entities[flow.entity].fields, config.systems[flow.system].type == "sqlite"
+    is_preset = any(flow.entity in section["entities"] for section in config.whole.spelled_out.values())
     by_name = {each.name.lower(): each for each in table.columns} | {each.name: each for each in table.columns}
 
     def described(name: str, source: str) -> descriptions.Column:
@@ -62,6 +64,7 @@ def describe(config: HubConfig, flow: Flow, table: TableDefinition, before: Desc
         if is_sqlite:
             kind = "any" if kind == "other" else "text" if kind in TEXTS_IN_SQLITE else kind
         scale = max(column.scale or 0, 0) if kind == "decimal" else 0
+        scale = min(scale, MONEY_PLACES) if is_preset else scale
         return descriptions.Column(name, kind, scale, name in fields and fields[name].pii)
 
     parts, sources = _key_parts(flow), sources_of(config, flow, table)
