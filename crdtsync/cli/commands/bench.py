@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import shlex
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
@@ -95,7 +96,7 @@ def run_workloads(
     size = "quick" if quick else size or ("default" if workloads else SUITE)
     warm_up = int(size != SUITE) if warm_up is None else warm_up
     until = None if seconds is None else time.monotonic() + seconds
-    right, failed = True, False
+    right, failed, runs = True, False, []
     for workload in chosen(workloads):
         needed = workload.compared if size == SUITE or not workloads else ()
         budget = workload.suite.seconds if workload.suite and size == SUITE and not repetitions else math.inf
@@ -114,8 +115,11 @@ def run_workloads(
         path = out / f"{workload.name}-{datetime.now(UTC):%Y%m%dT%H%M%S}.json"
         save(run, path)
         click.echo(str(path))
+        runs.append(run)
         if run.ended == runner.INTERRUPTED:
             return INTERRUPTED
+    summarize(runs)
+    say(f"For all figures, with plots, run: crdtsync bench report {shlex.quote(str(out))}")
     return CHECK_FAILED if not right else FAILED if failed else 0
 
 
