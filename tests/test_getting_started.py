@@ -12,7 +12,7 @@ import sys
 import sysconfig
 import time
 import urllib.request
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -40,7 +40,7 @@ def wait_for(read, is_right):
 
 
 class Reader:
-    """Takes the page's blocks in their order. Each runs in a new shell, which repeats the earlier exports."""
+    """Takes the page's blocks in their order. Each runs in a new shell."""
 
     def __init__(self, home, stack):
         self.home, self.stack = home, stack
@@ -68,8 +68,8 @@ class Reader:
     def start(self, until):
         """Run a block whose last command goes on running."""
         *first, last = self.blocks.pop(0).splitlines(keepends=True)
-        server = Server(self.prelude + "".join(first) + f"exec {last}", self)
-        self.prelude += "".join(line for line in first if line.startswith("export "))
+        command = last.replace(" &\n", "\n") if last.endswith(" &\n") else f"exec {last}"
+        server = Server(self.prelude + "".join(first) + command, self)
         server.wait_for(until)
         return server
 
@@ -79,10 +79,14 @@ class Server:
         self.log = reader.home / f"output-{len(reader.blocks)}"
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
-                ["bash", "-ec", script], env=reader.variables, stdin=subprocess.PIPE, stdout=log, stderr=log, text=True
+                ["bash", "-ec", script], env=reader.variables, stdout=log, stderr=log, start_new_session=True
             )
         reader.stack.enter_context(self.process)
-        reader.stack.callback(self.process.kill)
+        reader.stack.callback(self.kill)
+
+    def kill(self):
+        with suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGKILL)
 
     def output(self):
         assert self.process.poll() is None, self.log.read_text()
@@ -90,11 +94,6 @@ class Server:
 
     def wait_for(self, text):
         wait_for(self.output, lambda output: text in output)
-
-    def type(self, lines):
-        self.process.stdin.write(lines)
-        self.process.stdin.flush()
-        return self.output()
 
     def stop(self):
         self.process.send_signal(signal.SIGTERM)  # a test that runs in the background has ^C ignored
@@ -145,17 +144,18 @@ def test_the_whole_page(reader):
     assert re.search(r"cost .*2\.25.* branch", reader.run(in_text("crdtsync hub why purchase:TEA")))
 
     shop = reader.start(until="Commands:")
-    shop.type(reader.blocks.pop(0))
-    hub.stop()
-    hub = reader.start(until=in_text("rows written to erp"))
+    reader.run()  # adds the shop
+    hub.wait_for(in_text("rows written to erp"))
+    reader.run("crdtsync hub plan hub.toml")  # as `init` suggests
     reader.see()  # the orders
     reader.run()  # changes a price
-    wait_for(lambda: shop.type(in_text("list") + "\n"), lambda output: "Teapot  price 26" in output)
+    wait_for(lambda: reader.run(in_text("echo list >> till")) + shop.output(), lambda text: "Teapot  price 26" in text)
+    assert re.search(r"^product +products$", reader.run("crdtsync sql 'show tables'"), re.MULTILINE)
+    assert in_text("erp.product.products") in reader.run("crdtsync hub why products:POT")
+    assert reader.run("crdtsync sql 'select price from products order by 1'").split()[1:4] == ["4.50", "9.00", "26.00"]
 
     reader.see()  # the join
-    hub.stop()
-    hub = reader.start(until=" is ready: ")
-    shop.type(reader.blocks.pop(0))
+    reader.run()  # adds it to the file, and sells a teapot
     reader.see()  # its table
 
     (console,) = re.findall(r"<(http://.*?)>", reader.on_free_ports(PAGE))
