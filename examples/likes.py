@@ -2,7 +2,7 @@
 
     python examples/likes.py                # a temporary server node and two workers
 
-In production, run `crdtsync start` on a few machines, and give the workers their peer addresses and a folder that lasts:
+In production, run `crdtsync start` on a few machines, and give the workers their addresses and a lasting folder:
 
     LIKES_JOIN=127.0.0.1:7400 LIKES_DATA=/var/lib/likes uvicorn --app-dir examples likes:app --workers 2
 
