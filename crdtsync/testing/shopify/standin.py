@@ -44,6 +44,10 @@ class ShopifyStandIn(StandIn):
     `port`: 0 takes a free one.  `rate`: the query cost points restored each second; Shopify's plans have 100 to 2,000.
     `schema`: the result of an introspection query of the real API (.json or .json.gz), to validate every query with.
     `topics`: the webhooks to send.  An unknown SKU, order or customer raises KeyError.
+
+    `url` is the API's address, and `writes` counts its mutations.  While `down` is true, the API answers 503.
+    `catalogue()` shows the products, and `admin` edits their options, collections and images as staff would.
+    No image is downloaded: `media` has each address that the shop was given, and those in `broken_images` fail.
     """
 
     access_token = "stand-in-access-token"

@@ -43,6 +43,9 @@ class WooCommerceStandIn(ProductActions):
 
     `permissions` are those of its API key: "read", "write" or "read_write".  `topics` are the webhooks to send.
     `order_storage` is "hpos" or "posts".  `key` and `key_secret` are random by default.
+
+    `writes` counts the writes through the API, and `money_moved` the refunds, captures and voids that they have caused.
+    While `down` is true, the API answers 503.  While `plain_permalinks` is true, its addresses only redirect.
     """
 
     def __init__(

@@ -193,7 +193,7 @@ class Oracle:
         # "A person answers a conflict before the hub has read a further edit of that field."
         was_read = any(step.by == "hub" and step.time < decided and _is_same(step, edit, column) for step in following)
         is_replaced = edit.time < decided + UNREAD_SECONDS and (tag in decisions.rows or not was_read)
-        # "The hub overwrites an edit that it has not seen, and no log brings that afterwards."
+        # "The hub overwrites a database's edit or deletion that it has not read, and that part of the log is lost."
         is_unseen = not has_spread and any(step.time < (edit.missed_at or 0) for step in overwrites)
         # "Or the hub is restored from before it read the edit, which it had not delivered yet."
         is_forgotten = self._is_forgotten(edit) and not has_spread and any(map(self._is_forgotten, overwrites))
