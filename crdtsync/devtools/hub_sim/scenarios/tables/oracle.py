@@ -197,7 +197,7 @@ class Oracle:
         is_unseen = not has_spread and any(step.time < (edit.missed_at or 0) for step in overwrites)
         # "Or the hub is restored from before it read the edit, which it had not delivered yet."
         is_forgotten = self._is_forgotten(edit) and not has_spread and any(map(self._is_forgotten, overwrites))
-        # A row that returns "has only the values of the row that was left".
+        # "The row returns with only the values of the row that was left."
         is_deleted = any(step.system == edit.system and step.after is None and step.by != "accident" for step in later)
         return (
             self._excuses("a restore took a write back", self._was_taken_back(edit, has_spread))
