@@ -1,4 +1,7 @@
-"""What the hub knows of how right and how current each flow is, and the reasons that make one degraded."""
+"""What the hub knows of how right and how current each flow is, and the reasons that make one degraded.
+
+While the status is being made, a row's `degraded` has alerts.  In the end it has their texts.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,8 @@ from typing import NamedTuple
 
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import Row, instant
+from crdtsync.hub.runtime.lifecycle import alerts
+from crdtsync.hub.runtime.lifecycle.alerts import Alert
 from crdtsync.hub.safety.gate.claims import Claims
 from crdtsync.hub.store.logs import cursors, metrics, verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
@@ -37,11 +42,14 @@ def add_questions(store: State, row: Row, flow: FlowInfo, conflicts: list[Row]) 
     """Degrade a flow's row in the status for its conflicts of those kinds, and for writes that will be judged."""
     for conflict in conflicts:
         advice = f"See: crdtsync hub conflicts show {conflict['id']}"
-        row["degraded"].append(f"{QUESTIONS[conflict['kind']]} {advice}")
+        row["degraded"].append(
+            alerts.QUESTION.alert(f"{QUESTIONS[conflict['kind']]} {advice}", flow.system, conflict["id"])
+        )
         if row["verification"] and conflict["kind"] != "gap":
             row["verification"] |= {"state": "decision", "detail": advice}
     if not conflicts and flow.outbound and Claims(store, flow).withheld_at:
-        row["degraded"].append("Writes that would destroy rows are withheld while the hub counts them.")
+        text = "Writes that would destroy rows are withheld while the hub counts them."
+        row["degraded"].append(alerts.SLOW.alert(text, flow.system, remedy=alerts.SEE_STATUS))
 
 
 def add_reports(rows: list[Row], examples: dict[str, Row], letters: Counter[tuple[str, str]]) -> int:
@@ -50,7 +58,8 @@ def add_reports(rows: list[Row], examples: dict[str, Row], letters: Counter[tupl
     for row in rows:
         if example := examples.get(row["name"]):
             count = letters[row["name"], "report"]
-            row["degraded"].append(f"{example['reason']} Reports: {count:,}. See: crdtsync hub dlq list --kind report")
+            text = f"{example['reason']} Reports: {count:,}. See: crdtsync hub dlq list --kind report"
+            row["degraded"].append(alerts.REPORTS.alert(text, row["system"], row["name"]))
             total += count
     return total
 
@@ -135,26 +144,30 @@ def _p95(histogram: Histogram) -> float:
     return metrics.percentile(histogram, 0.95) or 0
 
 
-def degradations(row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float) -> list[str]:
+def degradations(row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float) -> list[Alert]:
     """Why a flow's row in the status is degraded.  `polled_every`: the longest poll interval among its sources."""
-    reasons = list(_unverified(row["verification"])) if row["verification"] else []
+    reasons = list(_unverified(row["verification"], flow)) if row["verification"] else []
     if row["dead_letters"]:
-        reasons.append(f"Dead letters: {row['dead_letters']:,}.")
+        reasons.append(alerts.DEAD_LETTERS.alert(f"Dead letters: {row['dead_letters']:,}.", flow.system, flow.name))
     if flow.latency_max and row["state"] == "running" and not flow.dry_run:
-        reasons += _behind(row, flow) if row["direction"] == "in" else _slow(row, flow, latency, polled_every)
+        texts = _behind(row, flow) if row["direction"] == "in" else _slow(row, flow, latency, polled_every)
+        reasons += [alerts.SLOW.alert(text, flow.system) for text in texts]
     return reasons
 
 
-def _unverified(verification: Row) -> Iterator[str]:
+def _unverified(verification: Row, flow: FlowInfo) -> Iterator[Alert]:
     state, detail = verification["state"], verification["detail"]
     if state == "decision":
-        yield f"A decision waits for a person. {detail}"
+        yield alerts.QUESTION.alert(f"A decision waits for a person. {detail}", flow.system, detail.rpartition(" ")[2])
     elif state == "failed":
-        yield f"It cannot be verified. {detail} To do without, set `verify = false`."
+        yield alerts.UNVERIFIED.alert(
+            f"It cannot be verified. {detail} To do without, set `verify = false`.", flow.system
+        )
     elif state == "gap":
-        yield f"A gap is not verified yet. {detail}"
+        yield alerts.UNVERIFIED.alert(f"A gap is not verified yet. {detail}", flow.system)
     elif state == "drift":
-        yield f"Records that differ: {verification['drift']:,}. For example, {detail}"
+        text = f"Records that differ: {verification['drift']:,}. For example, {detail}"
+        yield alerts.DRIFT.alert(text, flow.system, flow.name)
 
 
 def _behind(row: Row, flow: FlowInfo) -> Iterator[str]:

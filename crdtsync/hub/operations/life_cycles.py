@@ -8,6 +8,8 @@ from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.health import verified_flow
 from crdtsync.hub.operations.reading import Row, instant
+from crdtsync.hub.runtime.lifecycle import alerts
+from crdtsync.hub.runtime.lifecycle.alerts import Alert
 from crdtsync.hub.runtime.lifecycle.copies import COPIED, is_read
 from crdtsync.hub.runtime.lifecycle.phases import Facts, phase_of
 from crdtsync.hub.runtime.lifecycle.waits import Waiting
@@ -49,7 +51,13 @@ class LifeCycles:
         row["waiting_for"] = self._described(waiting)
         row["phase"] = phase_of(self._facts(row, flow), waiting.reason.condition.phase if waiting else None).value
         if waiting is not None and row["waiting_for"]["overdue"]:
-            row["degraded"].append(f"It has waited since {row['waiting_for']['since']}. {waiting.reason.sentence}")
+            row["degraded"].append(self.overdue("It", row["waiting_for"], flow.system))
+
+    def overdue(self, who: str, wait: Row, system: str = "") -> Alert:
+        """Return the alert for a `waiting_for`.  It is about the awaited system, where the cause is."""
+        systems = {name: name for name in self._hub.systems} | {flow.name: flow.system for flow in self._hub.flows}
+        text = f"{who} has waited since {wait['since']}. {wait['reason']}"
+        return alerts.WAITING.alert(text, systems.get(wait["subject"], system))
 
     def derived(self) -> list[Row]:
         """Return a row for each derived entity, with what its computation waits for."""

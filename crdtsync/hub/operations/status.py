@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import copy
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Any, cast
+
+from msgspec.structs import replace
 
 from crdtsync import errors
 from crdtsync.hub.kit.batching import grouped
@@ -16,6 +19,8 @@ from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import ListedBucket, Row, backlog, instant
+from crdtsync.hub.runtime.lifecycle import alerts
+from crdtsync.hub.runtime.lifecycle.alerts import Alert
 from crdtsync.hub.runtime.lifecycle.copies import COPIED
 from crdtsync.hub.runtime.lifecycle.waits import Waiting
 from crdtsync.hub.runtime.roles import MERGE
@@ -27,6 +32,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import retirement, usage
 from crdtsync.hub.store.inventory.leftovers import leftovers
 from crdtsync.hub.store.logs import cursors, queues
+from crdtsync.hub.store.logs.alerts import load_early_warnings
 from crdtsync.hub.store.logs.cursors import Lag
 from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.logs.runs import RUNS
@@ -115,6 +121,7 @@ def status(store: State) -> Row:
     `problems` are why data does not move, and make `healthy` false.  `warnings` stop nothing else, but some need a
     person.  `notes` say what is left out by design.  `state` is `failing` with a problem, `degraded` with a warning,
     and otherwise `healthy`.  A hub that has partitions also lists `partitions`, and everything else includes them.
+    `alerts` has each problem and warning again, with its condition and its remedy.
     """
     store = _with_listed_rows(store)
     hub, beats, now = describe(store), heartbeats(store), store.clock.time()
@@ -164,33 +171,38 @@ def status(store: State) -> Row:
         "conflicts_by_entity": dict.fromkeys(hub.entities, 0) | Counter(entity for entity, _ in conflicts),
         "dead_letters": letters.total(),
     }
-    problems = [f"{row['reason']} See: crdtsync hub conflicts show {row['id']}" for row in doubts]
-    problems += _too_old(store, beats) + _problems(hub, beats, flows)
-    warnings = _warnings(found, beats, reported) + _outdated(store, hub) + hub.risks
-    if disputed:
-        warnings.append(
-            f"Unexplained stock levels that wait for a person: {disputed:,}. See: crdtsync hub conflicts list"
-        )
-    if undated:
-        warnings.append(f"Edits that the hub cannot order: {undated:,}. See: crdtsync hub conflicts list")
-    found = {"problems": problems, "warnings": warnings, "notes": _from_workers(beats, "notes"), **found}
+    wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows)]
+    wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles, reported), *_degraded(flows)]
+    wrong += [*_outdated(store, hub), *(_setup(text) for text in hub.risks), *_undecided(disputed, undated)]
+    wrong += [each.alert for each in load_early_warnings(store).values() if each.alert.system in ("", *hub.systems)]
+    notes = [text for _, text in _from_workers(beats, "notes")]
+    found = {"alerts": [alert.as_row() for alert in wrong], "notes": notes, **found}
     if hub.partitions:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])
         _add_shared_streams(found, hub, beats, now)
     _add_inventory(store, hub, found)
-    overall = "failing" if found["problems"] else "degraded" if found["warnings"] else "healthy"
-    return {"healthy": not found["problems"], "state": overall, **found}
+    return _with_verdict(found)
+
+
+def _with_verdict(found: Row) -> Row:
+    problems, warnings = (
+        [row["text"] for row in found["alerts"] if row["level"] == level] for level in ("problem", "warning")
+    )
+    overall = "failing" if problems else "degraded" if warnings else "healthy"
+    return {"healthy": not problems, "state": overall, "problems": problems, "warnings": warnings, **found}
 
 
 def _add_inventory(store: State, hub: Description, found: Row) -> None:
     """What has left the file.  Of a hub that has been removed, nothing else matters."""
     if retirement.is_retired(store):
-        found |= {"problems": [retirement.explanation(store)], "warnings": [], "leftovers": []}
+        found |= {"alerts": [alerts.REMOVED.alert(retirement.explanation(store)).as_row()], "leftovers": []}
         return
     file = store.rows.get(usage.FILE)  # which a partition and an earlier release lack
     left = leftovers(store, [*hub.flows, *hub.partitioned_flows]) if file else []
     found["leftovers"] = [each.as_row(file, hub.systems) for each in left]
-    found["warnings"] += [row["text"] for row in found["leftovers"] if row["needs_removal"]]
+    found["alerts"] += [
+        _setup(row["text"], row["system"]).as_row() for row in found["leftovers"] if row["needs_removal"]
+    ]
 
 
 def _first_copy(store: State, hub: Description, beats: dict[str, Row]) -> list[Row]:
@@ -224,7 +236,9 @@ def _add_shared_streams(found: Row, hub: Description, beats: dict[str, Row], now
             row |= {"state": stream["state"], "error": stream["error"]}
             row["waiting_for"] = (waiting := Waiting.of_task(stream)) and describe_wait(waiting, now, 0)
         if stream["state"] in FAILING:
-            found["problems"].append(f"{row['name']} (in): {stream['error']}")
+            found["alerts"].append(
+                alerts.FAILING.alert(f"{row['name']} (in): {stream['error']}", row["system"]).as_row()
+            )
 
 
 def _life_cycles(
@@ -260,11 +274,12 @@ def _add_health(
         row["verification"] = health.verification_of(store, hub, flow)
         schedules.add_schedule(store, row, flow)
         row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every)
-        row["degraded"] += schedules.degradations(row)
+        row["degraded"] += [alerts.SCHEDULE.alert(text, flow.system, flow.name) for text in schedules.degradations(row)]
         health.add_questions(store, row, flow, asked.get(flow.name, []))
         life_cycles.add_to(row, flow)
         if flow.deliver == "changes":
-            row["degraded"] += _missed_changes(store, hub, beats, flow, losses)
+            missed = _missed_changes(store, hub, beats, flow, losses)
+            row["degraded"] += [alerts.MISSED_CHANGES.alert(text, flow.system, flow.name) for text in missed]
 
 
 def _missed_changes(
@@ -326,33 +341,50 @@ def _outbound(store: State, flow: FlowInfo, beat: Row, lag: Lag | None) -> Row:
     return row | {"lag": lag.changes + requested, "freshness": round(lag.seconds, 3)}
 
 
-def _outdated(store: State, hub: Description) -> list[str]:
+def _outdated(store: State, hub: Description) -> list[Alert]:
     names = [flow.name for flow in hub.flows if store.rows.get(OUTDATED + flow.name) is not None]
     text = f"The hub's state is from an earlier copy. Writes wait until these flows are read again: {', '.join(names)}."
-    return [text] if names else []
+    return [alerts.UNVERIFIED.alert(text, remedy=alerts.SEE_STATUS)] if names else []
 
 
-def _too_old(store: State, beats: dict[str, Row]) -> list[str]:
+def _doubt(conflict: Row) -> Alert:
+    text = f"{conflict['reason']} See: crdtsync hub conflicts show {conflict['id']}"
+    return alerts.IDENTITY.alert(text, conflict["sides"][0]["system"])
+
+
+def _too_old(store: State, beats: dict[str, Row]) -> list[Alert]:
     format = store.rows.get(state.FORMAT_KEY, 1)
     return [
-        f"The hub on {node} is too old to read the state. Stop that node, and upgrade crdtsync there."
+        alerts.TOO_OLD.alert(
+            f"The hub on {node} is too old to read the state. Stop that node, and upgrade crdtsync there."
+        )
         for node, beat in beats.items()
         if beat["state"] == "running" and beat.get("format", 1) < format
     ]
 
 
-def _problems(hub: Description, beats: dict[str, Row], flows: list[Row]) -> list[str]:
+def _problems(hub: Description, beats: dict[str, Row], flows: list[Row]) -> Iterator[Alert]:
     running = {node: beat for node, beat in beats.items() if beat["state"] == "running"}
     if not running:
-        return ["No hub is running."]
-    found = [f"No node runs the system {name}." for name in hub.systems if not runner_of(beats, name)]
-    found += [] if runner_of(beats, MERGE) else ["No node merges."]
-    found += [f"{row['name']} ({row['direction']}): {row['error']}" for row in flows if row["state"] in FAILING]
+        yield alerts.NOT_RUN.alert("No hub is running.")
+        return
+    for name in (name for name in hub.systems if not runner_of(beats, name)):
+        yield alerts.NOT_RUN.alert(f"No node runs the system {name}.", name)
+    if not runner_of(beats, MERGE):
+        yield alerts.NOT_RUN.alert("No node merges.")
+    for row in (row for row in flows if row["state"] in FAILING):
+        yield alerts.FAILING.alert(f"{row['name']} ({row['direction']}): {row['error']}", row["system"])
     for node, beat in running.items():
         for name, worker in beat["workers"].items():
             if worker["state"] in FAILING and name.partition("/")[0] not in ("stream", "poll", "scan", "inbox", "out"):
-                found.append(f"{name} on {node}: {worker['error']}")
-    return found
+                system = _system_of_task(hub, name)
+                yield alerts.FAILING.alert(f"{name} on {node}: {worker['error']}", system, "" if system else name)
+
+
+def _system_of_task(hub: Description, task: str) -> str:
+    """Return "" for a task of the whole hub."""
+    name = task.partition("/")[2]
+    return name if name in hub.systems else next((flow.system for flow in hub.flows if flow.name == name), "")
 
 
 def _reloads(beats: dict[str, Row]) -> dict[str, Outcome]:
@@ -380,28 +412,54 @@ def differing_files(beats: dict[str, Row]) -> list[str]:
     return [f"The hubs run different files: one on {sides}. Give each node the same file, and run: crdtsync hub reload"]
 
 
-def _from_workers(beats: dict[str, Row], key: str) -> list[str]:
-    running = (beat for beat in beats.values() if beat["state"] == "running")
-    return [text for beat in running for worker in beat["workers"].values() for text in worker.get(key, ())]
+def _from_workers(beats: dict[str, Row], key: str) -> Iterator[tuple[str, str]]:
+    """Yield the name of the task with each text."""
+    for beat in (beat for beat in beats.values() if beat["state"] == "running"):
+        yield from ((name, text) for name, worker in beat["workers"].items() for text in worker.get(key, ()))
 
 
-def _warnings(found: Row, beats: dict[str, Row], reports: int) -> list[str]:
-    silent = (node for node in found["nodes"] if node["state"] == "silent")
-    warnings = [f"The hub on {node['name']} has been silent since {node['heartbeat']}." for node in silent]
+def _setup(text: str, system: str = "") -> Alert:
+    """Such a warning has only its words to tell it from others.  Its figures may change."""
+    return alerts.SETUP.alert(text, system, state.short_digest(re.sub(r"[\d,]+", "", text)))
+
+
+def _of_nodes(found: Row, hub: Description, beats: dict[str, Row]) -> Iterator[Alert]:
+    for node in (node for node in found["nodes"] if node["state"] == "silent"):
+        text = f"The hub on {node['name']} has been silent since {node['heartbeat']}."
+        yield alerts.SILENT_NODE.alert(text, subject=node["name"])
     if awaited := ", ".join(beats.get(runner_of(beats, MERGE), {}).get("awaited", ())):
-        warnings.append(
-            f"The hub keeps its old format until these nodes run it with this version of crdtsync: {awaited}."
-        )
-    warnings += _from_workers(beats, "warnings") + _refused_files(beats) + differing_files(beats)
+        yield _setup(f"The hub keeps its old format until these nodes run it with this version of crdtsync: {awaited}.")
+    for task, text in _from_workers(beats, "warnings"):
+        kind, _, name = task.partition("/")
+        yield alerts.RECEIVER.alert(text, "", name) if kind == "notify" else _setup(text, _system_of_task(hub, task))
+    yield from map(alerts.FILE.alert, _refused_files(beats) + differing_files(beats))
+
+
+def _warnings(found: Row, life_cycles: LifeCycles, reports: int) -> Iterator[Alert]:
     for row in found["derived"]:
         if (wait := row["waiting_for"]) is not None and wait["overdue"]:
-            warnings.append(f"{row['entity']} has waited since {wait['since']}. {wait['reason']}")
+            yield life_cycles.overdue(row["entity"], wait)
     if paused := dict.fromkeys(row["name"] for row in found["flows"] if row["state"] == "paused"):
-        warnings.append(f"Paused: {', '.join(paused)}.")
-    if found["overdue_conflicts"]:
-        warnings.append(f"Conflicts past their deadline: {found['overdue_conflicts']:,}.")
+        yield alerts.PAUSED.alert(f"Paused: {', '.join(paused)}.")
+    if overdue := found["overdue_conflicts"]:
+        yield alerts.QUESTION.alert(f"Conflicts past their deadline: {overdue:,}.", subject="overdue")
     if waiting := found["dead_letters"] - reports:
-        warnings.append(f"Dead letters that wait for a replay or a drop: {waiting:,}.")
-    reasons = (f"{row['name']} is degraded. {reason}" for row in found["flows"] for reason in row["degraded"])
-    warnings += dict.fromkeys(reasons)
-    return warnings
+        yield alerts.DEAD_LETTERS.alert(f"Dead letters that wait for a replay or a drop: {waiting:,}.")
+
+
+def _degraded(flows: list[Row]) -> list[Alert]:
+    """Return the flows' alerts, and leave their texts in the rows."""
+    found: list[Alert] = []
+    for row in flows:
+        found += [replace(alert, text=f"{row['name']} is degraded. {alert.text}") for alert in row["degraded"]]
+        row["degraded"] = [alert.text for alert in row["degraded"]]
+    return list({alert.text: alert for alert in found}.values())
+
+
+def _undecided(disputed: int, undated: int) -> Iterator[Alert]:
+    advice = "See: crdtsync hub conflicts list"
+    if disputed:
+        text = f"Unexplained stock levels that wait for a person: {disputed:,}. {advice}"
+        yield alerts.QUESTION.alert(text, subject="levels")
+    if undated:
+        yield alerts.QUESTION.alert(f"Edits that the hub cannot order: {undated:,}. {advice}", subject="order")

@@ -11,7 +11,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations import schedules
 from crdtsync.hub.operations.health import STATES
 from crdtsync.hub.operations.reading import Row
-from crdtsync.hub.runtime.lifecycle import phases
+from crdtsync.hub.runtime.lifecycle import alerts, phases
 
 VERIFICATION_STATES = ("decision", "failed", "gap", "drift", "pending", "off", "verified")  # the worst first
 ADVISED_COMMAND = re.compile(r"crdtsync hub (conflicts|reconcile) [^`]*")  # those that cover one partition
@@ -19,16 +19,15 @@ ADVISED_COMMAND = re.compile(r"crdtsync hub (conflicts|reconcile) [^`]*")  # tho
 
 def status(main: Row, partitions: Sequence[Row | str]) -> Row:
     """The main hub's status with that of each partition, or with the reason why it is not known."""
-    total: Row = main | {"partitions": [], "problems": [*main["problems"]], "warnings": [*main["warnings"]]}
+    total: Row = main | {"partitions": [], "alerts": [*main["alerts"]]}
     partitions = [_advising_for(number, each) for number, each in enumerate(partitions)]
     known = [each for each in partitions if isinstance(each, dict)]
     for number, each in enumerate(partitions):
         total["partitions"].append(_partition(number, each))
         if isinstance(each, str):
-            total["problems"].append(f"Partition {number} cannot be reached. {each}")
+            total["alerts"].append(alerts.NOT_RUN.alert(f"Partition {number} cannot be reached. {each}").as_row())
             continue
-        total["problems"] += [f"Partition {number}: {text}" for text in each["problems"]]
-        total["warnings"] += [f"Partition {number}: {text}" for text in each["warnings"]]
+        total["alerts"] += [row | {"text": f"Partition {number}: {row['text']}"} for row in _alerts(each)]
     for count in ("open_conflicts", "overdue_conflicts", "dead_letters"):
         total[count] += sum(each[count] for each in known)
     conflicts, letters, flows = Counter[str](main["conflicts_by_entity"]), Counter[str](), defaultdict(list)
@@ -43,6 +42,14 @@ def status(main: Row, partitions: Sequence[Row | str]) -> Row:
         "flows": [*main["flows"], *map(_flow, flows.values())],
         "first_copy": _first_copy([stage for each in (main, *known) for stage in each["first_copy"]]),
     }
+
+
+def _alerts(partition: Row) -> list[Row]:
+    """A node of release 0.4 reports only their texts."""
+    if "alerts" in partition:
+        return list(partition["alerts"])
+    kinds = {"problems": alerts.FAILING, "warnings": alerts.SETUP}
+    return [kind.alert(text).as_row() for key, kind in kinds.items() for text in partition[key]]
 
 
 def _advising_for(partition: int, value: Any) -> Any:

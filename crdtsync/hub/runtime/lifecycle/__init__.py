@@ -3,6 +3,7 @@
 | module       | job                                                                                  |
 |--------------|--------------------------------------------------------------------------------------|
 | `conditions` | names every reason to wait, with its sentence and its time limit                     |
+| `alerts`     | names every problem and warning of the status, with its remedy                       |
 | `waits`      | keeps what one task waits for and since when, and reads that from a heartbeat        |
 | `copies`     | says from the stored rows whether a source has been read, and a target has its copy  |
 | `phases`     | derives a flow's phase from its stored rows                                          |

@@ -14,6 +14,7 @@
 | `reloads`      | the request to read the hub file again, and each hub's outcome        |
 | `allowance`    | what an answer with `--always` covers                                 |
 | `histogram`    | latencies in narrow buckets, and their percentiles                    |
+| `alerts`       | early warnings, and what each receiver of notifications has been told |
 | `stats`        | counters and latencies since this node's hub started                  |
 | `metrics`      | the same for each minute, in the store                                |
 | `trends`       | the last week in steps of 15 minutes, with lag and what can fill up   |
