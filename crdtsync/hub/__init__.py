@@ -4,6 +4,16 @@
 `Connector` and the other names are for writing a connector: see docs/guide/connectors.md.
 
 Names are loaded on first use, so that the commands that only read the hub's state start quickly.
+
+The code uses the terms of docs/reference/glossary.md, and these:
+
+    claim           a note that a target's row is not the hub's, or that a write to it waits
+    copy, head      rows that the merging node has just written, kept for a failover; the copies that a node has
+    exact log       a source that reports every change in order and marks the hub's own, as a database does
+    intent          a two-way write that the hub has decided on.  For a shop it is stored before it is sent
+    pair            a row's id in one database together with its record's key, for an entity with local ids
+    place           a note that a system has a record under another key, because a rename has not reached it
+    span, window    pages of the change log that hold whole transactions; the spans of one database transaction
 """
 
 from __future__ import annotations

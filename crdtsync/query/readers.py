@@ -2,6 +2,9 @@
 
 The compiler emits nothing but a `select` over the index's tables. Independently of that, a reader's connection refuses
 to write, to attach a file and to run a pragma.
+
+SQLite's own memory limit would apply to the whole process, which belongs to the application. So the length of one value
+is limited instead, and the result is counted as it is read.
 """
 
 from __future__ import annotations
