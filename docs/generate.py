@@ -137,7 +137,14 @@ def shared_options(root: click.Context, contexts: list[click.Context]) -> Iterat
     local = [each for each in runnable if not connects(each.command)]
     silent = [each for each in runnable if "output" not in {option.name for option in each.command.params}]
     yield f"Every command takes the options for connecting to a node, except {command_names(local)}.\n"
-    yield f"Every command takes this `--output`, except {command_names(silent)}.\n"
+    tabular = [each for each in runnable if each not in silent and offers_csv(each.command)]
+    yield f"Every command takes this `--output`, except {command_names(silent)}."
+    yield f"It can also be `csv` for {command_names(tabular)}.\n"
+
+
+def offers_csv(command: click.Command) -> bool:
+    kinds = (each.type for each in command.params if each.name == "output")
+    return any(isinstance(kind, click.Choice) and "csv" in kind.choices for kind in kinds)
 
 
 def command_names(contexts: list[click.Context]) -> str:
