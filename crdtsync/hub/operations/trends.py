@@ -24,16 +24,18 @@ class Point:
 
     count: int = 0
     errors: int = 0
-    lags: dict[int, int] = field(default_factory=dict)  # by step
+    lags: dict[int, dict[str, int]] = field(default_factory=dict)  # by step and queue
     lag_seconds: float = 0
     latency: Histogram = field(default_factory=Histogram)
     values: int = 0  # the sampled ones
     empty: int = 0
 
-    def add(self, start: int, step: FlowStep, *, with_latency: bool = True) -> None:
+    def add(self, start: int, step: FlowStep, system: str, *, with_latency: bool = True) -> None:
+        """The inbound flows of a system share one inbox, which counts once."""
         self.count += step.count
         self.errors += step.errors
-        self.lags[start] = self.lags.get(start, 0) + step.lag
+        lags, queue = self.lags.setdefault(start, {}), f"in/{system}" if step.direction == "in" else f"out/{step.flow}"
+        lags[queue] = max(lags.get(queue, 0), step.lag)
         self.lag_seconds = max(self.lag_seconds, step.lag_seconds)
         if with_latency:
             self.latency.add(Histogram(step.latency))
@@ -46,7 +48,8 @@ class Point:
         seconds = map(self.latency.percentile, (0.5, 0.95))
         p50, p95 = (None if each is None else round(each * 1000, 1) for each in seconds)
         empty_share = round(self.empty / self.values, 4) if self.values else None
-        return self.count, self.errors, max(self.lags.values(), default=0), self.lag_seconds, p50, p95, empty_share
+        lag = max((sum(lags.values()) for lags in self.lags.values()), default=0)
+        return self.count, self.errors, lag, self.lag_seconds, p50, p95, empty_share
 
 
 def trends(store: State, hours: int = HOURS_MAX, step_minutes: int = 60, system: str = "") -> Row:
@@ -69,12 +72,12 @@ def trends(store: State, hours: int = HOURS_MAX, step_minutes: int = 60, system:
     points: dict[tuple[str, ...], dict[int, Point]] = defaultdict(lambda: defaultdict(Point))
     for start, step in stored.all_flows(store, times[0]):
         if step.flow in system_of:
-            time = start - start % seconds
-            points["total",][time].add(start, step, with_latency=step.direction == "out")
-            points["system", system_of[step.flow], step.direction][time].add(start, step)
+            time, owner = start - start % seconds, system_of[step.flow]
+            points["total",][time].add(start, step, owner, with_latency=step.direction == "out")
+            points["system", owner, step.direction][time].add(start, step, owner)
             if system:
-                points["flow", step.flow, step.direction][time].add(start, step)
-    levels = {start - start % seconds: each for start, each in stored.all_levels(store, times[0])}
+                points["flow", step.flow, step.direction][time].add(start, step, owner)
+    levels = _highest_levels(store, times)
 
     def series(*key: str) -> Row:
         rows = [points[key][time].figures() if time in levels else (None,) * len(FIGURES) for time in times]
@@ -92,6 +95,14 @@ def trends(store: State, hours: int = HOURS_MAX, step_minutes: int = 60, system:
         ],
         "levels": [row for row in _levels(levels, times) if system in ("", row["owner"])],
     }
+
+
+def _highest_levels(store: State, times: range) -> dict[int, Levels]:
+    found: dict[int, Levels] = {}
+    for start, each in stored.all_levels(store, times[0]):
+        highest = found.setdefault(start - start % times.step, each).by_key
+        highest |= {key: level for key, level in each.by_key.items() if level.used >= highest.get(key, level).used}
+    return found
 
 
 def _levels(levels: dict[int, Levels], times: range) -> list[Row]:
