@@ -10,6 +10,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.runtime.lifecycle import alerts
@@ -27,6 +29,7 @@ LASTING_MINUTES = 5  # as in the alert
 DELIVERIES_MIN = 10  # a single one after an outage says little
 STALLED_SECONDS = 10  # beyond `latency_max`, from which a flow is degraded at once
 BATCH_STALLED_SECONDS = 300  # the same in the tier `batch`, where one write can rewrite many large files
+CANNOT_VERIFY = "It cannot be verified."
 QUESTIONS = {  # by the kind of a flow's conflict
     "gap": "Changes were lost.",
     "existing": "The target has rows of its own, which are not overwritten until a person decides.",
@@ -144,13 +147,18 @@ def _p95(histogram: Histogram) -> float:
     return metrics.percentile(histogram, 0.95) or 0
 
 
-def degradations(row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float) -> list[Alert]:
-    """Why a flow's row in the status is degraded.  `polled_every`: the longest poll interval among its sources."""
+def degradations(
+    row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float, up_seconds: float
+) -> list[Alert]:
+    """Why a flow's row in the status is degraded.
+
+    `polled_every` is the longest poll interval among its sources, and `up_seconds` the time since its hub started.
+    """
     reasons = list(_unverified(row["verification"], flow)) if row["verification"] else []
     if row["dead_letters"]:
         reasons.append(alerts.DEAD_LETTERS.alert(f"Dead letters: {row['dead_letters']:,}.", flow.system, flow.name))
     if flow.latency_max and row["state"] == "running" and not flow.dry_run:
-        texts = _behind(row, flow) if row["direction"] == "in" else _slow(row, flow, latency, polled_every)
+        texts = _behind(row, flow) if row["direction"] == "in" else _slow(row, flow, latency, polled_every, up_seconds)
         reasons += [alerts.SLOW.alert(text, flow.system) for text in texts]
     return reasons
 
@@ -160,14 +168,38 @@ def _unverified(verification: Row, flow: FlowInfo) -> Iterator[Alert]:
     if state == "decision":
         yield alerts.QUESTION.alert(f"A decision waits for a person. {detail}", flow.system, detail.rpartition(" ")[2])
     elif state == "failed":
-        yield alerts.UNVERIFIED.alert(
-            f"It cannot be verified. {detail} To do without, set `verify = false`.", flow.system
-        )
+        yield alerts.UNVERIFIED.alert(f"{CANNOT_VERIFY} {detail}", flow.system)
     elif state == "gap":
         yield alerts.UNVERIFIED.alert(f"A gap is not verified yet. {detail}", flow.system)
     elif state == "drift":
         text = f"Records that differ: {verification['drift']:,}. For example, {detail}"
         yield alerts.DRIFT.alert(text, flow.system, flow.name)
+
+
+def alerts_of_flows(rows: list[Row]) -> list[Alert]:
+    """Return the flows' alerts, and leave their texts in the rows.
+
+    A reason that keeps several flows from being verified, such as an outage of their system, makes one alert.
+    """
+    sharing: dict[Alert, dict[str, None]] = defaultdict(dict)  # the names of the flows
+    for row in rows:
+        for alert in (alert for alert in row["degraded"] if alert.kind is alerts.UNVERIFIED):
+            sharing[alert][row["name"]] = None
+    found: dict[str, Alert] = {}
+    for row in rows:
+        own, row["degraded"] = row["degraded"], []
+        for alert in own:
+            first, *others = sharing.get(alert, [row["name"]])
+            text = alert.text
+            if text.startswith(CANNOT_VERIFY):
+                may_never_work = not (others or row["verification"]["last"] or row["state"] in FAILING)
+                text += " To do without, set `verify = false`." if may_never_work else " The hub tries again."
+            row["degraded"].append(text)
+            line = f"{first} is degraded. {text}" + (
+                f" Further flows with this reason: {len(others)}." if others else ""
+            )
+            found[line] = replace(alert, text=line)
+    return list(found.values())
 
 
 def _behind(row: Row, flow: FlowInfo) -> Iterator[str]:
@@ -176,8 +208,9 @@ def _behind(row: Row, flow: FlowInfo) -> Iterator[str]:
         yield f"It is {backlog['seconds']:,.0f} s behind, and {backlog['size']:,} {backlog['unit']} wait in the system."
 
 
-def _slow(row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float) -> Iterator[str]:
-    if row["lag"] and row["freshness"] > flow.latency_max + _patience(flow):
+def _slow(row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float, up_seconds: float) -> Iterator[str]:
+    has_had_time = flow.tier == "batch" or up_seconds > flow.latency_max + STALLED_SECONDS  # for what gathered before
+    if row["lag"] and row["freshness"] > flow.latency_max + _patience(flow) and has_had_time:
         yield f"It has a backlog, and has made no progress for {row['freshness']:,.0f} s."
     if flow.tier == "batch" or latency is None:
         return

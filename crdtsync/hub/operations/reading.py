@@ -97,9 +97,10 @@ class ListedBucket:
             return self._bucket.keys(prefix)
         return self._keys[bisect_left(self._keys, prefix) : bisect_left(self._keys, prefix + "\U0010ffff")]
 
-    def items(self, prefix: str) -> Iterable[Item]:
-        is_listed = prefix.startswith(self._with_values)
-        return [self._items[key] for key in self.keys(prefix)] if is_listed else self._bucket.items(prefix)
+    def items(self, prefix: str, *, reverse: bool = False) -> Iterable[Item]:
+        if reverse or not prefix.startswith(self._with_values):
+            return self._bucket.items(prefix, reverse=reverse)
+        return [self._items[key] for key in self.keys(prefix)]
 
     def lwwregister(self, key: str) -> Any:
         """Only for its `value`."""

@@ -9,8 +9,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Any, cast
 
-from msgspec.structs import replace
-
 from crdtsync import errors
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations import health, schedules, totals
@@ -100,10 +98,12 @@ def outbound_lags(store: State, flows: list[FlowInfo]) -> dict[str, Lag]:
         if (cursor := cursors.load(store, flow.name, flow.fingerprint)) is not None:
             lags[flow.name] = cursors.lag(store, cursor)
         else:
-            by_consumer[flow.consumer] = flow.name
+            by_consumer[flow.consumer] = flow
     for info in store.node.consumers(bucket=store.name) if by_consumer else ():
         if info.name in by_consumer:
-            lags[by_consumer[info.name]] = Lag(info.lag, info.committed_seconds_ago if info.lag else 0)
+            flow = by_consumer[info.name]
+            seconds = cursors.seconds_waited(store, flow.entity, info.committed_seconds_ago) if info.lag else 0
+            lags[flow.name] = Lag(info.lag, seconds)
     return lags
 
 
@@ -172,7 +172,7 @@ def status(store: State) -> Row:
         "dead_letters": letters.total(),
     }
     wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows)]
-    wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles, reported), *_degraded(flows)]
+    wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles, reported), *health.alerts_of_flows(flows)]
     wrong += [*_outdated(store, hub), *(_setup(text) for text in hub.risks), *_undecided(disputed, undated)]
     wrong += [each.alert for each in load_early_warnings(store).values() if each.alert.system in ("", *hub.systems)]
     notes = [text for _, text in _from_workers(beats, "notes")]
@@ -273,7 +273,8 @@ def _add_health(
         polled_every = max((polled.get(system, 0) for system in sources), default=0)
         row["verification"] = health.verification_of(store, hub, flow)
         schedules.add_schedule(store, row, flow)
-        row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every)
+        up_seconds = store.clock.time() - beats.get(runner_of(beats, flow.system), {}).get("started", 0)
+        row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every, up_seconds)
         row["degraded"] += [alerts.SCHEDULE.alert(text, flow.system, flow.name) for text in schedules.degradations(row)]
         health.add_questions(store, row, flow, asked.get(flow.name, []))
         life_cycles.add_to(row, flow)
@@ -445,15 +446,6 @@ def _warnings(found: Row, life_cycles: LifeCycles, reports: int) -> Iterator[Ale
         yield alerts.QUESTION.alert(f"Conflicts past their deadline: {overdue:,}.", subject="overdue")
     if waiting := found["dead_letters"] - reports:
         yield alerts.DEAD_LETTERS.alert(f"Dead letters that wait for a replay or a drop: {waiting:,}.")
-
-
-def _degraded(flows: list[Row]) -> list[Alert]:
-    """Return the flows' alerts, and leave their texts in the rows."""
-    found: list[Alert] = []
-    for row in flows:
-        found += [replace(alert, text=f"{row['name']} is degraded. {alert.text}") for alert in row["degraded"]]
-        row["degraded"] = [alert.text for alert in row["degraded"]]
-    return list({alert.text: alert for alert in found}.values())
 
 
 def _undecided(disputed: int, undated: int) -> Iterator[Alert]:

@@ -28,6 +28,7 @@ from crdtsync.hub.store.logs.boundaries import Stamp
 from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 
 ROW_OVERHEAD = 200  # bytes that the store needs for a row beside its value, roughly
+LATEST_PAGES = 100  # that a status reads, to tell since when a backlog waits
 COMPRESSION_LEVEL = 1
 STARTS = state.ROOT + "changes-from/"  # + entity: changes that were committed up to this time may be missing
 RENAMED = state.ROOT + "changes-renamed/"  # + entity: an id that changes whenever a record gets a new key
@@ -196,6 +197,15 @@ class ChangeLog:
         """The number of the first change that a segment still has from this commit time on."""
         keys = (key for key, page in self._pages(entity, segment) if page.committed >= committed)
         return next((int(key.rpartition("/")[2], 16) for key in keys), None)
+
+    def first_commit_after(self, entity: str, time: float) -> float | None:
+        """Return the time of the entity's first commit after `time`, or None if its latest pages do not show one."""
+        times = []
+        for segment in self.ends(entity):
+            items = self._bucket.items(f"{state.CHANGES}{entity}/{segment}/", reverse=True)
+            commits = (_decode_page(item.value).committed for item in itertools.islice(items, LATEST_PAGES))
+            times += list(itertools.takewhile(lambda committed: committed > time, commits))
+        return min(times) if 0 < len(times) < LATEST_PAGES and self.start(entity) <= time else None
 
     def changes(self, entity: str) -> Iterator[Change]:
         """All that the log has of an entity, in the order of their commits."""

@@ -18,6 +18,8 @@ from crdtsync.hub.store.state import State
 
 COMMIT_SECONDS = 5  # at most, between the version of a change and its commit
 
+IDLE_SECONDS = 2  # since its last commit, from which a flow may have been without work
+
 
 class Position(Struct, array_like=True, frozen=True):
     """In one segment, by the numbers of its changes."""
@@ -142,3 +144,13 @@ def lag(store: State, cursor: Cursor) -> Lag:
     except PageMissing:
         oldest = 0
     return Lag(cursor.backlog(ends), max(now - max(oldest, cursor.committed), 0))
+
+
+def seconds_waited(store: State, entity: str, since_commit: float) -> float:
+    """Return how long the backlog of a flow without a cursor has waited, given the seconds since its last commit.
+
+    Such a flow commits nothing while it has no work, so the time counts from the entity's first change after that.
+    """
+    now = store.clock.time()
+    first = ChangeLog(store).first_commit_after(entity, now - since_commit) if since_commit > IDLE_SECONDS else None
+    return since_commit if first is None else max(now - first, 0)
