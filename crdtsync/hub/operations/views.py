@@ -90,7 +90,8 @@ def sync_state(store: State, *, entity: str = "", key: str = "", system: str = "
             for each, record, *cells in zip(keys, records, *columns, strict=True):
                 for flow, cell in zip(flows, cells, strict=True):
                     if failed and delivery_id(flow, each) in failed:
-                        cell = (cell or {"version": None, "last_sync": None}) | {"status": "dead_letter"}
+                        # A link keeps the time of the system's last answer, which was the refusal.
+                        cell = (cell or {"version": None}) | {"last_sync": None, "status": "dead_letter"}
                     if cell and record.merged.version and _matches(cell, status=status):
                         yield {"entity": name, "key": each, "system": flow.system, "flow": flow.name, **cell}
 
@@ -106,7 +107,9 @@ def _link_states(
             status = _link_status(
                 flow, mapper, link, screen.view(record.key, record.merged) if screen else record.merged
             )
-            yield {"version": shown(link.version), "last_sync": instant(link.synced), "status": status}
+            is_unsent = bool(link.refused) or (status == "pending" and not link.exists)
+            last_sync = None if is_unsent else instant(link.synced)
+            yield {"version": shown(link.version), "last_sync": last_sync, "status": status}
 
 
 def _link_status(flow: FlowInfo, mapper: Mapper, link: Link, merged: Merged) -> str:

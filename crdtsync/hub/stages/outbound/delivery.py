@@ -164,6 +164,7 @@ class Delivery:
         if self._old_files is not None:
             self._old_files.begin_turn()
         self.dues.take_requests(due := Due(self._pipeline.clock.time()))
+        self.failures.replayed = due.replayed
         return due
 
     def end_turn(self, due: Due, asked: float) -> None:

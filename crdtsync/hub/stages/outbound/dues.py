@@ -34,6 +34,7 @@ class Due:
     began: float = 0  # the time of its turn
     keys: list[str] = field(default_factory=list)
     forced: list[str] = field(default_factory=list)  # that an operator or a verification has asked for
+    replayed: dict[str, int] = field(default_factory=dict)  # by key, the attempts that its dead letter had
     is_all: bool = False  # nothing else was due
     has_more: bool = False  # and it can be taken at once
     may_have_more: bool = False  # the next changes may not wake the loop, so it looks again soon
@@ -139,6 +140,8 @@ class DueRecords:
         self._is_serving = due.has_more = bool(self._requests)
         for _, request in self._requests:
             (due.forced if self.is_forced(request) else due.keys).extend(request["keys"])
+            if "attempts" in request:
+                due.replayed |= dict.fromkeys(request["keys"], request["attempts"])
         due.forced = list(dict.fromkeys(due.forced))
 
     def take_changes(self, due: Due, most: int) -> None:

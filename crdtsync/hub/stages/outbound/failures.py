@@ -31,6 +31,7 @@ class Failures:
         self._prefix = state.DEAD_LETTERS + dead_letters.delivery_id(route.flow, "")[:5]
         self.any = self.has_letters()  # it may have dead letters
         self.may_be_cured = False  # some of them may be `curable`
+        self.replayed: dict[str, int] = {}  # by key, the attempts of the letters that this turn replays
         self._keeps_trying = False
         self._additions = 0  # of curable letters, since `curable` last began
         self._ignored: dict[str, set[str]] | None = None  # by field, the letters that say so; some may have ended
@@ -95,16 +96,17 @@ class Failures:
         flow, write, reason = self._flow, item.write, self.scrub(result.reason, item)
         letter = dead_letters.delivery(work.clock.time(), flow, key, key=key, correlation=write.correlation)
         id, payload = letter["id"], None if write.deleted else item.values
-        curable = result.curable and self._keeps_trying
+        curable, known = result.curable and self._keeps_trying, work.get(state.DEAD_LETTERS + id)
+        attempts = (attempts or 1) + (self.replayed.get(key, 0) if known is None else known["attempts"])
         if curable:
             reason += " The hub keeps trying, since the cause may pass."
             self.may_be_cured, self._additions = True, self._additions + 1
-            known = work.get(state.DEAD_LETTERS + id)
             if known is not None and (known["reason"], known["payload"]) == (reason, payload):
+                work.early[state.DEAD_LETTERS + id] = known | {"attempts": attempts}
                 return
         log.warning("%s: %s:%s is dead letter %s: %s", flow.name, flow.entity, key, id, reason)
         self.any = True
-        letter |= {"reason": reason, "attempts": attempts or 1, "payload": payload, "curable": curable}
+        letter |= {"reason": reason, "attempts": attempts, "payload": payload, "curable": curable}
         work.early[state.DEAD_LETTERS + id] = letter
 
     def scrub(self, message: str, *items: Item) -> str:

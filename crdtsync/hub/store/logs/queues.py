@@ -3,7 +3,7 @@
 | queue          | entries                                                                                          |
 |----------------|--------------------------------------------------------------------------------------------------|
 | `in/<system>`  | the inbox: {"events", "received"}, optionally with "flow" and "baseline"; {"poll"}; {"backfill"} |
-| `out/<flow>`   | {"keys"} to deliver again, with "replay" for a dead letter                                       |
+| `out/<flow>`   | {"keys"} to deliver again, with "replay" and "attempts" for a dead letter                        |
 | `merge`        | {"resolve": conflict id, "value", "by", "reason"}; {"erase": key, "entity"}, optionally "trace"; |
 |                | {"undo"}, see `runtime/undoing.py`                                                               |
 """

@@ -250,4 +250,10 @@ class DueChanges:
                 step, _ = self._batch.unsent.pop(item.write.key)
                 old, new = (None if each is None else select(each) for each in (step.before, step.after))
                 reason = self.failures.scrub(result.reason, item, Item(item.write, old or {}))
-                self._batch.refusals.append(Refusal(step, reason, attempts[step.key], {"old": old, "new": new}))
+                tried = attempts[step.key] + self._earlier_attempts(step)
+                self._batch.refusals.append(Refusal(step, reason, tried, {"old": old, "new": new}))
+
+    def _earlier_attempts(self, step: Step) -> int:
+        """Return those of the dead letter that is being replayed with this change, or 0."""
+        replays = (entry for _, entry in self._requests if "change" in entry)
+        return next((entry.get("attempts", 0) for entry in replays if _decode_step(entry["change"]).id == step.id), 0)
