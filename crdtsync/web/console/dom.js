@@ -1,6 +1,6 @@
 // Builds elements and updates them in place. Strings only ever become text nodes or attribute values, never markup.
 
-const SVG_TAGS = new Set(["svg", "path", "rect"]);
+const SVG_TAGS = new Set(["svg", "path", "rect", "text"]);
 const HANDLERS = ["onclick", "onsubmit", "onchange", "oninput", "onkeydown", "ontoggle"];
 
 /** h("a.button.primary", {href}, "Open"). The attributes are optional; null, false and "" children are left out. */
@@ -54,7 +54,7 @@ function patchNode(old, node) {
     if (!node.hasAttribute(name) && name !== "open") old.removeAttribute(name);
   }
   for (const { name, value } of node.attributes) {
-    if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+    if (old.getAttribute(name) !== value && name !== "open") old.setAttribute(name, value);
   }
   for (const name of HANDLERS) old[name] = node[name];
   patchChildren(old, node);

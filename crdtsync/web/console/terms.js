@@ -43,6 +43,8 @@ const NOUNS = {
   p99: "99 of 100 changes took at most this long.",
   Freshness: "How far a flow may be behind: the time since it last read its system, or made progress with what waits.",
   Lag: "The number of changes that wait to be read or written. With a schedule, they wait for its next run.",
+  "Age of the backlog": "How long the oldest change had waited to be read or written.",
+  "Retained log": "The log that a PostgreSQL server keeps on its disk until the hub has read it. It grows while the hub does not read.",
   Agreed: "The share of records that were equal at the last verification, before any repair.",
   Repaired: "Records that differed at the last verification, and were corrected.",
   "Source backlog": "What a database or a queue holds that the hub has not read yet.",

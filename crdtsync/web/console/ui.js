@@ -75,6 +75,11 @@ export function value(content) {
   return plain ? h("bdi.value", content) : h("bdi.value.literal", JSON.stringify(content ?? null));
 }
 
+/** The hub's messages put names between backticks. */
+export function withCode(message) {
+  return message.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
+}
+
 export function json(content) {
   return h("pre", JSON.stringify(content, null, 2));
 }

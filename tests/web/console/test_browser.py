@@ -26,7 +26,7 @@ def test_every_page_shows_real_data_and_fits_a_narrow_window(tab, world, url):
     until(lambda: any(views.sync_metrics(world.store)))
     tab.page.set_viewport_size({"width": 390, "height": 800})
     for place, texts in {
-        "overview": ("berlin", "runs the hub", "to cache"),
+        "overview": ("berlin", "runs the hub", "cache", "Age of the backlog"),
         "conflicts": ("product:B", "99"),
         f"conflicts/{conflict['id']}": ("price of product:B", "10.00", "99"),
         "dead-letters": (letter["reason"],),
@@ -113,12 +113,16 @@ def test_a_dead_letter_is_replayed_and_a_flow_is_paused(tab, world, url):
     until(lambda: not any(views.dead_letters(world.store, key="D")))
     tab.see("Dead letters", within="h1")
     tab.click("Overview")
+    tab.click("cache", within=".system-rows")
     tab.click("Pause product to cache", "button")
+    tab.see("Paused: product to cache")
+    tab.click("Overview")
+    tab.see("Overview", within="h1")
     tab.see("Paused: product to cache")
     assert not tab.page.locator(".map").count()
     guard_of(world.node).registry.grant("sam", ["monitor"])
     tab.see("paused", within=".box.warn[data-key=cache]")
-    tab.click("Resume product to cache", "button")
+    tab.click("Resume cache", "button")
     tab.see("running", within=".box.good[data-key=cache]")
 
 
@@ -242,7 +246,7 @@ def test_many_edge_nodes_share_one_box_on_the_map(tab, url):
     tab.page.set_viewport_size({"width": 360, "height": 700})
     tab.page.goto(url)
     tab.see("250 edge nodes", "online 240", "offline 10", within=".box")
-    tab.see("admits no more edge nodes", within=".notice.warn")
+    tab.see("admits no more edge nodes", within=".finding.warn")
     assert "till-" not in tab.page.inner_text(".map")
     assert not tab.cut_off()
     tab.page.unroute_all(behavior="ignoreErrors")
@@ -256,8 +260,10 @@ def test_held_deletions_show_as_degraded_and_are_decided(tab, world, url):
     world.quarantined("V")
     tab.page.goto(url)
     tab.see("Degraded", within=".heading")
+    tab.click("erp", within=".findings")
     tab.see("degraded", within="[data-key=Flows] [data-key='in/erp.product']")
     tab.see("75%", within="[data-key=Verification] [data-key='in/erp.product']")
+    tab.page.goto(f"{url}/#/systems/cache")
     tab.click("Verify product to cache", "button")
     tab.see("is queued", within="#toasts")
     tab.click("Conflicts", within="#sidebar")

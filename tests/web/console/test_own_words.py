@@ -177,12 +177,14 @@ def test_the_sql_pages_example_has_rows(tab, url):
 
 def test_the_overview_has_tables_derived_tables_and_schedules(tab, url):
     tab.page.goto(url)
-    tab.see("Order Lines", "from erp", "to branch", within="[data-key=Flows]")
     tab.see("dear", "where price > 10", "no system", within="[data-key='Derived tables']")
     tab.see("to mail (list)", "Every Monday to Friday at 06:30", "Europe/Berlin", within="[data-key=Schedules]")
     assert tab.page.locator("td[data-label='Next run']").inner_text().endswith(" 06:30")
+    assert not re.search(r"(erp|branch|mail)\.\w", tab.page.inner_text("main"))
+    tab.click("branch", within=".system-rows")
+    tab.see("Order Lines", "to branch", within="[data-key=Flows]")
     tab.click("Pause product to branch", "button")
-    tab.see("Paused: product to branch.", within="main .notice")
+    tab.see("Paused: product to branch.", within=".finding")
     assert not re.search(r"(erp|branch|mail)\.\w", tab.page.inner_text("main"))
     tab.click("Resume product to branch", "button")
     tab.see("Resumed product to branch", within="#toasts")

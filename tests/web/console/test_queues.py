@@ -112,7 +112,7 @@ def test_a_systems_page_has_its_mapping_and_its_check(tab, world, url, monkeypat
     tab.page.goto("about:blank")
     tab.log_in(f"{url}/#/systems/forms", token_for(world.node, "vic", "hub-viewer"))
     tab.see("It needs the permission hub.operate", "email personal")
-    assert not tab.page.locator("main button").count()
+    assert tab.page.locator("main button").all_inner_texts() == ["Week", "Day"]
 
 
 def test_a_conflict_leaves_the_selection_when_its_values_change(tab, world, url):
@@ -145,11 +145,12 @@ def test_a_viewer_is_offered_no_action(tab, world, url):
     conflict, letter = world.conflict("V1"), world.quarantined("V2")
     tab.log_in(url, token_for(world.node, "val", "hub-viewer"))
     for place, text in {
-        "overview": "Verification",
+        "overview": "Needs attention",
+        "systems/erp": "Verification",
         "dead-letters": "product:V2",
         f"dead-letters/{letter['id']}": "Payload",
         f"conflicts/{conflict['id']}": "Value until resolved",
     }.items():
         tab.page.goto(f"{url}/#/{place}")
         tab.see(text)
-        assert set(tab.page.locator("main button").all_inner_texts()) <= {"Search"}, place
+        assert set(tab.page.locator("main button").all_inner_texts()) <= {"Search", "Week", "Day"}, place

@@ -1,4 +1,4 @@
-// The overview's list of derived tables. No flow reads them, so the list of flows does not show where they come from.
+// The overview's list of derived tables. No flow reads them, so no system's page shows where they come from.
 
 import { h } from "../dom.js";
 import { allEntities } from "../names.js";

@@ -1,12 +1,25 @@
-// The cells of a flow's row, on the overview and on a system's page.
+// A flow's figures, and the cells of its row on a system's page.
 
 import { post } from "../api.js";
 import { h } from "../dom.js";
 import { duration, number } from "../format.js";
 import { flowEnd, flowNamed, flowTitle, otherName, tableName, withFlowTitles } from "../names.js";
+import { Rates } from "../rates.js";
 import { href } from "../router.js";
 import { action, badge, confirm, toast } from "../ui.js";
 import { flowState } from "./map.js";
+
+const rates = new Rates();
+
+/** The flows of a hub's status, each with an `id`, its `rate` and its latency `p95`. */
+export function measuredFlows(status, activity) {
+  const measured = new Map(activity.flows.map((row) => [`${row.direction}/${row.flow}`, row]));
+  rates.add(Object.fromEntries([...measured].map(([id, row]) => [id, row.by_minute])));
+  return status.flows.map((flow) => {
+    const id = `${flow.direction}/${flow.name}`;
+    return { ...flow, id, rate: rates.of(id) ?? measured.get(id)?.per_second ?? 0, p95: measured.get(id)?.p95_ms };
+  });
+}
 
 /** The columns that say which flow a row is about. It has a `name` and a `direction`. */
 export const FLOW_COLUMNS = [["Table", flowTable], ["System", flowSystem]];
@@ -24,12 +37,13 @@ function flowSystem(flow) {
   return [flowEnd(system, direction), other && h("bdi.muted", ` (${other})`)];
 }
 
+/** The page lists each reason once above, so a row has its own only under the pointer. */
 export function flowStatus(flow) {
+  const reasons = withFlowTitles([flow.error, ...flow.degraded].join(" ").trim());
   return [
-    badge(...flowState(flow)), flow.schedule && badge("scheduled"), flow.dry_run && badge("dry run"),
+    h("span", { title: reasons || null }, badge(...flowState(flow), reasons ? { title: null } : {})), " ", flow.schedule && badge("scheduled"), flow.dry_run && badge("dry run"),
     flow.backfill?.state === "running" && badge(`backfill: ${number(flow.backfill.done)}`, "warn"),
-    flow.error && h("p.error", withFlowTitles(flow.error)),
-    flow.waiting_for && waitingFor(flow.waiting_for),
+    flow.waiting_for && !flow.error && waitingFor(flow.waiting_for),
   ];
 }
 

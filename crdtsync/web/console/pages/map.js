@@ -15,7 +15,7 @@ export function flowState(flow) {
   return flow.state === "open" ? ["breaker open", "bad"] : [flow.state, toneOf(flow.state)];
 }
 
-function bySeverity(a, b) {
+export function bySeverity(a, b) {
   return SEVERITY.indexOf(a.tone) - SEVERITY.indexOf(b.tone);
 }
 
@@ -72,7 +72,7 @@ function bothWays(moving) {
   return [{ moving, reverse: false }, { moving, reverse: true }];
 }
 
-function figures(entries) {
+export function figures(entries) {
   return h("span.figures", Object.entries(entries).map(([label, text]) => h("span", `${label} `, h("b", text))));
 }
 

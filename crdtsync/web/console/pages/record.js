@@ -4,7 +4,7 @@ import { h } from "../dom.js";
 import { entityNamed, flowTitle, otherName, tableName, withPlaces } from "../names.js";
 import { href } from "../router.js";
 import { term } from "../terms.js";
-import { ago, badge, card, correlationLink, facts, heading, recordLink, table, value } from "../ui.js";
+import { ago, badge, card, correlationLink, facts, heading, recordLink, table, value, withCode } from "../ui.js";
 
 export function record(name, why, bucket) {
   const systems = [
@@ -30,11 +30,6 @@ function keyInWords({ entity, key }) {
   const names = entityNamed(entity)?.key ?? [];
   const parts = names.length > 1 ? key.split("/").map((part) => part.replace(/%(2F|25)/gi, decodeURIComponent)) : [key];
   return names.length === parts.length ? ` with ${new Intl.ListFormat("en-GB").format(names.map((each, at) => `${each} ${parts[at]}`))}` : "";
-}
-
-/** The hub's messages put names between backticks. */
-function withCode(message) {
-  return message.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
 }
 
 function withheldTable(rows, bucket) {

@@ -1,26 +1,33 @@
-// The hub's systems, and a page for each with its flows, their mappings and the findings of its check.
+// The hub's systems, and a page for each with what is wrong, its graphs, flows, verification, mappings and check.
 
 import { get, post } from "../api.js";
 import { h } from "../dom.js";
-import { duration, number } from "../format.js";
-import { flowTitle, tableName, withFlowTitles } from "../names.js";
+import { duration, milliseconds, number, perSecond } from "../format.js";
+import { flowTitle, tableName } from "../names.js";
 import { href, refresh } from "../router.js";
 import { action, ago, back, badge, card, empty, facts, heading, table } from "../ui.js";
-import { FLOW_COLUMNS, flowControls, flowStatus, lettersLink } from "./flows.js";
-import { backlog, flowState } from "./map.js";
+import { attentionCard, findingsOf } from "./attention.js";
+import { FLOW_COLUMNS, flowControls, flowStatus, lettersLink, measuredFlows } from "./flows.js";
+import { backlog, bySeverity, flowState } from "./map.js";
 import { policy } from "./record.js";
 import { schedulesCard } from "./schedules.js";
+import { trendsCard } from "./trends.js";
+import { verificationTable } from "./verification.js";
 
 const LEVELS = { ok: "good", warning: "warn", error: "bad" };
 const DIRECTIONS = { in: "read from the system", out: "written to the system", both: "read and written" };
+const OPEN_MAPPINGS_MAX = 3;
 const RUNNING = {};
 const checks = new Map(); // the last check of each system in this tab: {time, findings}, or RUNNING
 
 export async function systems({ id, hub: { bucket }, may }) {
-  const [{ items }, status] = await Promise.all([get("hub/systems", { bucket }), get("hub/status", { bucket })]);
+  const [{ items }, status, activity] = await Promise.all(["systems", "status", "activity"].map((path) => get(`hub/${path}`, { bucket })));
+  const worstFirst = (a, b) => bySeverity({ tone: flowState(a)[1] }, { tone: flowState(b)[1] });
+  const flows = measuredFlows(status, activity).sort(worstFirst), findings = findingsOf(null, status);
   const all = items.map((system) => ({
     ...status.systems.find((each) => each.name === system.name), ...system,
-    running: status.flows.filter((flow) => flow.system === system.name),
+    running: flows.filter((flow) => flow.system === system.name),
+    findings: findings.filter((finding) => finding.system === system.name),
   }));
   if (!id) return list(all, bucket);
   const system = all.find((each) => each.name === id);
@@ -54,17 +61,23 @@ function detail(system, bucket, mayOperate) {
   const place = system.node ? `It runs on ${system.node}.` : "No node runs it.";
   return [
     heading(system.name, `Type ${system.type}. ${place}`, link("events", "Events"), link("conflicts", "Conflicts"), link("dead-letters", "Dead letters")),
+    attentionCard(system.findings, bucket),
     checkCard(system.name, bucket, mayOperate),
+    trendsCard(bucket, system.name),
     card("Flows", table([
       ...FLOW_COLUMNS,
-      ["State", (flow) => [flowStatus(flow), flow.degraded.map((reason) => h("p.muted", withFlowTitles(reason)))]],
+      ["State", flowStatus],
+      ["Rate", (flow) => perSecond(flow.rate), "number"],
+      ["Latency, p95", (flow) => milliseconds(flow.p95), "number"],
       ["Freshness", (flow) => duration(flow.freshness), "number"],
       ["Lag", (flow) => number(flow.lag), "number"],
       ["Dead letters", (flow) => lettersLink(flow, bucket), "number"],
       ...(mayOperate ? [["Actions", (flow) => flowControls(flow, bucket), "actions"]] : []),
-    ], system.running, (flow) => `${flow.direction}/${flow.name}`)),
+    ], system.running, (flow) => flow.id), h("span.muted", "Each table on its way from the system to the hub, or back.")),
     schedulesCard(system.running),
-    system.flows.map((flow) => mappingCard(flow, bucket)),
+    card("Verification", verificationTable(system.running, bucket, mayOperate),
+      h("span.muted", "The hub compares the system with its own records, and repairs what differs.")),
+    card("Mappings", system.flows.map((flow) => mapping(flow, bucket, system.flows.length <= OPEN_MAPPINGS_MAX))),
   ];
 }
 
@@ -92,10 +105,11 @@ function checkCard(name, bucket, mayOperate) {
     h("div.tools", last && h("span.muted", ago(last.time)), mayOperate && h("button.small", { onclick }, "Run check")));
 }
 
-function mappingCard(flow, bucket) {
+function mapping(flow, bucket, open) {
   const code = (text) => text && h("code", text);
   const use = (row) => [row.read && "read", row.written && "written"].filter(Boolean).join(" and ") || "left out";
-  return card(`Mapping of ${flowTitle(flow.name)}`, [
+  const title = `Mapping of ${flowTitle(flow.name)}`;
+  return h("details.mapping", { "data-key": title, open }, h("summary", title, " ", h("span.muted", DIRECTIONS[flow.direction])), [
     facts({
       Table: h("a", { href: href("records", flow.entity, { bucket }) }, tableName(flow.entity)),
       "In the system": code(flow.resource),
@@ -117,5 +131,5 @@ function mappingCard(flow, bucket) {
       ["Type", (row) => row.type],
       ["Policy", (row) => policy(row.order.length ? `${row.merge}: ${row.order.join(" > ")}` : row.merge)],
     ], flow.mapping, (row) => row.field),
-  ], h("span.muted", DIRECTIONS[flow.direction]));
+  ]);
 }

@@ -1,0 +1,90 @@
+// What is wrong, by system and worst first. The flows that have one cause share a line.
+
+import * as cluster from "../cluster.js";
+import { h } from "../dom.js";
+import { count, sum } from "../format.js";
+import { icon } from "../icons.js";
+import { flowNamed, flowTitle, withFlowTitles } from "../names.js";
+import { href } from "../router.js";
+import { card, withCode } from "../ui.js";
+import { bySeverity } from "./map.js";
+
+const SHOWN_MAX = 3; // findings of one system. The others are a click away
+const NAMED_MAX = 3; // flows in a line
+const OF_FLOW = /^(\S+)(?: \((in|out)\):| is degraded\.) (.*)$/s;
+const SEE_STATUS = / ?See: crdtsync hub status$/; // which is what this page shows
+const PAGES = {
+  question: ["conflicts", "Open the conflicts"],
+  identity: ["conflicts", "Open the conflicts"],
+  dead_letters: ["dead-letters", "Open the dead letters"],
+  reports: ["dead-letters", "Open the reports"],
+};
+
+/** Each is {tone, condition, system, text, remedy, flows}. Either status may be null. `system` is "" for the hub or the nodes. */
+export function findingsOf(status, hub) {
+  const { problems, warnings } = status ? cluster.findings(status) : { problems: [], warnings: [] };
+  const ofNodes = (tone) => (text) => ({ tone, condition: "", system: "", text, remedy: "", flows: [] });
+  return [...problems.map(ofNodes("bad")), ...warnings.map(ofNodes("warn")), ...(hub ? ofHub(hub) : [])].sort(bySeverity);
+}
+
+function ofHub(hub) {
+  const counted = [...paused(hub), ...deadLetters(hub)], causes = new Map();
+  for (const { level, condition, system, text, remedy } of hub.alerts) {
+    if (counted.some((finding) => finding.condition === condition)) continue;
+    const [, flow, direction, reason] = text.match(OF_FLOW) ?? [];
+    const cause = { tone: level === "problem" ? "bad" : "warn", condition, system, text: flowNamed(flow) ? reason : text, remedy };
+    const key = JSON.stringify(cause);
+    if (!causes.has(key)) causes.set(key, { ...cause, flows: [] });
+    if (flowNamed(flow)) causes.get(key).flows.push(flowTitle(flow, direction));
+  }
+  return [...withoutEchoes([...causes.values()]), ...counted];
+}
+
+/** While a system is down, its other tasks and its verification quote the error that its flows have. */
+function withoutEchoes(findings) {
+  const errors = findings.filter(({ tone, flows, text }) => tone === "bad" && flows.length && text);
+  const quotes = (finding, error) => finding.system === error.system && finding.text.includes(error.text);
+  return findings.filter((finding) => errors.includes(finding) || !errors.some((error) => quotes(finding, error)));
+}
+
+function titles(hub, system, matches) {
+  return hub.flows.filter((flow) => flow.system === system && matches(flow)).map((flow) => flowTitle(flow.name, flow.direction));
+}
+
+function paused(hub) {
+  return hub.systems.flatMap(({ name }) => {
+    const flows = titles(hub, name, (flow) => flow.state === "paused");
+    return flows.length ? [{ tone: "warn", condition: "paused", system: name, text: `Paused: ${listed(flows)}.`, remedy: "", flows: [] }] : [];
+  });
+}
+
+/** A letter may belong to no flow, so a system's own count is used. */
+function deadLetters(hub) {
+  if (!hub.alerts.some((alert) => alert.condition === "dead_letters")) return [];
+  const elsewhere = hub.dead_letters - sum(hub.systems.map((system) => system.dead_letters));
+  return [...hub.systems, { name: "", dead_letters: elsewhere }].filter((each) => each.dead_letters > 0).map(({ name, dead_letters: total }) => ({
+    tone: "warn", condition: "dead_letters", system: name, remedy: "", flows: titles(hub, name, (flow) => flow.dead_letters),
+    text: `${count(total, "dead letter")} ${total === 1 ? "waits" : "wait"} for a replay or a drop.`,
+  }));
+}
+
+function listed(names) {
+  const more = names.length > NAMED_MAX + 1 ? [`${names.length - NAMED_MAX} more`] : [];
+  return new Intl.ListFormat("en-GB").format(more.length ? [...names.slice(0, NAMED_MAX), ...more] : names);
+}
+
+/** Nothing if all is well. */
+export function attentionCard(findings, bucket) {
+  const group = ([system, own]) => h("li", { "data-key": system },
+    system ? h("a", { href: href("systems", system, { bucket }) }, system) : h("span", "General"),
+    h("div", own.slice(0, SHOWN_MAX).map((finding) => line(finding, bucket)),
+      own.length > SHOWN_MAX && h("details", h("summary", `${own.length - SHOWN_MAX} more`), own.slice(SHOWN_MAX).map((finding) => line(finding, bucket)))));
+  return findings.length > 0 && card("Needs attention", h("ul.findings", [...Map.groupBy(findings, (each) => each.system)].map(group)));
+}
+
+function line({ tone, condition, system, text, remedy, flows }, bucket) {
+  const [page, label] = PAGES[condition] ?? [];
+  const advice = page ? h("a", { href: href(page, "", { system: page === "conflicts" ? "" : system, bucket }) }, label) : withCode(remedy.replace(SEE_STATUS, ""));
+  return h("div.finding", { class: tone }, icon(tone), h("p", withCode(withFlowTitles(text))),
+    flows.length > 0 && h("p.muted", `Affects ${listed(flows)}.`), (page || advice[0]) && h("p.muted", advice));
+}

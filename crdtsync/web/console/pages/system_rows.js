@@ -1,0 +1,55 @@
+// The overview's row for each system, which sums up its flows.
+
+import { post } from "../api.js";
+import { h } from "../dom.js";
+import { milliseconds, number, perSecond, sum } from "../format.js";
+import { href } from "../router.js";
+import { action, badge, confirm, toast } from "../ui.js";
+import { backlog, bySeverity, figures, flowState } from "./map.js";
+
+/** The systems in the worst state come first. */
+export function systemRows({ hub, flows, bucket, mayOperate }, findings) {
+  const systems = hub.systems.map((system) => {
+    const own = flows.filter((flow) => flow.system === system.name);
+    return { ...system, own, ...stateOf(own, findings.find((finding) => finding.system === system.name)) };
+  });
+  return h("ul.system-rows", systems.sort(bySeverity).map((system) => h("li", { "data-key": system.name },
+    h("div.name", h("a", { href: href("systems", system.name, { bucket }) }, system.name), h("span.muted", system.type.split(":").at(-1))),
+    badge(system.state, system.tone),
+    figures(figuresOf(system)),
+    mayOperate && system.own.length > 0 && pauseButton(system, bucket))));
+}
+
+/** That of its worst flow, unless something worse is wrong with the system itself. */
+function stateOf(flows, finding) {
+  const states = flows.map(flowState).map(([state, tone]) => ({ state, tone }));
+  const ofSystem = finding ? [{ state: finding.tone === "bad" ? "failing" : "degraded", tone: finding.tone }] : [];
+  return [...states, ...ofSystem].sort(bySeverity)[0] ?? { state: "idle", tone: "" };
+}
+
+function figuresOf(system) {
+  const { own } = system, [read, written] = ["in", "out"].map((way) => own.filter((flow) => flow.direction === way));
+  const tables = (flows) => new Set(flows.map((flow) => flow.entity)).size;
+  const rate = (flows) => perSecond(sum(flows.map((flow) => flow.rate)));
+  const latencies = written.map((flow) => flow.p95).filter((p95) => p95 != null);
+  const verifiable = own.filter((flow) => flow.verification && flow.verification.state !== "off");
+  const unverified = verifiable.filter((flow) => flow.verification.state !== "verified");
+  return {
+    tables: number(tables(own)),
+    ...(read.length && { read: rate(read) }),
+    ...(written.length && { written: rate(written) }),
+    lag: number(backlog(system, own)),
+    ...(latencies.length && { latency: milliseconds(Math.max(...latencies)) }),
+    ...(verifiable.length && { verified: `${tables(verifiable) - tables(unverified)} of ${tables(verifiable)}` }),
+  };
+}
+
+function pauseButton({ name, own }, bucket) {
+  const [verb, label] = own.some((flow) => flow.state === "paused") ? ["resume", "Resume"] : ["pause", "Pause"];
+  const onclick = action(async () => {
+    if (verb === "pause" && !(await confirm(`Pause ${name}?`, "The hub stops reading and writing all its tables, and the changes wait.", "Pause"))) return;
+    await post(`hub/flows/${encodeURIComponent(name)}/${verb}`, null, { bucket });
+    toast("good", `${label}d ${name}.`);
+  });
+  return h("button.small", { onclick, "aria-label": `${label} ${name}` }, label);
+}
