@@ -59,6 +59,7 @@ nav:
           - guide/hub-warehouse.md
           - guide/hub-schedules.md
           - guide/hub-changes.md
+          - guide/hub-sagas.md
           - guide/connectors.md
       - Daily work:
           - guide/hub-safety.md

@@ -140,6 +140,7 @@ HUB_LAYERS = [
     "commerce",
     "runtime.roles",
     "stages.derived safety.privacy.derived",
+    "stages.sagas",
     "schema.triggers schema.tables.uncopied",
     "operations",
     "safety.gate.review safety.gate.preview safety.gate.gatekeeper",

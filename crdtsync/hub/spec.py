@@ -20,6 +20,7 @@ from crdtsync.hub.kit.units import Seconds
 
 STORE = "store"  # the system that stands for writes made through the ordinary API
 QUERY = "(query)"  # in place of a system, as the source of a derived record
+SAGA = "(saga)"  # likewise, of the record of a saga
 POLICIES = ("lww", "fww", "max", "min", "rank", "union", "sum", "ledger", "manual")
 # Keys of `[[flows]]` that a connector may have had first.  If its `Options` has one of them, it stays the connector's.
 LATER_KEYS = (
@@ -277,6 +278,8 @@ class Flow(Table):
     cleared: list[str] = []  # those about which the file has said that
     is_model: bool = False  # a flow with schema = "whole" names its system in `table_like`
     may_differ: bool | list[str] = False  # the fields in which its system may differ from the records; True: all
+    is_saga: bool = False  # it makes the calls of the saga that is its entity; see `stages/sagas/`
+    starts_sagas: bool = False  # it reads the entity of a saga, so a new record has to be told from an old one
 
     def tolerates(self, name: str) -> bool:
         """Return whether the system may have another value in a field than the record."""
@@ -390,6 +393,12 @@ class Entity(Table):
     # `conflict`: different new rows under one key wait for a person, also if the application has chosen that key
     key_clash: Literal["merge", "conflict"] = "merge"
     writer: str = ""  # the only system that should write its records; see `stages/inbound/other_writers.py`
+    saga_of: str = ""  # its records are the states of the saga with its name, which runs for this entity
+
+    @property
+    def is_computed(self) -> bool:
+        """Whether only the hub writes its records."""
+        return bool(self.sql or self.saga_of)
 
     @property
     def has_personal_fields(self) -> bool:
@@ -414,6 +423,31 @@ class System(Table):
     triggers: dict[str, Literal["guard", "run"]] = {}  # by `table.trigger`, in place of the hub's own judgement
     # `ranges`: it counts in a range of its own also where an entity has local ids.  All such systems have equal ids
     ids: Literal["", "ranges"] = ""
+
+
+class Step(Table, omit_defaults=True):
+    """One `[[sagas.NAME.steps]]` table.  It is also stored with each saga that has started."""
+
+    name: str
+    system: str
+    call: str
+    compensation: str = ""
+    pii: bool = False
+
+
+class Saga(Table):
+    """One `[sagas.NAME]` table."""
+
+    entity: str
+    where: str = ""
+    steps: list[Step] = []
+    fields: list[str] = []  # that the steps get; empty: all
+    timeout: Seconds = Seconds(900)  # of each step and each compensation
+    former_systems: list[str] = []  # that only the sagas call which have started with earlier steps
+
+    @property
+    def systems(self) -> list[str]:
+        return list(dict.fromkeys([*(step.system for step in self.steps), *self.former_systems]))
 
 
 class Group(Table):
@@ -551,6 +585,7 @@ class HubConfig:
     original: HubConfig | None = field(default=None, repr=False)  # the file without those
     spelled_out: dict[str, Any] = field(default_factory=dict, repr=False)  # the entities and flows of its shorthands
     namings: list[Naming] = field(default_factory=list)  # which its flows have got
+    sagas: dict[str, Saga] = field(default_factory=dict)  # its entities and flows include theirs
 
     def __repr__(self) -> str:
         return f"HubConfig({str(self.path)!r})"

@@ -75,8 +75,10 @@ def traits_of(config: HubConfig, flow: Flow) -> Traits:
         gives_way=shops.reads_buyers(flow),
         # An order may have another address than its account, and would be taken for somebody else's.
         is_read_first=flow.inbound and flow.resource == "customers" and has_shop_ids,
-        # Only the log tells a new shipment or receipt from an old one.
-        scans_after_log=shops.reads_actions(config, flow) or bool(flow.movements and flow.movements.receipts),
+        # Only the log tells a new shipment, receipt or record of a saga from an old one.
+        scans_after_log=shops.reads_actions(config, flow)
+        or bool(flow.movements and flow.movements.receipts)
+        or flow.starts_sagas,
         overwrites_levels=connector_class(config.systems[flow.system].type).overwrites_levels,
     )
 

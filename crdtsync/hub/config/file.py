@@ -17,7 +17,7 @@ from urllib.parse import unquote
 import msgspec
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config import keyless, shorthands, stock
+from crdtsync.hub.config import keyless, sagas, shorthands, stock
 from crdtsync.hub.config.additions import merge
 from crdtsync.hub.config.checks import problems
 from crdtsync.hub.config.extension import file_extension_of
@@ -37,7 +37,9 @@ from crdtsync.hub.spec import (
     HubConfig,
     Keys,
     LooseKey,
+    Saga,
     Settings,
+    Step,
     System,
     Table,
     Written,
@@ -64,6 +66,8 @@ FILLED_IN = (
     "withheld",
     "cleared",
     "restriction",
+    "is_saga",
+    "starts_sagas",
 )
 DEPTH_MAX = 100  # of tables and lists
 DECLARED_TWICE = "Merge the two sections. If a block was added twice, delete the second copy, with any [[flows]] in it."
@@ -167,7 +171,7 @@ class _Reader:
         config = self.config
         document = self.expand(document, ())
         self.refuse_unknown(
-            document, (), ["hub", "entities", "systems", "flows", *file_extension_of(config).shorthands]
+            document, (), ["hub", "entities", "systems", "flows", "sagas", *file_extension_of(config).shorthands]
         )
         config.hub = self.convert(document.get("hub", {}), Settings, ("hub",))
         document["entities"] = self.table(document.get("entities", {}), ("entities",))
@@ -178,11 +182,16 @@ class _Reader:
         self.spell_out(document)
         for name, table in document["entities"].items():
             config.entities[name] = self.entity(name, table)
+        for name, table in self.table(document.get("sagas", {}), ("sagas",)).items():
+            config.sagas[name] = self.saga(name, table)
+            sagas.add_entity(config, name)
         self.extend_amended_maps()
         flows = document["flows"]
         groups = {index: group for index, table in enumerate(flows) if (group := self.group(index, table))}
         config.flows = [self.flow(index, table) for index, table in enumerate(expand_flows(config, flows, groups))]
         _name_flows(config.flows)
+        for name in config.sagas:
+            sagas.add_flows(config, name)
         copied_whole = {flow.entity for flow in config.flows if flow.schema == "whole"}
         models = {(flow.table_like, flow.entity) for flow in config.flows if flow.schema == "whole"}
         for flow in config.flows:
@@ -278,7 +287,7 @@ class _Reader:
         keys = ("entities", name)
         table = self.table(value, keys)
         fields = self.table(table.pop("fields", {}), (*keys, "fields"))
-        known = [key for key in Entity.__struct_encode_fields__ if key not in ("loose_keys", "restriction")]
+        known = [key for key in Entity.__struct_encode_fields__ if key not in ("loose_keys", "restriction", "saga_of")]
         self.refuse_unknown(table, keys, known)
         references = self.table(table.pop("foreign_keys", {}), (*keys, "foreign_keys"))
         entity = self.convert({**table, "name": name}, Entity, keys)
@@ -319,6 +328,16 @@ class _Reader:
         system, settings = self.split({**table, "name": name}, System, connector.Settings, keys)
         system.settings = settings
         return system
+
+    def saga(self, name: str, value: Any) -> Saga:
+        keys = ("sagas", name)
+        steps = self.table(value, keys).get("steps")
+        for index, step in enumerate(steps if isinstance(steps, list) else ()):
+            self.convert(step, Step, (*keys, "steps", index))  # for the advice on a misspelt key
+        saga = self.convert(value, Saga, keys)
+        for inner, message in sagas.unknown_names(self.config, name, saga):
+            raise self.fail((*keys, *inner), message)
+        return saga
 
     def group(self, index: int, table: Any) -> Group | None:
         """Takes the keys of a `Group` out of a flow's table, unless its connector has had them first."""

@@ -63,6 +63,7 @@ def _members(config: HubConfig, table: Any, tables: list[Any]) -> list[Any]:
         if _is_database(config, table) and "resource" not in table:  # it has no table for the records of an API
             entities = config.entities
             taken |= {name for name in _entities_of(flows) & entities.keys() if not _has_table(entities[name])}
+        taken |= config.sagas.keys()  # a saga's records go only where a flow names them
         # Nothing is read into a derived entity, and no system has a table like which its own could be made.
         takes_derived = table.get("direction") == "out" and not table.get("table_like")
         names = [
@@ -93,7 +94,7 @@ def _is_wildcard(table: Any) -> bool:
 
 
 def _has_table(entity: Entity) -> bool:
-    return bool(entity.resource or entity.sql)
+    return bool(entity.resource or entity.is_computed)
 
 
 def _entities_of(tables: Iterable[dict[str, Any]]) -> set[str]:
@@ -115,7 +116,7 @@ def _with_defaults(config: HubConfig, table: Any, index: int) -> Any:
             table[key] = value
             if line := config.lines.get(("entities", name, key)):
                 config.lines["flows", index, key] = line
-    if config.entities[name].sql and _is_database(config, table):
+    if config.entities[name].is_computed and _is_database(config, table):
         table.setdefault("resource", name)
     return table
 

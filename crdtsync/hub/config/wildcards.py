@@ -18,7 +18,7 @@ def left_out(config: HubConfig) -> Iterator[tuple[str, str]]:
     for name, entity in config.entities.items():
         reached = {flow.system for flow in config.flows_about(name)}
         others = [system for system, without in targets.items() if system not in reached and name not in without]
-        if others and not (entity.sql or name in placed):
+        if others and not (entity.is_computed or name in placed):
             yield (
                 config.where("entities", name),
                 f'{name} is not copied to {", ".join(others)}, since entity = "*" finds no table for it. To copy it, '

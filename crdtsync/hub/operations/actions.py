@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.hub.kit import jsontext
-from crdtsync.hub.operations import old_data, referrers, views
+from crdtsync.hub.operations import old_data, referrers, sagas, views
 from crdtsync.hub.operations.description import Description, FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partition_state, partitions_with
@@ -87,7 +87,7 @@ def backfill(store: State, name: str, direction: str = "") -> list[Row]:
                 started.append({"flow": flow.name, "direction": "in", "replaces": before and before["id"]})
             else:
                 unreadable = f"{flow.system} cannot list its records." if workers else f"No node runs {flow.system}."
-        if flow.outbound and direction != "in":
+        if flow.outbound and direction != "in" and not flow.is_saga:
             _deliver_all(store, flow)
             started.append({"flow": flow.name, "direction": "out", "replaces": None})
     if not started:
@@ -243,7 +243,7 @@ def _erase(store: State, hub: Description, entity: str, key: str, *, unknown: bo
     queues.put(store, queues.MERGE, {"erase": key, "entity": entity})
     store.node.sync()
     erased = wait_until(store.clock, lambda: (now := merged()).erased and now.version > before, deadline)
-    writers = hub.writers(entity)
+    writers = [flow for flow in hub.writers(entity) if not flow.is_saga]
     for flow in writers if erased else ():
         # A one-way flow's cursor does not say where it is, and a batch or a run may be hours away.
         if flow.schedule or not flow.two_way:
@@ -256,6 +256,7 @@ def _erase(store: State, hub: Description, entity: str, key: str, *, unknown: bo
             *(_erasure(store, flow, key, until) if erased else _place(flow, "pending") for flow in writers),
             *(_purge(store, flow, derived) if erased else _place(flow, "pending") for flow in purging),
             *(old_data.retained_tables(store, hub, entity) if erased else ()),
+            *sagas.erasures(store, hub, entity, key),
         ]
 
     wait_until(store.clock, lambda: all(row["status"] != "pending" for row in targets()), deadline)

@@ -25,6 +25,7 @@ def tables(store: State, hub: Description) -> dict[str, Row]:
         found[name] = {
             "own_name": _own_name(hub, name, names),
             "derived": bool(entity.sql),
+            "saga_of": entity.saga_of,
             "purposes": entity.restriction.purposes if entity.restriction else [],
             "key": [] if description and description.copies else _key(hub, name),
             "personal": [each for each, field in entity.fields.items() if field.pii],

@@ -89,6 +89,8 @@ def edit(store: State, entity: str, key: str, texts: Mapping[str, str | None]) -
     hub = describe(store)
     if hub.entity(entity).sql:
         raise Rejected(f"{entity} is derived from a query, so it cannot be edited.", hint="Edit the records behind it.")
+    if hub.entity(entity).saga_of:
+        raise Rejected(f"{entity} has the states of a saga, which only the hub changes.", hint="")
     listed, present = hub.entity(entity).fields, _values(store, entity, key)
     if present is None:
         raise NotFound(f"There is no record {entity}:{key}.", hint="It may have been deleted or renamed.")

@@ -241,7 +241,7 @@ def _scope(store: State, hub: Description, log: ChangeLog, selection: Selection)
     id = selection.change
     if is_id(id):
         return [], 0, ""
-    edited = [entity for entity in entities_of(hub, selection) if not hub.entities[entity].sql]
+    edited = [entity for entity in entities_of(hub, selection) if not hub.entities[entity].is_computed]
     if selection.entity and not edited and not any(entries for *_, entries in undo_kept.selected(store, selection)):
         raise Rejected(f"{selection.entity} is derived.", hint="Undo the change of its sources, and it follows.")
     if not id or (id.startswith(undo_log.ID_PREFIX) and is_key(id) and undo_log.request(store, id)):

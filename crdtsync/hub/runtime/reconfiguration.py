@@ -18,6 +18,7 @@ from crdtsync.hub.safety.privacy import dependents
 from crdtsync.hub.spec import Entity, Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts
+from crdtsync.hub.stages.sagas import changes as saga_changes
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.logs import change_starts, cursors, runs
@@ -42,6 +43,7 @@ def check(pipeline: Pipeline) -> None:
         raise ConfigError(f"{config.where('hub', 'pii_key')}: {error}") from None
     _check_partitions(pipeline)
     continuity.check(pipeline)
+    saga_changes.check(config, pipeline.state)
     before = rows.get(state.CONFIG, {"entities": {}, "flows": []})
     for name, entity in config.entities.items():
         if entity.sql and rows.get(state.DERIVED + name) is None and _has_edited_records(pipeline, name):
@@ -232,6 +234,7 @@ def drop_leftovers(pipeline: Pipeline) -> None:
     ):
         rows.delete_all([prefix + name for name, _ in rows.items(prefix) if name not in names])
     dependents.drop_leftovers(pipeline.config, store)
+    saga_changes.adopt(pipeline.config, store)
     for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):
         if row["kind"] == flow_conflicts.DROPPED and row["flow"] in pipeline.config.whole.systems:
             continue

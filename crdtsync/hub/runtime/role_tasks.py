@@ -29,6 +29,7 @@ from crdtsync.hub.schema.tables.sequences import sequence_keeper
 from crdtsync.hub.schema.triggers.keeper import trigger_keeper
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.stages.outbound.delivery import FlowParts
 from crdtsync.hub.stages.outbound.flows import OutboundFlows
 from crdtsync.hub.stages.outbound.ordered.joint import JointWriter
 from crdtsync.hub.stages.partitions import layout
@@ -91,7 +92,7 @@ class RoleTasks:
         triggers = trigger_keeper(pipeline, context, role)
         before_write = triggers.before_write if triggers else None
         compounds = WholeDocuments(pipeline.config, pipeline.state)
-        outbound = OutboundFlows(pipeline, context, role, source, self._exchange, extend, compounds, before_write)
+        outbound = OutboundFlows(pipeline, context, role, source, self._exchange, _extend, compounds, before_write)
         deliveries = {name: each for name, each in outbound.deliveries.items() if each.route.is_comparable}
         workers = [*describers(context, role), *source.workers.values(), *outbound.workers]
         if self._partitions is not None and (joint := layout.joint_flows(pipeline.config, role)):
@@ -112,3 +113,12 @@ class RoleTasks:
         verifier = Verifier(pipeline, context, role, source, deliveries, self._budget)
         workers += [verifier.worker] if verifier.has_flows else []
         return [*workers, triggers.worker] if triggers else workers
+
+
+def _extend(parts: FlowParts) -> None:
+    if parts.route.flow.is_saga:
+        from crdtsync.hub.stages.sagas.calls import make_calls  # only a hub that has one loads the HTTP connector
+
+        make_calls(parts)
+    else:
+        extend(parts)

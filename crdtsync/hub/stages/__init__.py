@@ -10,5 +10,6 @@
 | `commit`     | stage 5 writes the result to the store                                              |
 | `outbound`   | stages 6 to 8 plan, write and confirm what each system lacks                        |
 | `derived`    | computes the entities that have `sql` from the records of others                    |
+| `sagas`      | starts a saga for a record, and has the delivery loop call its steps                |
 | `partitions` | divides an entity among several hubs, each of which runs the stages for its records |
 """

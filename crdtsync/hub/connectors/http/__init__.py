@@ -11,6 +11,7 @@
 | `rest/`                         | reads and writes the single records of a REST resource              |
 | `receiver`, `gate`              | take webhooks                                                       |
 | `sender`                        | sends them                                                          |
+| `steps`                         | sends the calls of sagas                                            |
 | `checks`                        | the read of `crdtsync hub check`                                    |
 """
 
@@ -41,6 +42,7 @@ from crdtsync.hub.connectors.http.rest.resource import Resource
 from crdtsync.hub.connectors.http.rest.writer import Writer
 from crdtsync.hub.connectors.http.sender import one_by_one, send
 from crdtsync.hub.connectors.http.settings import HttpSettings
+from crdtsync.hub.connectors.http.steps import send_calls
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.spec import Flow, System
@@ -209,6 +211,8 @@ class Http(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdent
         return self._reader(flow).fetch(refs) if flow.options.is_rest else []
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        if flow.is_saga:
+            return send_calls(self.client, self.settings, flow, writes)
         if not flow.options.is_rest:
             return send(self.client, self.settings, flow, writes)
         if flow.name not in self._writers:

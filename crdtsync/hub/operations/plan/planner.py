@@ -185,7 +185,10 @@ class Planner:
     def _write(self, route: Route) -> None:
         flow, connector = route.flow, self._systems[route.flow.system]
         given = self._pipeline, self._previous, self._outcome
-        if shops.is_action(self._config, flow):
+        if flow.is_saga:
+            text = f"The calls of the saga {flow.entity} are not in the plan. It skips records older than itself."
+            self._outcome.note(flow.system, text)
+        elif shops.is_action(self._config, flow):
             if flow.name in self._begun:
                 Actions(*given, route, connector).run()
         elif route.two_way:

@@ -117,6 +117,7 @@ class Scope:
         if not (entities or systems):
             return self.config.flows
         self._refuse_untranslated_references()
+        self._refuse_parts_of_sagas({*entities}, {*systems})
         assert self._store is not None and self.config.written is not None
         _require_writable(self.config)
         editor = self._editor = FileEditor(self.config.path, self.config.written.environment)
@@ -155,6 +156,14 @@ class Scope:
             return False
         stored = decisions.Stored(self._store)
         return any(stored.of(each.entity).has_local_ids for each in self.usages[system].tables if each.entity)
+
+    def _refuse_parts_of_sagas(self, entities: set[str], systems: set[str]) -> None:
+        for name, saga in self.config.sagas.items():
+            if needed := entities & {name, saga.entity} or systems.intersection(saga.systems):
+                raise Rejected(
+                    f"The saga {name} needs {_listed(needed)}.",
+                    hint=f"Change or remove [sagas.{name}] in the file, and run `crdtsync hub reload` first.",
+                )
 
     def _refuse_untranslated_references(self) -> None:
         for child, parent in self.references():

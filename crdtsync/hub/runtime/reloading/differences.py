@@ -26,6 +26,7 @@ def differences(old: HubConfig, new: HubConfig) -> list[str]:
         found.append("Changed the order of the systems.")
     found += _of_tables("entity", "entities", old.entities, new.entities)
     found += _of_tables("flow", "flows", *({flow.name: flow for flow in each.flows} for each in (old, new)))
+    found += _of_tables("saga", "sagas", old.sagas, new.sagas)
     if followed := [name for name in new.systems if old.followed.get(name) != new.followed.get(name)]:
         found.append(f"Changed which new tables of {listed(followed)} follow.")
     if len(found) > SENTENCES_MAX:

@@ -36,7 +36,7 @@ def address_of(flow: Flow) -> Address:
 
 
 def holds_records(flow: Flow) -> bool:
-    return flow.deliver == "state" and not (flow.dry_run or flow.movements)
+    return flow.deliver == "state" and not (flow.dry_run or flow.movements or flow.is_saga)
 
 
 def _entity_and_system(flow: Flow) -> str:

@@ -43,7 +43,8 @@ def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_
 
 
 def _sources_of(config: HubConfig, flow: Flow) -> list[Flow]:
-    flows = config.flows if config.entities[flow.entity].sql else config.flows_about(flow.entity)
+    entity = config.entities[flow.entity]
+    flows = config.flows if entity.sql else config.flows_about(entity.saga_of or flow.entity)
     return [each for each in flows if each.inbound]
 
 

@@ -1,4 +1,4 @@
-"""Writes the rows of a query's result as records, each with a version and an entry in the change log.
+"""Writes the rows of a query's result, or a saga's states, as records with versions and entries in the change log.
 
 Nothing is merged here, so a record has no edits, and is never expanded.
 """
@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.hub.spec import QUERY
+from crdtsync.hub.spec import QUERY, SAGA
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -40,9 +40,9 @@ class Written:
 class _Cause:
     """What the records of one unit of work share."""
 
-    def __init__(self, clock: Clock, correlation: str) -> None:
-        self.time, self.correlation = clock.time(), correlation or clock.unique_id()[5:]
-        self.links = [SettledLink(QUERY, 0, self.time, created=self.time)]
+    def __init__(self, clock: Clock, correlation: str, source: str) -> None:
+        self.time, self.correlation, self.source = clock.time(), correlation or clock.unique_id()[5:], source
+        self.links = [SettledLink(source, 0, self.time, created=self.time)]
 
 
 def is_valid_key(key: str) -> bool:
@@ -57,7 +57,8 @@ def write(pipeline: Pipeline, entity: str, rows: Rows, *, check_maps: bool = Fal
         with pipeline.work() as work:
             if not pipeline.merging:
                 return written
-            records, cause = work.entity(entity), _Cause(work.clock, correlation)
+            source = SAGA if fields.entity.saga_of else QUERY
+            records, cause = work.entity(entity), _Cause(work.clock, correlation, source)
             records.load(keys)
             for key in keys:
                 try:
@@ -98,7 +99,7 @@ def _update(records: EntityWork, fields: Fields, key: str, row: Values | None, c
     version = next_version(before.version, cause.time)
     records.rows[key] = _packed_row(version, None if row is None else values, cause, may_settle=records.layout.settles)
     kind: ChangeKind = "delete" if row is None else "update" if before.exists else "create"
-    records.changes.append(Change(key, version, kind, cause.time, QUERY, "", cause.correlation, old, new))
+    records.changes.append(Change(key, version, kind, cause.time, cause.source, "", cause.correlation, old, new))
 
 
 def _packed_row(version: int, values: Values | None, cause: _Cause, *, may_settle: bool) -> bytes:

@@ -53,7 +53,7 @@ class RecordReader:
         self._other_links = sorted({each.link_prefix for each in routes if each.flow.inbound} - {route.link_prefix})
         self._writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
         self._defaults = Defaults(route, routes, self._writer)
-        self._merges_each_event = any(each.flow.deliver == "changes" for each in routes)
+        self._merges_each_event = any(each.flow.deliver == "changes" or each.flow.starts_sagas for each in routes)
 
     def take(self, work: Work, reading: Reading) -> Finding:
         """Raises Invalid, and has then changed no link, except by a rename.  It may commit the unit of work."""

@@ -79,7 +79,7 @@ class Merger:
         if merged.erased:
             record.delete = bool(stored)
             return
-        if self.fields.entity.sql:
+        if self.fields.entity.is_computed:
             restore_map(record, stored)
             return
         before, existed, winners = dict(merged.values), merged.exists, merged.winners

@@ -1,0 +1,70 @@
+"""What a coordinator knows of its runs in memory: how many have each state, and when each call times out.
+
+It goes through the stored runs in slices after each start, so that a long history delays no new saga.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter
+from typing import Any, NamedTuple
+
+from crdtsync.hub.stages.sagas.runs import STATES, Run
+from crdtsync.support.clock import Clock
+
+LISTED_MAX = 20  # of the unfinished runs, in the status
+
+
+class _Unfinished(NamedTuple):
+    started: float
+    state: str
+    step: str
+    timeouts: int
+    deadline: float  # by the monotonic clock
+
+
+class Census:
+    def __init__(self, clock: Clock, timeout: float) -> None:
+        """A call's `timeout` counts from when it is noted here, so the time without a hub is not held against it."""
+        self._clock, self._timeout = clock, timeout
+        self._counts = Counter[str]()
+        self._unfinished: dict[str, _Unfinished] = {}
+        self.counted_until = ""  # the last key of the last slice
+        self.is_complete = False
+
+    def count(self, key: str, run: Run) -> None:
+        """Take the next of the stored runs."""
+        self._counts[run.shown_state] += 1
+        self.counted_until = key
+        self._follow(key, run)
+
+    def note(self, key: str, state_before: str | None, run: Run) -> None:
+        """A run has changed, or is new."""
+        if self.is_complete or key <= self.counted_until:
+            self._counts[run.shown_state] += 1
+            self._counts.subtract([state_before] if state_before else [])
+        self._follow(key, run)
+
+    def _follow(self, key: str, run: Run) -> None:
+        if (call := run.call) is None:
+            self._unfinished.pop(key, None)
+            return
+        now = _Unfinished(run.started, run.state, call.step.name, run.timeouts, self._clock.monotonic() + self._timeout)
+        before = self._unfinished.get(key)
+        if before is None or before._replace(deadline=now.deadline) != now:
+            self._unfinished[key] = now
+
+    def timed_out(self) -> list[str]:
+        now = self._clock.monotonic()
+        return [key for key, each in self._unfinished.items() if each.deadline <= now]
+
+    def report(self) -> dict[str, Any]:
+        """For the heartbeat."""
+        oldest = heapq.nsmallest(LISTED_MAX, self._unfinished.items(), key=lambda item: item[1].started)
+        at_steps = Counter((each.step, each.state) for each in self._unfinished.values())
+        return {
+            "states": {name: self._counts[name] for name in STATES} if self.is_complete else None,
+            "at_steps": [[step, state, count] for (step, state), count in sorted(at_steps.items())],
+            "overdue": sum(each.timeouts > 0 for each in self._unfinished.values()),
+            "oldest": [[key, each.state, each.step, each.started] for key, each in oldest],
+        }

@@ -1,0 +1,61 @@
+"""Follows the changes of the hub file.  A run keeps the steps with which it has started, so it needs their flows."""
+
+from __future__ import annotations
+
+from crdtsync.errors import ConfigError
+from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.sagas.storage import OUTLINES, TRIGGERS, SagaRows
+from crdtsync.hub.stages.sagas.triggers import load_trigger, note_trigger
+from crdtsync.hub.store.state import State
+
+
+def check(config: HubConfig, store: State) -> None:
+    """Raises ConfigError for a file under which a run could not end.  It writes nothing."""
+    outlines = dict(store.rows.items(OUTLINES))
+    for name in config.sagas.keys() - outlines.keys():
+        if name in config.entities and store.has_had(name):
+            text = f"The hub has had an entity named {name}, whose records the saga's would replace."
+            raise ConfigError(f"{config.where('sagas', name)}: {text} Give the saga another name.")
+    for name, outline in outlines.items():
+        saga, rows = config.sagas.get(name), SagaRows(store, name)
+        if saga is not None and saga.entity != outline["entity"] and next(rows.keys(), None) is not None:
+            text = f"{name} has run for the records of {outline['entity']}, so `entity` cannot change."
+            raise ConfigError(f"{config.where('sagas', name, 'entity')}: {text} Add a saga with a new name.")
+        count, systems = _needing(rows, set(outline["systems"]).difference(saga.systems if saga else ()))
+        if count and saga is None:
+            raise ConfigError(
+                f"{config.path}: [sagas.{name}] is gone, but some of its sagas have not ended ({count:,}).",
+                hint='Put it back with where = "`false`", which starts no more, and remove it once they have ended.',
+            )
+        if count and saga is not None:
+            raise ConfigError(
+                f"{config.where('sagas', name)}: No step of {name} calls {listed(systems)} any more, but sagas that "
+                f"have started earlier may ({count:,}).",
+                hint=f"Add former_systems = {sorted({*systems, *saga.former_systems})} here, until they have ended.",
+            )
+
+
+def _needing(rows: SagaRows, systems: set[str]) -> tuple[int, list[str]]:
+    """How many unfinished runs have a step in these systems, and in which of them."""
+    count, needed = 0, set[str]()
+    for run in filter(None, map(rows.run, rows.keys() if systems else ())):
+        own = systems.intersection(step.system for step in run.steps)
+        count, needed = count + bool(own), needed | own
+    return count, sorted(needed)
+
+
+def adopt(config: HubConfig, store: State) -> None:
+    """For the node that merges, before it reads any system.  A saga that returns takes what has come since for old."""
+    sagas = {name: saga for name, saga in config.sagas.items() if name in config.entities}
+    for name, outline in list(store.rows.items(OUTLINES)):
+        if name not in sagas and outline["systems"]:
+            store.rows.put(OUTLINES + name, outline | {"systems": []})
+            store.rows.delete(TRIGGERS + name)
+    for name, saga in sagas.items():
+        store.rows.put(OUTLINES + name, {"entity": saga.entity, "systems": saga.systems})
+        note_trigger(config, store, name)
+    current = {trigger.consumer(name) for name in sagas if (trigger := load_trigger(store, name))}
+    for info in store.node.consumers(bucket=store.name, count=False):
+        if info.name.startswith("hub-saga:") and info.name not in current:
+            store.node.delete_consumer(info.name, bucket=store.name)

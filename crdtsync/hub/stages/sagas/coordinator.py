@@ -1,0 +1,371 @@
+"""The job that moves the runs of one saga on.  It runs on the node that merges, and makes no call itself."""
+
+from __future__ import annotations
+
+import logging
+import uuid
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from datetime import UTC, datetime
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from crdtsync.hub.kit.json_null import as_none
+from crdtsync.hub.kit.terms import require_current_term
+from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.lifecycle.conditions import Reason
+from crdtsync.hub.runtime.tasks.feeds import Changes
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
+from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.safety.identity.restores import why_writes_wait
+from crdtsync.hub.stages.core.pages import Invalid, chunks
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.derived import records
+from crdtsync.hub.stages.derived.waiting import completeness
+from crdtsync.hub.stages.sagas import letters
+from crdtsync.hub.stages.sagas.census import Census
+from crdtsync.hub.stages.sagas.runs import DELETED, Call, Run
+from crdtsync.hub.stages.sagas.storage import Answer, SagaRows, latest
+from crdtsync.hub.stages.sagas.triggers import Trigger, Verdict
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.records.merged import Merged, is_parking_key
+from crdtsync.hub.store.records.stored import read_merged
+
+if TYPE_CHECKING:
+    from crdtsync import Consumer
+
+log = logging.getLogger("crdtsync.hub")
+
+AT_ONCE = 250  # answers, records or runs in one turn
+STORED_AT_ONCE = 25  # runs in one batch of the store
+VALUES_BYTES_MAX = 64_000  # of a record that starts a run
+LOOK_SECONDS = 0.5  # between two looks at the deadlines, and two reports
+LINGER = 0.005  # s for which changes gather after the task has been idle
+FORGOTTEN = (
+    "The record was forgotten while the step {step} had no answer, so that cannot be repeated. Ask {system} whether it "
+    "was done. If so, drop this letter."
+)
+
+
+def coordinate(pipeline: Pipeline, saga: str, worker: Worker) -> Steps[None]:
+    """The job of a `Worker`.  It returns if it has to start again."""
+    yield from Coordinator(pipeline, saga, worker).run()
+
+
+class Coordinator:
+    def __init__(self, pipeline: Pipeline, saga: str, worker: Worker) -> None:
+        self._pipeline, self._store, self._clock, self._worker = pipeline, pipeline.state, pipeline.clock, worker
+        self._name, self._saga = saga, pipeline.config.sagas[saga]
+        self._rows, self._trigger = SagaRows(pipeline.state, saga), Trigger(pipeline, saga)
+        self._epoch, self._census = self._rows.take_epoch(), Census(pipeline.clock, self._saga.timeout)
+        self._flow = next(flow for flow in pipeline.config.flows_about(saga) if flow.is_saga)
+        is_surveyed, progress = self._trigger.stored.is_surveyed, worker.context.progress
+        self._checks = iter(()) if is_surveyed else completeness(pipeline, progress, self._saga.entity, [])
+        self._check = next(self._checks, None)  # the first that the survey has yet to pass
+        self._postponed: list[str] | None = None  # the keys of the consumer's batch, while they cannot be looked at
+        self._next_look, self._has_answers = 0.0, True
+        # Of the present turn, by key:
+        self._loaded: dict[str, Run | None] = {}  # as they are stored
+        self._runs: dict[str, Run] = {}
+        self._letters: dict[str, dict[str, letters.Letter | None]] = {}  # by their rows; None removes one
+
+    def run(self) -> Steps[None]:
+        store, worker, news = self._store, self._worker, Signal()
+        name, prefix = self._trigger.stored.consumer(self._name), state.merged_prefix(self._saga.entity)
+        with ExitStack() as stack:
+            consumer = store.node.consumer(name, prefix, bucket=store.name, values=False, batch_size=AT_ONCE)
+            stack.enter_context(consumer).listen(news.set)
+            answers = stack.enter_context(closing(Changes(store, self._rows.answers_prefix, news)))
+            runs = stack.enter_context(closing(Changes(store, self._rows.runs_prefix, Signal())))
+            while not worker.stopping:
+                news.clear()
+                self._has_answers |= bool(answers.take())
+                if self._has_late_rows(runs.take()):
+                    return
+                is_busy = self._take_answers() | self._take_records(consumer) | self._count()
+                self._look()
+                if is_busy:
+                    yield 0
+                else:
+                    yield Wait(news, WAKE if worker.waits.current else LOOK_SECONDS)
+                    yield LINGER
+
+    def _has_late_rows(self, keys: list[str]) -> bool:
+        """Those of a former coordinator.  They may have replaced the published records, and they upset the census."""
+        if self._pipeline.layouts.standing.alone:
+            return False
+        return any(run.epoch != self._epoch for key in set(keys) for run in self._rows.versions(key))
+
+    def _count(self) -> bool:
+        """Take the next slice of the census.  Returns whether there are more."""
+        if self._census.is_complete:
+            return False
+        runs = {}
+        for key in (keys := list(islice(self._rows.keys(self._census.counted_until), AT_ONCE))):
+            if (run := latest(versions := self._rows.versions(key))) is not None:
+                runs[key] = run
+                self._census.count(key, run)
+                if len(versions) > 1:  # the others may still have the record's values
+                    self._rows.put_run(key, replace(run, epoch=self._epoch))
+        self._publish(runs)
+        if len(keys) < AT_ONCE:
+            self._census.is_complete, self._next_look = True, 0
+        return not self._census.is_complete
+
+    def _look(self) -> None:
+        """Time calls out, and bring the status up to date."""
+        if self._clock.monotonic() < self._next_look:
+            return
+        for key in (keys := self._census.timed_out()[:AT_ONCE]):
+            self._time_out(key)
+        self._commit()
+        self._next_look = self._clock.monotonic() + (LOOK_SECONDS if len(keys) < AT_ONCE else 0)
+        steps = [[step.name, step.system, bool(step.compensation)] for step in self._saga.steps]
+        self._worker.details = {"saga": self._census.report() | {"steps": steps}}
+        if self._worker.failures:
+            self._worker.succeeded()
+
+    # -- answers and timeouts
+
+    def _take_answers(self) -> bool:
+        """Returns whether there are more."""
+        for answer in (answers := self._rows.answers(AT_ONCE) if self._has_answers else []):
+            self._apply(answer)
+        self._commit()
+        self._rows.remove_answers(answers)
+        self._has_answers = len(answers) == AT_ONCE
+        return self._has_answers
+
+    def _apply(self, answer: Answer) -> None:
+        key, call, run = answer.key, answer.call, self._run_of(answer.key)
+        if run is None:
+            return
+        if call is None:
+            self._start_held(key, run)
+        elif run.call is not None and run.call.id == call.id:
+            if answer.refusal:
+                self._fail(key, run, f"{call.title} was refused: {answer.refusal}.")
+            else:
+                run.succeed()
+        elif call.is_compensation and call.run == run.id and call.step.name in run.failed and not answer.refusal:
+            run.make_up(call.step.name)
+            self._note_letter(key, call, None)
+
+    def _time_out(self, key: str) -> None:
+        if (run := self._run_of(key)) is None or (call := run.call) is None:
+            return
+        reason = f"{call.title} had no answer within {self._saga.timeout:g} s."
+        if call.is_compensation:
+            self._fail(key, run, reason)
+        elif call.step.compensation:
+            run.cancel(reason)
+        else:
+            run.timeouts += 1  # which also makes the call due again
+
+    def _fail(self, key: str, run: Run, reason: str) -> None:
+        if (call := run.call) is not None and call.is_compensation:
+            self._note_letter(key, call, letters.of_compensation(self._clock.time(), self._name, key, call, reason))
+        run.fail(reason)
+
+    # -- the records
+
+    def _take_records(self, consumer: Consumer) -> bool:
+        """Look at the next records that have changed.  Returns whether there may be more."""
+        if reason := self._reason_to_wait():
+            self._worker.wait_for(reason)
+            return False
+        renames, keys = self._pipeline.change_log.renames(self._saga.entity), self._postponed
+        if keys is None:
+            if (batch := consumer.next(timeout=0, keys_only=True)) is None:
+                self._trigger.note_caught_up(renames)
+                self._worker.wait_for(None)
+                return False
+            if not batch.snapshot:
+                self._trigger.note_caught_up(self._trigger.stored.renames)
+            keys = [change.key.removeprefix(consumer.prefix) for change in batch]
+        found = self._whole_records(keys) if keys else {}
+        self._postponed = keys if found is None else None
+        self._worker.wait_for(conditions.TRANSACTION.about(self._saga.entity) if found is None else None)
+        if found is None:
+            return False
+        self._follow_renames(found)
+        for key, record in found.items():
+            self._review(key, record)
+        self._commit()
+        consumer.commit()
+        return bool(keys) or not self._trigger.stored.is_surveyed
+
+    def _reason_to_wait(self) -> Reason | None:
+        while self._check is not None:
+            if reason := self._check():
+                return reason
+            self._check = next(self._checks, None)
+        return why_writes_wait(self._pipeline, self._worker.context.witnesses, self._flow)
+
+    def _whole_records(self, keys: list[str]) -> dict[str, Merged] | None:
+        """None if one has changed in a transaction of which the hub has read only a part."""
+        entity, keys = self._saga.entity, [key for key in dict.fromkeys(keys) if not is_parking_key(key)]
+        with self._pipeline.lock:
+            rows = self._store.rows.packed(state.merged_prefix(entity), keys)
+            began = self._pipeline.boundaries.open_spans([entity]).get(entity)
+        found = dict(zip(keys, map(read_merged, rows), strict=True))
+        latest_change = max((record.version for record in found.values()), default=0) / 1e6
+        return None if began is not None and latest_change >= began - 0.001 else found  # versions are whole ms
+
+    def _follow_renames(self, found: dict[str, Merged]) -> None:
+        """A record that has had a run under another key starts no second one.  The run stays under the old key."""
+        change_log, entity = self._pipeline.change_log, self._saga.entity
+        new = [key for key, record in found.items() if record.exists and self._run_of(key) is None]
+        if not new or change_log.renames(entity) == self._trigger.stored.renames:
+            return
+        changes = (entry.change for entry in change_log.entries(entity, mentioning=new))
+        for key in {change.key for change in changes if change.kind == "rename"}.intersection(new):
+            if any(self._run_of(span.key) for span in change_log.spans(entity, key)[1:]):
+                self._runs[key] = Run(deleted_at=found[key].deleted_at)
+
+    def _review(self, key: str, record: Merged) -> None:
+        run, error = self._run_of(key), ""
+        if run is not None and (not record.exists or record.deleted_at > run.deleted_at):
+            self._note_gone(key, run, record)
+        try:
+            matches = self._trigger.matches(record)
+        except Invalid as failure:
+            matches, error = True, str(failure)
+        if run is not None and run.call is not None:
+            run.matches = matches and not run.is_gone
+        elif matches and (run is None or not run.matches):
+            verdict = self._trigger.judge(record, run)
+            self._carry_out(key, record, Verdict(hold=error) if error and verdict.starts else verdict)
+        elif run is not None and not matches:
+            run.matches = False
+            self._end_hold(key, run)
+
+    def _note_gone(self, key: str, run: Run, record: Merged) -> None:
+        call = run.call
+        if call is not None and not call.is_compensation:
+            if record.erased and not call.step.compensation:
+                reason = FORGOTTEN.format(step=call.step.name, system=call.step.system)
+                for each in run.abandon(DELETED):
+                    letter = letters.of_compensation(self._clock.time(), self._name, key, each, reason)
+                    self._note_letter(key, each, letter)
+            elif record.erased or (record.moved is None and not run.is_gone):
+                run.cancel(DELETED)
+        run.is_gone, run.matches, run.deleted_at = True, False, record.deleted_at
+        self._end_hold(key, run)
+
+    def _carry_out(self, key: str, record: Merged, verdict: Verdict) -> None:
+        hold = verdict.hold
+        if verdict.starts:
+            try:
+                self._start(key, record)
+                return
+            except Invalid as error:
+                hold = str(error)
+        run = self._runs.setdefault(key, Run(deleted_at=record.deleted_at))
+        run.matches, run.hold = True, hold
+        if hold:
+            letter = letters.of_hold(self._clock.time(), self._name, key, self._saga.steps[0].system, hold)
+            self._note_letter(key, None, letter)
+
+    def _end_hold(self, key: str, run: Run) -> None:
+        if run.hold:
+            run.hold = ""
+            self._note_letter(key, None, None)
+
+    def _start_held(self, key: str, run: Run) -> None:
+        record = self._record(key)
+        if run.hold and record.exists:
+            self._carry_out(key, record, Verdict(starts=True))
+
+    def _record(self, key: str) -> Merged:
+        return read_merged(self._store.rows.packed(state.merged_prefix(self._saga.entity), [key])[0])
+
+    def _start(self, key: str, record: Merged) -> None:
+        """Raises Invalid."""
+        saga, cipher, fields = self._saga, self._pipeline.cipher, self._pipeline.mergers[self._saga.entity].fields
+        names = [name for name in saga.fields or record.values if name in record.values]
+        if not any(step.pii for step in saga.steps):
+            names = [name for name in names if name not in fields.personal]
+        try:
+            values = as_none(fields.unseal({name: record.values[name] for name in names}))
+        except ValueError as error:
+            raise Invalid(str(error)) from None
+        if (size := len(codec.pack(values))) > VALUES_BYTES_MAX:
+            limit = f"the limit is {VALUES_BYTES_MAX:,}. Choose fewer with `fields` in [sagas.{self._name}]."
+            raise Invalid(f"The record's fields take {size:,} bytes; {limit}")
+        personal = {name: values.pop(name) for name in names if name in fields.personal}
+        before = self._run_of(key) or Run()
+        self._end_hold(key, before)
+        number = before.number + 1
+        id = str(uuid.uuid5(uuid.NAMESPACE_OID, state.digest(self._trigger.stored.salt, self._name, key, number)))
+        run = self._runs[key] = Run("running", id, number, saga.steps, deleted_at=record.deleted_at)
+        run.values, run.personal = codec.pack(values), cipher.seal(personal, id) if cipher and personal else ""
+        run.started = self._clock.time()
+
+    # -- storing a turn's changes
+
+    def _run_of(self, key: str) -> Run | None:
+        """The run as this turn has left it.  `_commit` stores what is changed in it."""
+        if key not in self._loaded:
+            stored = self._loaded[key] = self._rows.run(key)
+            if stored is not None:
+                self._runs[key] = replace(stored)
+        return self._runs.get(key)
+
+    def _note_letter(self, key: str, call: Call | None, letter: letters.Letter | None) -> None:
+        self._letters.setdefault(key, {})[letters.row_of(self._name, key, call)] = letter
+
+    def _commit(self) -> None:
+        for key in list(self._just_ended()):  # its record may have been deleted and created again meanwhile
+            self._review(key, self._record(key))
+        changed = {key: run for key, run in self._runs.items() if run != self._loaded[key] or key in self._letters}
+        for key, run in changed.items():
+            before, run.epoch = self._loaded[key], self._epoch
+            if before is None or (before.call, before.shown_state) != (run.call, run.shown_state):
+                run.updated = self._clock.time()
+        self._publish(changed)  # first, since a crash in between repeats the turn
+        for some in chunks(changed.items(), STORED_AT_ONCE):
+            self._store_runs(some)
+        self._loaded, self._runs, self._letters = {}, {}, {}
+
+    def _just_ended(self) -> Iterator[str]:
+        for key, run in self._runs.items():
+            if run.is_gone and run.call is None and (before := self._loaded[key]) and before.call is not None:
+                yield key
+
+    def _store_runs(self, runs: list[tuple[str, Run]]) -> None:
+        rows = self._store.rows
+        with self._store.bucket.batch():
+            for key, run in runs:
+                self._rows.put_run(key, run)
+                for row, letter in self._letters.get(key, {}).items():
+                    if letter is None:
+                        rows.delete(row)
+                    else:
+                        rows.put(row, letter)
+            require_current_term()
+        for key, run in runs:
+            before = self._loaded[key]
+            self._census.note(key, before.shown_state if before else None, run)
+            for letter in filter(None, self._letters.get(key, {}).values()):
+                log.warning("%s:%s is dead letter %s: %s", self._name, key, letter["id"], letter["reason"])
+
+    def _publish(self, runs: dict[str, Run]) -> None:
+        if runs:
+            records.write(self._pipeline, self._name, {key: _record_of(run) for key, run in runs.items()})
+
+
+def _record_of(run: Run) -> dict[str, Any] | None:
+    if run.shown_state == "skipped":
+        return None
+    call = run.call
+    return {
+        "state": run.shown_state,
+        "step": call.step.name if call else ", ".join(run.failed),
+        "reason": run.hold or run.reason,
+        "saga": run.id,
+        "started": datetime.fromtimestamp(run.started, UTC) if run.started else None,
+        "updated": datetime.fromtimestamp(run.updated, UTC),
+    }

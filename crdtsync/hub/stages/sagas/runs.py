@@ -1,0 +1,126 @@
+"""One saga for one record, as a state machine.
+
+The steps are called in order.  If one is refused, the earlier ones are compensated, the latest first.  One that times
+out may have been done, so it is compensated too.  A compensation that fails does not stop the others, and the run then
+ends as `failed`.
+
+A step without a compensation cannot be taken back, so it is repeated until it has an answer.
+"""
+
+from __future__ import annotations
+
+import uuid
+from typing import Literal
+
+from msgspec import Struct
+
+from crdtsync.hub.spec import Step
+from crdtsync.hub.store.links.edit import NEVER
+
+RunState = Literal["running", "compensating", "completed", "compensated", "failed", "skipped"]
+STATES = ("running", "compensating", "completed", "compensated", "failed", "held", "skipped")  # as they are shown
+DELETED = "The record was deleted."
+
+
+class Call(Struct, frozen=True):
+    """A step of a run, or its compensation."""
+
+    run: str  # its id
+    step: Step
+    is_compensation: bool = False
+
+    @property
+    def id(self) -> str:
+        """The idempotency key.  Any node computes the same."""
+        return str(uuid.uuid5(uuid.UUID(self.run), self.step.name + "/compensation" * self.is_compensation))
+
+    @property
+    def title(self) -> str:
+        return f"The compensation of {self.step.name}" if self.is_compensation else f"The step {self.step.name}"
+
+
+class Run(Struct, omit_defaults=True):
+    """The default one stands for an old record, for which no saga has run."""
+
+    state: RunState = "skipped"
+    id: str = ""  # a UUID
+    number: int = 0  # of the runs that the record's key has had
+    steps: list[Step] = []  # as the file had them at its start.  Empty once it has ended
+    position: int = 0  # of the step that is being called or compensated
+    # The record at its start, since a repeated call must have the same body.  They go once no step needs them.
+    values: bytes = b""  # packed
+    personal: str = ""  # its personal fields, sealed
+    reason: str = ""  # why it does not complete
+    failed: list[str] = []  # the steps whose compensations have failed
+    timeouts: int = 0  # of a step that cannot be taken back
+    started: float = 0
+    updated: float = 0
+    # About its record:
+    matches: bool = True  # it has matched `where` when it was last looked at
+    deleted_at: float = NEVER  # its last deletion before the run
+    is_gone: bool = False  # it was deleted or renamed, so a record with its key may be another
+    hold: str = ""  # why a person has to say whether a further run starts
+    epoch: tuple[int, str] = (0, "")  # of the coordinator that has stored it; see `storage.py`
+
+    @property
+    def shown_state(self) -> str:
+        return "held" if self.hold else self.state
+
+    @property
+    def call(self) -> Call | None:
+        """The one whose answer it is waiting for."""
+        if self.state not in ("running", "compensating"):
+            return None
+        return Call(self.id, self.steps[self.position], self.state == "compensating")
+
+    def succeed(self) -> None:
+        """Its call is done."""
+        if self.state == "compensating":
+            self._compensate(self.position - 1)
+        elif self.position == len(self.steps) - 1:
+            self.reason = ""
+            self._end("completed")
+        elif self.reason:
+            self._compensate(self.position)
+        else:
+            self.position, self.timeouts = self.position + 1, 0
+
+    def fail(self, reason: str) -> None:
+        """Its step was refused, or its compensation has failed."""
+        if self.state == "compensating":
+            self.failed = [*self.failed, self.steps[self.position].name]
+        else:
+            self.reason = reason
+        self._compensate(self.position - 1)
+
+    def cancel(self, reason: str) -> None:
+        """Take it back, while it is running.  Its present step may or may not have been done."""
+        self.reason = reason
+        if self.steps[self.position].compensation:
+            self._compensate(self.position)
+
+    def abandon(self, reason: str) -> list[Call]:
+        """End it while it is running.  Returns the compensations that a person has to decide about."""
+        calls = [Call(self.id, step, True) for step in self.steps[: self.position] if step.compensation]
+        self.reason, self.failed = reason, [call.step.name for call in calls]
+        self._end("failed")
+        return calls
+
+    def make_up(self, step: str) -> None:
+        """A compensation that had failed is done after all."""
+        self.failed = [name for name in self.failed if name != step]
+        if self.state == "failed" and not self.failed:
+            self.state = "compensated"
+
+    def _compensate(self, last: int) -> None:
+        """Go on with the latest step up to this position that has a compensation."""
+        positions = [position for position in range(last + 1) if self.steps[position].compensation]
+        if positions:
+            self.state, self.position, self.timeouts = "compensating", positions[-1], 0
+            self.values, self.personal = b"", ""
+        else:
+            self._end("failed" if self.failed else "compensated")
+
+    def _end(self, state: RunState) -> None:
+        self.state, self.steps, self.position, self.timeouts = state, [], 0, 0
+        self.values, self.personal = b"", ""

@@ -1,0 +1,87 @@
+"""The rows of one saga.  They are in the records' bucket, so a node that has a flow's position has its answers too.
+
+A coordinator that is cut off can go on for a moment, and its rows arrive after those of its successor.  No call has
+followed from them, since a call waits for a standby.  So a run is a multi-value register, and the value of the later
+*epoch* counts, whatever the clocks say.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from operator import attrgetter
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from crdtsync.hub.stages.sagas.runs import Call, Run
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
+
+RUNS = state.ROOT + "saga-runs/"  # + saga/key of the record
+ANSWERS = state.ROOT + "saga-answers/"  # + saga/id, until the coordinator has applied it
+EPOCHS = state.ROOT + "saga-epochs/"  # + saga: [number, node] of its latest coordinator
+TRIGGERS = state.ROOT + "saga-triggers/"  # + saga: see `triggers.py`
+OUTLINES = state.ROOT + "saga-outlines/"  # + saga: see `changes.py`
+
+
+class Answer(Struct):
+    """A service's answer to a call.  Without a call, it is a person's: a held record is to start a run."""
+
+    key: str
+    call: Call | None = None
+    refusal: str = ""
+
+    @property
+    def id(self) -> str:
+        return self.call.id if self.call else state.digest(self.key)
+
+
+_decode_run, _decode_answer = codec.decoder(Run), codec.decoder(Answer)
+
+
+class SagaRows:
+    def __init__(self, store: State, saga: str) -> None:
+        self._store, self._saga = store, saga
+        self.runs_prefix, self.answers_prefix = f"{RUNS}{saga}/", f"{ANSWERS}{saga}/"
+
+    def versions(self, key: str) -> list[Run]:
+        """There are several if two coordinators have stored the run without knowing of each other."""
+        return list(map(_decode_run, self._store.bucket.mvregister(self.runs_prefix + key).values))
+
+    def run(self, key: str) -> Run | None:
+        return latest(self.versions(key))
+
+    def put_run(self, key: str, run: Run) -> None:
+        self._store.bucket.mvregister(self.runs_prefix + key).set(msgspec.msgpack.encode(run))
+
+    def keys(self, after: str = "") -> Iterator[str]:
+        """Of the records that have a run, in order."""
+        names = self._store.bucket.keys(self.runs_prefix, self.runs_prefix + after if after else "")
+        return (name.removeprefix(self.runs_prefix) for name in names)
+
+    def answers(self, most: int) -> list[Answer]:
+        return [_decode_answer(item.value) for item in islice(self._store.bucket.items(self.answers_prefix), most)]
+
+    def answer_row(self, answer: Answer) -> tuple[str, Any]:
+        """Its key and its value."""
+        return self.answers_prefix + answer.id, msgspec.to_builtins(answer)
+
+    def is_answered(self, call: Call) -> bool:
+        return self._store.rows.get(self.answers_prefix + call.id) is not None
+
+    def remove_answers(self, answers: Iterable[Answer]) -> None:
+        self._store.rows.delete_all(self.answers_prefix + answer.id for answer in answers)
+
+    def take_epoch(self) -> tuple[int, str]:
+        """Return this node's, which is above that of every coordinator whose runs it has."""
+        number, node = self._store.rows.get(EPOCHS + self._saga, (0, ""))
+        if node != self._store.writer:
+            number += 1
+            self._store.rows.put(EPOCHS + self._saga, (number, self._store.writer))
+        return number, self._store.writer
+
+
+def latest(versions: list[Run]) -> Run | None:
+    return max(versions, key=attrgetter("epoch"), default=None)

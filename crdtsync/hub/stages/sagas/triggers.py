@@ -1,0 +1,176 @@
+"""Decides what it means that a record has begun to match a saga's `where`.
+
+The *cause* is the latest edit of the fields that `where` reads, or the record's creation.  When a saga gets its first
+or another `where`, or its entity another source, the coordinator first looks at all records.  That is the *survey*.
+
+| a record that has begun to match                                                         | is         |
+|------------------------------------------------------------------------------------------|------------|
+| found by the survey, with a cause from before it                                         | skipped    |
+| found by the survey otherwise, unless it is certainly new: it may have matched before    | held       |
+| found later, with a cause that is old, undated, an undo, or from before a restore        | held       |
+| one that was skipped, or has the key of an earlier record with a run                     | held       |
+| one whose run has completed or failed                                                    | left alone |
+| new, or one whose run was compensated                                                    | started    |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from msgspec import Struct
+
+from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.runtime.lifecycle.copies import was_ever_read
+from crdtsync.hub.safety.identity.restores import is_before_recovery
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.merge.policies import RESOLUTION
+from crdtsync.hub.stages.sagas.runs import Run
+from crdtsync.hub.stages.sagas.storage import TRIGGERS
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.links.edit import EXISTS, NEVER
+from crdtsync.hub.store.records.merged import Merged, Winner
+from crdtsync.hub.store.state import State
+
+DURING_SURVEY = "This record was created or edited while the hub was finding out which ones are old, so it may be old."
+MAY_BE_OLD = (
+    "This record may have been dealt with: it is older than the saga or than a restore of the hub, or a backfill or a "
+    "verification has found it."
+)
+WAS_SKIPPED = "This record matches `where` again. It has matched before without a saga, so it may have been dealt with."
+FROM_UNDO = "An undo or a resolved conflict has made this record match `where`."
+KEY_USED_AGAIN = (
+    "An earlier record had this key, and its saga is {state}. This may be a new record, or that one after a restore, a "
+    "reload or an undo."
+)
+
+
+class Rule(Struct, array_like=True):
+    where: str
+    since: float
+    knew_all: bool  # the hub had read all records by then.  Otherwise the edit of an old one looks like its creation
+
+
+class StoredTrigger(Struct, array_like=True):
+    """It is stored as a list of its fields, so only append."""
+
+    rule: Rule
+    sources: list[str]  # the links from which the entity is read
+    salt: str  # of the runs' ids, so that two hubs which call one service have different idempotency keys
+    former: Rule | None = None  # what matches it too is no older for the change of `where`
+    is_surveyed: bool = False
+    renames: str = ""  # the change log's mark, as of which the renamed records have their runs
+
+    def consumer(self, saga: str) -> str:
+        """A new consumer begins with all records, which is the survey."""
+        return f"hub-saga:{saga}:{state.digest(self.rule.where, self.rule.since)[:8]}"
+
+
+class Verdict(NamedTuple):
+    starts: bool = False
+    hold: str = ""
+
+
+_decode = codec.decoder(StoredTrigger)
+
+
+def load_trigger(store: State, saga: str) -> StoredTrigger | None:
+    return store.rows.load(TRIGGERS + saga, _decode)
+
+
+def note_trigger(config: HubConfig, store: State, saga: str) -> None:
+    """Call it before any system is read with this file."""
+    spec, before = config.sagas[saga], load_trigger(store, saga)
+    flows = config.flows_about(spec.entity)
+    sources = sorted({flow.link for flow in flows if flow.inbound and not (flow.dry_run or flow.movements)})
+    rule = Rule(spec.where, store.clock.time(), _knows_all(config, store, spec.entity))
+    trigger = StoredTrigger(rule, sources, store.clock.unique_id())
+    if before is not None:
+        trigger.salt, trigger.renames = before.salt, before.renames
+        if set(sources) <= set(before.sources):
+            if before.rule.where == spec.where:
+                trigger.rule, trigger.former, trigger.is_surveyed = before.rule, before.former, before.is_surveyed
+            else:
+                trigger.former = before.rule if before.is_surveyed else before.former
+    if trigger != before:
+        store.rows.put(TRIGGERS + saga, trigger)
+
+
+def _knows_all(config: HubConfig, store: State, entity: str) -> bool:
+    """The node that merges stores an entity's policies once it follows the writes through the API."""
+    if store.rows.get(state.POLICIES + entity) is None and next(store.bucket.keys(f"{entity}:"), None) is not None:
+        return False
+    readers = (flow for flow in config.flows_about(entity) if flow.inbound and not flow.dry_run)
+    return all(was_ever_read(store, flow.name) for flow in readers if connector_can(config, flow.system, "scan"))
+
+
+class Trigger:
+    def __init__(self, pipeline: Pipeline, saga: str) -> None:
+        stored = load_trigger(pipeline.state, saga)
+        assert stored is not None
+        self.stored, self._rows, self._row = stored, pipeline.state.rows, TRIGGERS + saga
+        self._fields, where = pipeline.mergers[pipeline.config.sagas[saga].entity].fields, stored.rule.where
+        self._where = _predicate(where)
+        self._former_where: Callable[[dict[str, Any]], bool] | None = None
+        with suppress(ValueError):  # its function may be gone
+            self._former_where = _predicate(stored.former.where) if stored.former else None
+        # The fields that `where` reads.  None: it may read any.
+        self._names = None if expressions.FUNCTION.fullmatch(where) else expressions.roots(where) if where else set()
+
+    def note_caught_up(self, renames: str) -> None:
+        """The survey is over, and the coordinator has seen the renames up to this mark of the change log."""
+        if not self.stored.is_surveyed or self.stored.renames != renames:
+            self.stored.is_surveyed, self.stored.renames = True, renames
+            self._rows.put(self._row, self.stored)
+
+    def matches(self, record: Merged) -> bool:
+        """Raises Invalid."""
+        return record.exists and not record.withdrawn and self._evaluate(self._where, record)
+
+    def judge(self, record: Merged, run: Run | None) -> Verdict:
+        """For a record that has begun to match, and whose run has ended if it has one."""
+        cause, former = self._cause(record), self._former_rule(record)
+        is_old = _is_before(cause.time, (former or self.stored.rule).since)
+        if run is not None and not run.is_gone and run.state in ("completed", "failed"):
+            return Verdict()
+        if not (self.stored.is_surveyed or former or self._is_certainly_new(record)):
+            return Verdict(hold="" if is_old else DURING_SURVEY)
+        if run is not None and (run.is_gone or run.state == "skipped"):
+            return Verdict(hold=KEY_USED_AGAIN.format(state=run.state) if run.is_gone else WAS_SKIPPED)
+        if is_old or is_before_recovery(self._rows, cause.time):
+            return Verdict(hold=MAY_BE_OLD)
+        return Verdict(hold=FROM_UNDO) if cause.system == RESOLUTION else Verdict(starts=True)
+
+    def _is_certainly_new(self, record: Merged) -> bool:
+        return self.stored.rule.knew_all and not _is_before(record.time_of(EXISTS), self.stored.rule.since)
+
+    def _cause(self, record: Merged) -> Winner:
+        names = record.winners if self._names is None else [*self._names, EXISTS]
+        winners = (record.winners[name] for name in names if name in record.winners)
+        return max(winners, key=lambda winner: winner.time, default=Winner("", NEVER))
+
+    def _former_rule(self, record: Merged) -> Rule | None:
+        with suppress(Invalid):
+            if self._former_where is not None and self._evaluate(self._former_where, record):
+                return self.stored.former
+        return None
+
+    def _evaluate(self, where: Callable[[dict[str, Any]], bool], record: Merged) -> bool:
+        try:
+            return where(self._fields.unseal(record.values))
+        except Exception as error:
+            detail = type(error).__name__ if self._fields.personal else f"{type(error).__name__}: {error!s:.300}"
+            raise Invalid(f"`where` of the saga failed with {detail}.") from None
+
+
+def _predicate(where: str) -> Callable[[dict[str, Any]], bool]:
+    return expressions.predicate(where) if where else lambda values: True
+
+
+def _is_before(edited: float, moment: float) -> bool:
+    """Some databases date their changes in whole seconds."""
+    return edited < (moment // 1 if edited % 1 == 0 else moment)
