@@ -31,6 +31,7 @@ def requeue(store: State, row: Row) -> str:
         queue = queues.outbox(row["flow"])
         entry = {"keys": [], "change": row["change"]} if "change" in row else {"keys": [row["key"]]}
         entry |= {"replay": True, "saga": row["saga"]} if "saga" in row else {"replay": True}
+        entry["attempts"] = row["attempts"]
     else:
         queue = queues.inbox(row["system"])
         entry = {"events": row["payload"], "received": row["time"], "flow": row["flow"], "replay": row["attempts"]}

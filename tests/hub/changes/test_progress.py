@@ -94,6 +94,7 @@ def test_a_refused_change_stays_a_dead_letter_until_it_is_replayed_as_it_was(hub
     assert statuses(systems, "A") == ["new", "shipped"]
     assert paid["payload"] == {"old": {"status": "new"}, "new": {"status": "paid"}}
     assert [outcome["status"] for outcome in letters.replay(store, [paid["id"]])] == ["failed"]
+    assert views.dead_letter(store, paid["id"])["attempts"] == 2 * paid["attempts"]
     hook.answer = lambda write: None
     expire_all(running)
     assert [outcome["status"] for outcome in letters.replay(store, [paid["id"], packed["id"]])] == ["replayed"] * 2
