@@ -3,6 +3,8 @@ from typing import Any, Never, Self, TypeVar, final
 
 from typing_extensions import disjoint_base
 
+from crdtsync.kernels.pure.frames import PushFields
+
 _Rows = dict[bytes, bytes | None]
 _Layers = tuple[_Rows, ...]
 _Below = Callable[[bytes], bytes | None] | None
@@ -46,6 +48,21 @@ def token_wrap(content: bytes) -> str: ...
 def tree_walk(
     file: int, page_size: int, used: bytearray, root: int, depth: int, nodes: list[Any] | None = None
 ) -> tuple[int, int, int, int] | None: ...
+def push_pack(
+    transfer: int,
+    bucket: str,
+    node: str,
+    start: int,
+    base: dict[int, int],
+    target: dict[int, int],
+    floor: dict[int, int],
+    stamp_floor: int,
+    actors: tuple[int, ...],
+    count: int,
+    keys: bytes,
+    images: bytes,
+) -> bytes | None: ...
+def push_unpack(frame: bytes, actors_max: int) -> PushFields | None: ...
 def token_unwrap(token: str) -> bytes | None: ...
 def operations_read(
     data: bytes,

@@ -45,7 +45,7 @@ ARROWS = {
     "storage": DATATYPES,
     "replication": DATATYPES,
     "security": LEAVES | {"membership.workers"},
-    "transport": LEAVES | {"security", "replication.messages", "rows.packed", "membership.records"},
+    "transport": KERNELS | {"security", "replication.messages", "rows.packed", "membership.records"},
     "backup": DATATYPES | {"storage"},
     "query": ROWS | {"storage.util.atomic_file"},
     "node": DATATYPES | {"handles", "query", "storage", "replication", "security", "transport", "backup"},

@@ -91,6 +91,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.fast_read import fast_field, fast_item, fast_key, fast_value, items_read, maps_read
     from crdtsync.kernels.pure.fast_write import GCounterBase, PNCounterBase, Signal, Writer, wall_ms
     from crdtsync.kernels.pure.feed import PrefixFilter
+    from crdtsync.kernels.pure.frames import push_pack, push_unpack
     from crdtsync.kernels.pure.handles import Handles, Places, fast_handle, fast_set
     from crdtsync.kernels.pure.joins import row_conflict, row_join, row_repair, rows_join
     from crdtsync.kernels.pure.keys import (
@@ -230,6 +231,8 @@ else:
         presence_add,
         presence_remove,
         presences_add,
+        push_pack,
+        push_unpack,
         puts_unpack,
         records_keys,
         records_rows,
@@ -387,6 +390,8 @@ __all__ = [
     "presence_add",
     "presence_remove",
     "presences_add",
+    "push_pack",
+    "push_unpack",
     "puts_unpack",
     "records_keys",
     "records_rows",

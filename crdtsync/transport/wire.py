@@ -13,7 +13,9 @@ from __future__ import annotations
 from google.protobuf.message import DecodeError
 
 from crdtsync.errors import BadFrame, InvariantViolated, OversizedFrame
+from crdtsync.kernels import push_pack, push_unpack
 from crdtsync.replication.messages import Message, Part
+from crdtsync.rows.packed import PackedRows
 from crdtsync.transport import compression
 from crdtsync.transport.codecs import CODECS, NUMBERS, READERS, part_rows
 from crdtsync.transport.field_codecs import DEFAULT_LIMITS, Limits, bytes_field
@@ -33,12 +35,41 @@ def encode(message: Message, compressed: int = 0) -> bytes:
     """
     kind = type(message)
     try:
+        if isinstance(message, Part) and not compressed and (frame := _encode_small_push(message)):
+            return frame
         pieces = [CODECS[kind][1](message).SerializeToString()]
         if isinstance(message, Part):
             pieces += part_rows(message, compressed)
-    except (KeyError, TypeError, ValueError) as error:
+    except (KeyError, TypeError, ValueError, OverflowError) as error:
         raise InvariantViolated(f"{kind.__name__} cannot be encoded: {error}.") from error
     return b"".join(bytes_field(_MESSAGES, *bytes_field(NUMBERS[kind], *pieces)))
+
+
+def _encode_small_push(x: Part) -> bytes | None:
+    """Return the frame of a small push that has only the usual fields. Return None if protobuf must encode it."""
+    rows = x.rows
+    if not (x.push and x.last and rows.count and len(rows.keys) + len(rows.images) <= WALK_BYTES):
+        return None
+    if x.number or x.synced or x.members or x.members_digest or x.writers or x.leased:
+        return None
+    if x.scan or x.scan_clock or x.scan_next:
+        return None
+    return push_pack(
+        x.transfer, x.bucket, x.node, x.start, x.base, x.target, x.floor, x.stamp_floor,
+        rows.actors, rows.count, rows.keys, rows.images,
+    )  # fmt: skip
+
+
+def _decode_small_push(frame: bytes, limits: Limits) -> Part | None:
+    """Return the push in a frame that `_encode_small_push` made. Return None if protobuf must decode the frame."""
+    fields = push_unpack(frame, limits.actors)
+    if fields is None:
+        return None
+    transfer, bucket, node, start, base, target, floor, stamp_floor, actors, count, keys, images = fields
+    return Part(
+        transfer=transfer, bucket=bucket, push=True, node=node, start=start, number=0, base=base,
+        rows=PackedRows(actors, count, keys, images), last=True, target=target, floor=floor, stamp_floor=stamp_floor,
+    )  # fmt: skip
 
 
 def decode(frame: bytes, limits: Limits = DEFAULT_LIMITS) -> Message:
@@ -55,6 +86,8 @@ def decode_all(frame: bytes, limits: Limits = DEFAULT_LIMITS) -> list[Message]:
         raise OversizedFrame(f"The frame has {len(frame)} bytes; message_bytes_max is {limits.frame_bytes}.")
     if len(frame) > WALK_BYTES:
         _FieldCounter(frame, SMALL_FIELDS + limits.members + limits.buckets).scan(0, len(frame), _DEPTH)
+    elif (push := _decode_small_push(frame, limits)) is not None:
+        return [push]
     try:
         parsed = pb.Frame.FromString(frame)
     except (DecodeError, UnicodeDecodeError) as error:

@@ -18,6 +18,7 @@ Replication:
     keys        the row key grammar, and the keys column of a chunk
     columns     packing rows into the columns of a chunk, and unpacking them
     chunks      validating, remapping and merging an incoming chunk
+    frames      the frame of a small push, without protobuf objects
 
 Storage:
     wal_tail    appending records to the write-ahead log
