@@ -9,6 +9,8 @@ that store, and stays valid after the store gets its first peer. A token sets no
 
 from __future__ import annotations
 
+from itertools import chain
+
 import msgspec
 
 from crdtsync.errors import InvalidToken
@@ -30,7 +32,7 @@ _encoder = msgspec.msgpack.Encoder()
 
 def make_token(origin: int | str, clocks: Clocks) -> str:
     """Encode `clocks` as a token. Equal version vectors give equal tokens."""
-    flat = [(name, [n for pair in sorted(clock.items()) for n in pair]) for name, clock in sorted(clocks.items())]
+    flat = [(name, list(chain.from_iterable(sorted(clocks[name].items())))) for name in sorted(clocks)]
     return token_wrap(_encoder.encode(_Content(origin, flat)))
 
 

@@ -6,7 +6,8 @@ LINK_HIGH messages per link.
 
 Waking this thread costs about as much as a small push does. So while the engine is idle and the store's lock is free,
 the transport's thread sends and applies small pushes itself; see `Shortcut`. It waits for neither lock, and leaves
-every effect other than a Send to this thread.
+every effect other than a Send to this thread. A frame also costs about as much as a small push, so the acknowledgements
+of those pushes are collected for up to FINISH_DELAY, and sent together.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast, runtime_checkable
 
 from crdtsync.errors import Closed, CrdtsyncError, WaitTimeout
 from crdtsync.kernels import wall_ms
@@ -37,6 +38,7 @@ LINK_HIGH = 64  # queued messages of one link above which it is paused
 LINK_LOW = 16  # queued messages of one link at which it is resumed
 DRAIN_MAX = 64  # events handled before effects are applied and the next tick is checked
 IMMEDIATELY = 0.0  # a monotonic time that is always in the past
+FINISH_DELAY = 0.008  # s that acknowledgements and unhurried timers may wait after a step of the shortcut
 FAULT_PAUSE = 0.1  # s to sleep after an error, so that a persistent one does not spin
 
 
@@ -67,12 +69,26 @@ class Lock(Protocol):
     def release(self) -> None: ...
 
 
+class Timer(Protocol):
+    """A call that is scheduled for later."""
+
+    def cancel(self) -> None: ...
+
+
+@runtime_checkable
+class Scheduler(Protocol):
+    """A transport that runs calls on the thread that delivers its messages. Only that thread uses `call_later`."""
+
+    def call_soon(self, call: Callable[[], None]) -> None: ...
+    def call_later(self, seconds: float, call: Callable[[], None]) -> Timer: ...
+
+
 class Shortcut(NamedTuple):
     """What the transport's thread needs to run the engine. All messages must be delivered on that thread."""
 
     engine: Engine
     lock: Lock  # the store's
-    call_soon: Callable[[Callable[[], None]], None]  # runs a call on the transport's thread
+    scheduler: Scheduler
 
 
 class EngineLoop:
@@ -96,7 +112,8 @@ class EngineLoop:
         self._turn = threading.Lock()  # held by the thread that runs the engine
         self._shortcut: Shortcut | None = None
         self._light = False  # whether the last push was light, so that the next one probably is
-        self._finishing = False  # whether `_finish_steps` is scheduled
+        self._finishing = False  # whether `_finish_steps` is about to run
+        self._finish_timer: Timer | None = None  # set while it is scheduled for later
         self._left_over: list[Effect] = []  # effects that the transport's thread has left to this one
         self._kicked = False
         self._wakeup: float | None = IMMEDIATELY  # when the next tick is due
@@ -143,7 +160,7 @@ class EngineLoop:
         if not self._kicked:
             self._kicked = True
             if self._light and self._shortcut is not None:
-                self._shortcut.call_soon(self._push_directly)
+                self._shortcut.scheduler.call_soon(self._push_directly)
             else:
                 self._inbox.put((self._local,))
 
@@ -250,8 +267,7 @@ class EngineLoop:
             finally:
                 shortcut.lock.release()
             if not self._finishing:
-                self._finishing = True
-                shortcut.call_soon(self._finish_steps)
+                self._schedule_finish(shortcut)
         except Exception as error:
             self._report(error)
             self._inbox.put((self._wake,))
@@ -259,10 +275,17 @@ class EngineLoop:
             self._turn.release()
         return True
 
+    def _schedule_finish(self, shortcut: Shortcut) -> None:
+        if self._left_over or not shortcut.engine.can_wait(self._wakeup):
+            self._finishing = True
+            shortcut.scheduler.call_soon(self._finish_steps)
+        elif self._finish_timer is None:
+            self._finish_timer = shortcut.scheduler.call_later(FINISH_DELAY, self._finish_steps)
+
     def _send_directly(self) -> None:
         """Apply the effects if they are all Sends, and otherwise leave them to the engine thread."""
         effects = self._engine.take_effects()
-        if self._left_over or not all(type(effect) is Send for effect in effects):
+        if self._left_over or not {Send}.issuperset(map(type, effects)):
             self._left_over += effects
         else:
             self._driver.apply(effects)
@@ -272,7 +295,9 @@ class EngineLoop:
 
         This is a call of its own, so that a push leaves first, and a watcher that it has woken gets the GIL first.
         """
-        self._finishing = False
+        if self._finish_timer is not None:
+            self._finish_timer.cancel()
+        self._finishing, self._finish_timer = False, None
         if not self._turn.acquire(False):
             return  # the engine thread does the same at the end of its round
         try:

@@ -29,7 +29,7 @@ from crdtsync.errors import (
 )
 from crdtsync.node import role
 from crdtsync.node.calls import Calls
-from crdtsync.node.engine_thread import Shortcut
+from crdtsync.node.engine_thread import Scheduler, Shortcut
 from crdtsync.node.exchange import Exchange, SyncProgress
 from crdtsync.node.local import LocalReplica
 from crdtsync.node.machine import Machine
@@ -136,10 +136,9 @@ class Network:
 
     def _shortcut(self) -> Shortcut | None:
         """Return the shortcut for small pushes, which needs a member's engine and a transport with one thread."""
-        call_soon = getattr(self._transport, "call_soon", None)
-        if call_soon is None or self._engine is None or self._config.is_edge:
+        if not isinstance(self._transport, Scheduler) or self._engine is None or self._config.is_edge:
             return None
-        return Shortcut(self._engine, self._store.core.lock, call_soon)
+        return Shortcut(self._engine, self._store.core.lock, self._transport)
 
     def _wait_for_other_holders(self) -> None:
         """After a join, wait for the buckets that the sponsor does not hold. Without them the node still opens."""

@@ -31,7 +31,11 @@ class Sessions:
 
     def notified(self, buckets: Iterable[str]) -> Clocks:
         """Return, for each bucket, the version vector up to which listeners have been notified."""
-        return {name: clock for name in buckets if (clock := self._store.buckets.notified_clock(name))}
+        clocks = {}
+        for name in buckets:
+            if clock := self._store.buckets.notified_clock(name):
+                clocks[name] = clock
+        return clocks
 
     def token(self, buckets: Iterable[str] | None = None) -> str:
         """Return the token of the given buckets, or of all."""
@@ -41,8 +45,9 @@ class Sessions:
 
     def token_of(self, clocks: Clocks) -> str:
         """Encode version vectors as a token."""
-        shorten = self._store.buckets.shorten
-        published = {name: shorten(name, self._published(clock)) for name, clock in clocks.items()}
+        published = {}
+        for name, clock in clocks.items():
+            published[name] = self._store.buckets.shorten(name, self._published(clock))
         return make_token(self._store.identity.cluster() or self._store.node, published)
 
     def feed_token(self, clocks: Clocks) -> str:
@@ -52,12 +57,11 @@ class Sessions:
         lacks such a deletion keeps this node's name as its origin, so that peers reject it.
         """
         store, private = self._store, self._store.core.actors.ids[0]
-        published = {name: self._published(clock) for name, clock in clocks.items()}
-        for name, clock in published.items():
+        for name, clock in clocks.items():
             last = store.core.deletions.private(name)
-            if last and store.buckets.expand(name, clock, [private]).get(private, 0) < last:
-                return make_token(store.node, published)
-        return self.token_of(published)
+            if last and store.buckets.expand(name, self._published(clock), [private]).get(private, 0) < last:
+                return make_token(store.node, {name: self._published(clock) for name, clock in clocks.items()})
+        return self.token_of(clocks)
 
     def read(self, token: str) -> Clocks:
         """Decode a token to version vectors. Raises InvalidToken."""

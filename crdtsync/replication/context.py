@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from crdtsync.config import Config
 from crdtsync.errors import CrdtsyncError
-from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, MemberRecord, Roster
+from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, MemberRecord, Members, Roster
 from crdtsync.replication import peers as states
 from crdtsync.replication.effects import Connect, Disconnect, Effect, Notify, Persist, Resolve, Send
 from crdtsync.replication.links.failure_detector import Lateness
@@ -58,6 +58,8 @@ class Context:
         # a delayed acknowledgement of one of theirs is not mistaken for a current one.
         self.announce_seq = (store.identity.start << ID_BITS_PER_START) % ID_MAX
         self.lists_sent: dict[int, Records] = {}  # digest -> recently sent member list, oldest first
+        self._partners: list[Peer] = []
+        self._partners_of: Members | None = None  # the member list that they were chosen from; None after a link change
         self.incarnations_seen = 0  # handshakes that showed a new incarnation, instance or epoch
 
     # -- effects
@@ -89,7 +91,7 @@ class Context:
         return self.store.identity.members().get(node)
 
     def is_member(self, node: str) -> bool:
-        record = self.record(node)
+        record = self.store.identity.members().get(node)
         return record is not None and record.state == MEMBER
 
     def is_counted(self, node: str) -> bool:
@@ -131,14 +133,17 @@ class Context:
         """Return the peers with a ready link, sorted so that random choices do not depend on arrival order."""
         return sorted((peer for peer in self.peers.values() if peer.link is not None), key=lambda peer: peer.node)
 
+    def set_link(self, peer: Peer, link: Link | None) -> None:
+        """Record a peer's ready link, or that it has none."""
+        peer.link, self._partners_of = link, None
+
     def partners(self) -> list[Peer]:
-        """Return the members with a ready link: the candidates for pushes and pulls."""
-        members, found = self.store.identity.members(), []
-        for node in sorted(self.peers):
-            peer, record = self.peers[node], members.get(node)
-            if peer.link is not None and record is not None and record.state == MEMBER:
-                found.append(peer)
-        return found
+        """Return the members with a ready link: the candidates for pushes and pulls. Do not modify the list."""
+        members = self.store.identity.members()
+        if members is not self._partners_of:
+            self._partners = [peer for peer in self.ready_peers() if self.is_member(peer.node)]
+            self._partners_of = members
+        return self._partners
 
     def holders(self, bucket: str) -> list[Peer]:
         """Return the partners that have a complete copy of a bucket."""

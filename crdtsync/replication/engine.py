@@ -219,6 +219,17 @@ class Engine:
         except EnvironmentFault as error:
             self.ctx.count(error)
 
+    def can_wait(self, wakeup: float | None) -> bool:
+        """Return whether `take_effects` and `next_wakeup` can wait for some milliseconds after a light step.
+
+        They can if the effects only acknowledge pushes whose sender has credit for more, and no timer that passes data
+        on has moved before `wakeup`, which is the last result of `next_wakeup`.
+        """
+        gossip = self.gossip
+        if wakeup is None or len(self.ctx.effects) != gossip.credits_unsent or not gossip.credits_can_wait():
+            return False
+        return wakeup <= min(gossip.due(), self.heartbeats.due(), self.edges.due())
+
     def next_wakeup(self) -> float | None:
         """Return the time by which `tick` must be called next."""
         self._wakeup_at = min([due() for due in self._dues])
@@ -227,6 +238,7 @@ class Engine:
     def take_effects(self) -> list[Effect]:
         """Return and clear the pending effects, in order; see `driver.Driver`."""
         self.holdings.notice()
+        self.gossip.credits_unsent = self.gossip.credited_bytes = 0
         effects, self.ctx.effects = self.ctx.effects, []
         return effects
 

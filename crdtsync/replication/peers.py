@@ -19,7 +19,8 @@ are joined with `merged`, and equal ones are shared.
 from __future__ import annotations
 
 from collections import deque
-from typing import NamedTuple
+
+import msgspec
 
 from crdtsync.clocks.vector import merged
 from crdtsync.errors import InvariantViolated
@@ -83,7 +84,7 @@ class Link:
         self.state = step(LINK_STATES, self.state, state)
 
 
-class Push(NamedTuple):
+class Push(msgspec.Struct, frozen=True):
     """An unacknowledged push."""
 
     claim: Clock

@@ -253,8 +253,11 @@ class Replica:
         rows = answer.parts[0] if answer.parts else NO_ROWS
         if rows.size() > self.settings.cluster.part_bytes_max:
             return None  # a push has no flow control, so it cannot be fragmented
-        first = self._part(bucket, transfer, True, dict(believed), answer.target)
-        return replace(first, rows=rows, last=True, **self._final_fields(answer))
+        return Part(  # without the member list and the durable vector, which heartbeats carry
+            transfer=transfer, bucket=bucket, push=True, node=self.store.node, start=self.store.identity.start,
+            number=0, base=dict(believed), rows=rows, last=True, target=answer.target, floor=answer.floor,
+            stamp_floor=answer.stamp_floor, writers=self._writers(believed, answer.target),
+        )  # fmt: skip
 
     def open_scan(
         self, bucket: str, after: bytes = b"", scan_clock: Clock | None = None, transfer: int = 0
@@ -279,11 +282,15 @@ class Replica:
     def _part(self, bucket: str, transfer: int, push: bool, base: Clock, reaches: Clock, **fields: Any) -> Part:
         """Return chunk 0, without rows, of a transfer from `base` to `reaches`. It names the writers of new actors."""
         store = self.store
-        writers = {actor: node for actor in reaches.keys() - base.keys() if (node := store.identity.node_of(actor))}
         return Part(
             transfer=transfer, bucket=bucket, push=push, node=store.node, start=store.identity.start, number=0,
-            base=base, rows=NO_ROWS, last=False, writers=writers, **fields,
+            base=base, rows=NO_ROWS, last=False, writers=self._writers(base, reaches), **fields,
         )  # fmt: skip
+
+    def _writers(self, base: Clock, reaches: Clock) -> dict[int, str]:
+        """Return the known nodes of the actors that are in `reaches` but not in `base`."""
+        new = reaches.keys() - base.keys()
+        return {actor: node for actor in new if (node := self.store.identity.node_of(actor))} if new else {}
 
     def _final_fields(self, answer: Delta) -> dict[str, Any]:
         roster = self.roster()
@@ -323,7 +330,7 @@ class Replica:
 
     def _stage(self, part: Part, staged: Incoming) -> None:
         self._begin(part, staged)
-        rows = self._reassemble(part, staged)
+        rows = part.rows if part.push and part.last and not part.number else self._reassemble(part, staged)
         if rows.count:
             staged.rows.append(self._checked(part.bucket, rows))
 
@@ -378,7 +385,7 @@ class Replica:
             held = staged.scan_clock
         if not self.implies(bucket, held, staged.base):
             return STALE_BASE
-        below = bool(clock) and not self.has(bucket, part.floor)
+        below = bool(clock and part.floor) and not self.has(bucket, part.floor)
         ahead = bool(clock) and not self.implies(bucket, part.target, self.store.buckets.floor(bucket), staged.rows)
         if clock and not self.settings.is_edge:  # a server reports a hand-back to its edge nodes as a GC horizon
             hand_backs, has_new_actor = self.store.replay.hand_backs, not part.target.keys() <= clock.keys()
@@ -486,7 +493,11 @@ class Replica:
         mine = self.store.identity.members().get(node)
         if mine is None:
             return False
-        epoch = next((record.epoch for record in theirs if record.node == node), mine.epoch)
+        epoch = mine.epoch
+        for record in theirs:
+            if record.node == node:
+                epoch = record.epoch
+                break
         return epoch < mine.epoch or (epoch == mine.epoch and mine.state == EVICTED)
 
     def merge_members(self, records: Iterable[MemberRecord]) -> list[MemberRecord]:

@@ -91,6 +91,8 @@ class Retirement:
         """Poll soon after a delta that may have brought a new actor or an event of a marker."""
         bucket, base, watch = part.bucket, part.base, self.watches.get(part.bucket)
         watched = () if watch is None else watch.awaited
+        if not watched and part.target.keys() <= base.keys():
+            return
         news = any(a not in base or (a in watched and seq > base[a]) for a, seq in part.target.items())
         if news and (watch is not None or self._matters(bucket)):
             self.polls[bucket] = min(self.polls.get(bucket, NEVER), self.ctx.now + POLL)

@@ -46,10 +46,15 @@ class Actors:
 
     def to_ids(self, clock: Clock) -> Clock:
         """Convert a version vector from indexes to ids."""
-        ids = self.ids
-        return {ids[index]: seq for index, seq in clock.items()}
+        ids, converted = self.ids, {}
+        for index, seq in clock.items():
+            converted[ids[index]] = seq
+        return converted
 
     def to_indexes(self, clock: Clock) -> Clock:
         """Convert a version vector from ids to indexes, dropping unknown ids."""
-        index = self.index
-        return {index[actor]: seq for actor, seq in clock.items() if actor in index}
+        index, converted = self.index, {}
+        for actor, seq in clock.items():
+            if actor in index:
+                converted[index[actor]] = seq
+        return converted

@@ -149,7 +149,8 @@ class Bucket(BucketState):
         found: dict[bytes, bytes | None] = {}
         unknown = self.objects.possible(self, rowkeys)
         for layer in (frozen, *self.cache.generations):
-            if layer and (held := {key: layer[key] for key in unknown if key in layer}):
+            if layer and not layer.keys().isdisjoint(unknown):
+                held = {key: layer[key] for key in unknown if key in layer}
                 found.update(held)
                 unknown = [key for key in unknown if key not in held]
         if unknown:
@@ -383,16 +384,20 @@ class Bucket(BucketState):
         Once the rows exceed `bytes_max` bytes, it reads no more of the table. `among` limits the search to the events
         of these actors. The caller holds the lock.
         """
-        behind = self._behind(clock, among)
+        behind, reaches_table = self._behind(clock, among), False
         recent: list[bytes] = []
-        for layer in filter(None, (self.active, self.frozen)):
-            for actor, known in behind:
-                recent += layer.some_beyond(actor, known, most + 1 - len(recent))
-        stored = list(islice(self._table_entries(behind), most + 1 - len(recent)))
+        for actor, known in behind:
+            reaches_table |= self.table_clock.get(actor, 0) > known
+            recent += self.active.some_beyond(actor, known, most + 1 - len(recent))
+            if self.frozen is not None:
+                recent += self.frozen.some_beyond(actor, known, most + 1 - len(recent))
+        stored = list(islice(self._table_entries(behind), most + 1 - len(recent))) if reaches_table else []
         if len(recent) + len(stored) > most or None in stored:
             return None
         distinct = dict.fromkeys(recent)
         rows = rows_newer(self._recent_rows(list(distinct)), clock)
+        if not stored:
+            return rows
         size = rows_size(rows)
         for key in dict.fromkeys(key for key in stored if key and key not in distinct):
             if size > bytes_max:

@@ -50,7 +50,8 @@ class Catalog:
             held = core.named.get(bucket)
             if held is None:
                 return {}
-            self._retired(held)
+            if held.retired.pending:
+                self._retired(held)
             cached, private = held.outward, core.actors.ids[PRIVATE]
             if cached is None or cached[0] is not held.clock or cached[1] != private:
                 cached = held.outward = (held.clock, private, self._short(held, held.clock))
@@ -90,7 +91,7 @@ class Catalog:
         """Return the GC horizon: the joined contexts of all tombstones collected here or by this state's source."""
         with self._core.lock:
             held = self._core.named.get(bucket)
-            return {} if held is None else self._short(held, held.floor)
+            return {} if held is None or not held.floor else self._short(held, held.floor)
 
     def stamp_floor(self, bucket: str) -> int:
         """Return the greatest timestamp among the collected register tombstones."""
@@ -186,7 +187,10 @@ class Catalog:
     def shorten(self, bucket: str, vector: Clock) -> Clock:
         """Return a vector without the entries that its active markers imply; the same object if there are none."""
         with self._core.lock:
-            retired = self.retired(bucket)
+            held = self._core.named.get(bucket)
+            if held is None or not held.retired.rows:
+                return vector
+            retired = self._retired(held)
             return retired.shorten(vector) if retired.heads else vector
 
     def expand(
@@ -196,7 +200,12 @@ class Catalog:
 
         The retirements are those of the bucket, of its staged snapshot, and of the chunks `staged`.
         """
-        with self._core.lock:
+        core = self._core
+        with core.lock:
+            held = core.named.get(bucket)
+            is_plain = held is not None and not (held.retired.rows or held.pending_repairs or held.damaged)
+            if held is not None and is_plain and held.clock.keys() >= set(map(core.actors.index.get, vector)):
+                return vector  # no retirement is here, and none is arriving, since its marker would be a new actor
             retired, more = self.retired(bucket), self._arriving(bucket, vector, staged)
             return retired.expand(vector, wanted, more) if retired.rows or more else vector
 
@@ -225,7 +234,7 @@ class Catalog:
 
     def _short(self, held: Bucket, vector: Clock) -> Clock:
         """Convert one of a bucket's own vectors from indexes to ids, without the entries of retired actors."""
-        implied = self._retired(held).implied
+        implied = self._retired(held).implied if held.retired.rows else None
         if not vector:
             return {}
         if not implied:

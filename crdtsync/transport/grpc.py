@@ -23,7 +23,7 @@ from google.protobuf.message import DecodeError
 
 from crdtsync.config import Config
 from crdtsync.errors import BadIdentity, Closed, CrdtsyncError, InvariantViolated, ListenFailed
-from crdtsync.replication.messages import Credit, Hello, Message, Part
+from crdtsync.replication.messages import Hello, Message, Part
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.hello import is_handshake_failure
 from crdtsync.security.identity import NAME_BYTES
@@ -99,6 +99,10 @@ class GrpcTransport(BaseTransport):
         """Run a call on the thread that delivers this transport's events."""
         self._mailbox.call_soon(call)
 
+    def call_later(self, seconds: float, call: Callable[[], None]) -> asyncio.TimerHandle:
+        """Like `call_soon`, after a delay. Only that thread may call this."""
+        return self._loop.call_later(seconds, call)
+
     def connect(self, address: str) -> None:
         self._call_soon(self._spawn, self._connect, address)
 
@@ -116,8 +120,6 @@ class GrpcTransport(BaseTransport):
             return False
         if self._zstd and active.accepts_zstd and isinstance(message, Part) and compression.should_compress(message):
             return active.post(self._compressed(message, frame), len(frame))
-        if isinstance(message, Credit) and message.push:
-            return active.post_credit(frame)
         return active.post(frame)
 
     def _compressed(self, part: Part, plain: bytes) -> bytes:

@@ -27,7 +27,6 @@ from crdtsync.transport.wire import decode_all
 log = logging.getLogger("crdtsync.transport")
 
 Count = Callable[[str, int], None]
-CREDIT_DELAY = 0.003  # seconds for which the acknowledgement of a push waits for other messages to share its frame
 
 
 # Substrings of the stream errors, gRPC's and ours, that indicate an oversized frame.
@@ -49,7 +48,7 @@ class Stream(Protocol):
 
 
 class Link:
-    """One link. Only the `post` methods, `request_close` and the statistics may be used outside the loop thread."""
+    """One link. Only `post`, `request_close` and the statistics may be used outside the loop thread."""
 
     def __init__(
         self, number: int, address: str, outgoing: bool, stream: Stream, config: Config, events: TransportEvents,
@@ -65,8 +64,6 @@ class Link:
         self._limits = Limits.of(config)
         self._loop = asyncio.get_running_loop()
         self._loop_thread, self._mailbox = threading.get_ident(), shared_mailbox()
-        self._credits = 0  # acknowledgements that are queued without having woken the writer
-        self._credit_timer: asyncio.TimerHandle | None = None
         self._ended: asyncio.Future[str] = self._loop.create_future()
         self._wake = asyncio.Event()
         self._reading = asyncio.Event()
@@ -88,20 +85,6 @@ class Link:
         elif wake is None and not self._closing:
             self._loop.call_soon_threadsafe(self._overflow)
         return wake is not None
-
-    def post_credit(self, frame: bytes) -> bool:
-        """Like `post`, for the acknowledgement of a push. It may wait while the sender has credit for two more.
-
-        A frame costs both nodes more than a small push does. Only the loop's thread delays one: that needs a timer.
-        """
-        if threading.get_ident() != self._loop_thread or self._credits + 2 >= self._config.credit_parts:
-            return self.post(frame)
-        if self.outbox.put(frame, urgent=False) is None:
-            return self.post(frame)  # fails too, and reports why
-        self._credits += 1
-        if self._credit_timer is None:
-            self._credit_timer = self._loop.call_later(CREDIT_DELAY, self._wake.set)
-        return True
 
     def request_close(self, reason: str) -> None:
         """Schedule a graceful close."""
@@ -176,9 +159,6 @@ class Link:
 
     async def _write(self) -> None:
         while True:
-            if self._credit_timer is not None:
-                self._credit_timer.cancel()
-                self._credit_timer, self._credits = None, 0
             frame, messages = self.outbox.take()
             if messages:
                 await self._stream.write(frame)

@@ -10,6 +10,7 @@ import asyncio
 import ctypes
 import logging
 import os
+import selectors
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -21,6 +22,23 @@ from crdtsync.support.portable import patched_by_gevent
 log = logging.getLogger("crdtsync.transport")
 
 LOOP_THREAD = "crdtsync-transport"
+POLLS_SKIPPED = 2
+
+
+class Selector(selectors.DefaultSelector):
+    """Skips up to POLLS_SKIPPED polls in a row while the loop has calls that are ready.
+
+    A frame takes two or three rounds of the loop. A poll between them rarely finds anything, and gives the GIL away.
+    """
+
+    _skipped = 0
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        if timeout == 0 and self._skipped < POLLS_SKIPPED:
+            self._skipped += 1
+            return []
+        self._skipped = 0
+        return super().select(timeout)
 
 
 class Mailbox:
@@ -89,7 +107,7 @@ def shared_mailbox() -> Mailbox:
     check_process()
     with _lock:
         if _shared is None:
-            loop = asyncio.new_event_loop()
+            loop = asyncio.SelectorEventLoop(Selector())
             loop.set_exception_handler(_log_error)
             mailbox = Mailbox(loop)
             threading.Thread(target=mailbox.run, name=LOOP_THREAD, daemon=True).start()

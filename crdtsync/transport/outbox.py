@@ -27,12 +27,11 @@ class Outbox:
         """Bytes that are queued or being written."""
         return self._bytes
 
-    def put(self, frame: bytes, expanded: int = 0, urgent: bool = True) -> bool | None:
+    def put(self, frame: bytes, expanded: int = 0) -> bool | None:
         """Queue a frame. Return whether the writer must be woken, or None if the queue is closed.
 
         Overflow closes the queue, but a frame always fits in an empty one. `expanded` is the uncompressed size of a
         compressed frame. Batching uses it because the receiver limits the uncompressed size of a batch.
-        A frame that is not `urgent` never asks for the writer to be woken.
         """
         with self._lock:
             if self._closed:
@@ -42,8 +41,7 @@ class Outbox:
                 return None
             self._frames.append((frame, expanded or len(frame)))
             self._bytes += len(frame)
-            wake = urgent and not self._awake
-            self._awake |= urgent
+            wake, self._awake = not self._awake, True
             return wake
 
     def take(self) -> tuple[bytes, int]:

@@ -64,10 +64,12 @@ class Rig:
         self.effects: list[Effect] = []
         self.on_receive: Callable[[], None] = lambda: None
         self.soon: list[Callable[[], None]] = []
+        self.unhurried = False
+        self.timers: list[Mock] = []
         self.lock, self.counters, self._tester = threading.Lock(), Counter[str](), threading.get_ident()
         self.loop = EngineLoop(Mock(), self.counters)
         stub: Any = self
-        self.loop.start(stub, stub, Shortcut(stub, self.lock, self.soon.append))
+        self.loop.start(stub, stub, Shortcut(stub, self.lock, stub))
         self.settle()
         self.log.clear()
 
@@ -75,6 +77,13 @@ class Rig:
         """Wait until the engine thread is idle."""
         self.loop.call(lambda now, wall: None)
         until(lambda: not self.loop._turn.locked())
+
+    def call_soon(self, call: Callable[[], None]) -> None:
+        self.soon.append(call)
+
+    def call_later(self, seconds: float, call: Callable[[], None]) -> Mock:
+        self.timers.append(Mock(fire=call))
+        return self.timers[-1]
 
     def run_soon(self) -> None:
         while self.soon:
@@ -107,6 +116,9 @@ class Rig:
         self.wakeup = now + 1000
         self.note("tick")
 
+    def can_wait(self, wakeup: float | None) -> bool:
+        return self.unhurried
+
     def next_wakeup(self) -> float:
         return self.wakeup
 
@@ -131,6 +143,30 @@ def test_a_light_message_is_handled_and_answered_on_the_transport_thread(rig: Ri
     rig.deliver("a")
     assert rig.log == [("a", True), (Send, True)]
     assert not rig.lock.locked()
+
+
+@pytest.mark.parametrize("cause", ["the timer", "a step that cannot wait", "the engine thread"])
+def test_answers_that_can_wait_leave_together(rig: Rig, cause: str) -> None:
+    rig.on_receive = lambda: rig.effects.append(Send(LINK, Bye(reason="")))
+    for _ in range(2):
+        rig.unhurried = True
+        rig.log.clear()
+        rig.deliver("a")
+        rig.deliver("b")
+        assert rig.log == [("a", True), ("b", True)]
+        (timer,) = rig.timers
+        if cause == "a step that cannot wait":
+            rig.unhurried = False
+            rig.deliver("c")
+            timer.cancel.assert_called_once()
+        else:
+            if cause == "the engine thread":
+                rig.settle()
+            timer.fire()
+        rig.timers.clear()
+        sends = [on_transport for what, on_transport in rig.log if what is Send]
+        assert sends == [cause != "the engine thread"] * (len(rig.log) // 2)
+        assert not rig.effects
 
 
 def test_a_light_message_does_not_overtake_a_queued_one(rig: Rig) -> None:

@@ -10,6 +10,7 @@ import pytest
 from crdtsync.membership.records import Roster
 from crdtsync.replication import messages as m
 from crdtsync.replication.links.heartbeat import FULL_EVERY
+from crdtsync.replication.sync.gossip import SMALL, TINY_WINDOW
 from tests.replication.cluster import BUCKET, DELAY, Cluster, Node
 
 
@@ -121,13 +122,14 @@ def test_writes_reach_a_partitioned_peer_through_a_third_node() -> None:
     cluster.until(cluster.equal, 3.0)
 
 
-def test_pushes_in_flight_to_a_slow_peer_are_limited() -> None:
+@pytest.mark.parametrize(("size", "windows"), [(1, TINY_WINDOW), (SMALL // 4, 1)], ids=["tiny", "larger"])
+def test_pushes_in_flight_to_a_slow_peer_are_limited(size: int, windows: int) -> None:
     cluster, nodes = mesh(2)
     stop = losing(cluster, "n1", "n0", m.Credit)
     for number in range(10):
-        nodes[0].add("k", f"e{number}")
+        nodes[0].add("k", f"e{number}".ljust(size))
         cluster.run(0.002)
-    assert len(sent(cluster, m.Part)) == nodes[0].config.credit_parts
+    assert len(sent(cluster, m.Part)) == windows * nodes[0].config.credit_parts
     stop()
     cluster.until(cluster.equal, 10.0)
 
@@ -249,3 +251,27 @@ def _flag(txn):  # type: ignore[no-untyped-def]
     from crdtsync import kernels
 
     return kernels.presence_add(None, *txn.next_event())
+
+
+@pytest.mark.parametrize(("size", "waiting"), [(1, 3), (SMALL // 4, 1)], ids=["tiny", "larger"])
+def test_acknowledgements_can_wait_until_half_of_the_window_is_used(size: int, waiting: int) -> None:
+    cluster, (writer, reader) = mesh(2)
+    pushes: list[m.Message] = []
+    cluster.lose = lambda one, two, message: isinstance(message, m.Part) and not pushes.append(message)
+    for number in range(4):
+        writer.add("k", f"e{number}".ljust(size))
+        cluster.run(0.001)
+    engine, answers = reader.engine, []
+    (link,), wakeup = engine.ctx.links, engine.next_wakeup()
+    for push in pushes:
+        engine.receive(link, push, cluster.now, engine.ctx.wall_ms)
+        answers.append(engine.can_wait(wakeup))
+    assert answers == [True] * waiting + [False] * (4 - waiting)
+    assert len(engine.take_effects()) == 4
+    assert engine.can_wait(wakeup)
+
+    engine.ctx.persist()
+    assert not engine.can_wait(wakeup)
+    engine.take_effects()
+    engine.local(cluster.now)
+    assert not engine.can_wait(wakeup)

@@ -16,6 +16,7 @@ from crdtsync.membership.placement import ABSENT, DROPPING, LOADING
 from crdtsync.replication import peers as states
 from crdtsync.replication.edge.engine import EdgeEngine
 from crdtsync.replication.engine import Engine
+from crdtsync.replication.sync.gossip import SMALL, TINY_WINDOW
 from crdtsync.replication.sync.reorder_buffer import PARKED_MAX
 from crdtsync.rows.keys import parse
 from crdtsync.rows.packed import Row
@@ -191,7 +192,8 @@ class SimReplica:
             "links": (len(engine.ctx.links), settings.links_max),
             "pushes parked": (parked.most(), PARKED_MAX),
             "bytes parked": (parked.bytes, settings.parked_bytes_max),
-            "pushes in flight": (max(map(len, flights), default=0), settings.credit_parts),
+            "pushes in flight": (max(map(len, flights), default=0), TINY_WINDOW * settings.credit_parts),
+            "pushes in flight behind large ones": (max(map(_beyond_tiny, flights), default=0), settings.credit_parts),
             "transfers served": (len(engine.transfers.served), settings.transfers_out_max + len(engine.ctx.peers)),
             "conflicts kept": (len(self.store.applier.conflicts), settings.conflicts_kept),
         }
@@ -353,3 +355,9 @@ class SimReplica:
         if parse(key).code in CELLS:
             return key[:-4] + actor_bytes(self.actor_id(int.from_bytes(key[-4:], "big")))
         return key
+
+
+def _beyond_tiny(flight: dict[int, states.Push]) -> int:
+    """Return the number of pushes in flight, or 0 if those before the last one are tiny enough to allow more."""
+    earlier = list(flight.values())[:-1]
+    return len(flight) if sum(push.size for push in earlier) >= SMALL else 0

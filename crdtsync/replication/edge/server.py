@@ -156,8 +156,8 @@ class EdgeServer:
         """Handle a message if it is from an edge node, or is one that only they send. Return whether it is."""
         ctx, device = self.ctx, self.devices.get(number)
         link = ctx.links.get(number) if device is None else device.link
-        greets = isinstance(message, m.Hello) and message.edge is not None
-        stray = isinstance(message, m.EdgeReport | m.EdgeFetch)
+        greets = type(message) is m.Hello and message.edge is not None
+        stray = type(message) in (m.EdgeReport, m.EdgeFetch)
         if link is None or not (device or greets or stray or number in self._roles):
             return False
         try:

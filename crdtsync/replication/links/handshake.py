@@ -318,7 +318,8 @@ class Handshake:
         link.members_digest = hello.members_digest
         link.become(states.READY)
         del self.greeting[link.number]
-        link.peer, peer.link = peer, link
+        link.peer = peer
+        ctx.set_link(peer, link)
         peer.new_session(ctx.now)
         self.dialer.met(link, hello.node)
         ctx.counters["links_ready"] += 1
@@ -413,7 +414,7 @@ class Handshake:
         self.dialer.changed()
         if peer is not None and peer.link is link:
             self.dialer.ended(link, peer.node)
-            peer.link = None
+            ctx.set_link(peer, None)
             peer.new_session(ctx.now)
             ctx.notify("peer_down", node=peer.node, reason=reason)
             self.on_lost(link, peer)

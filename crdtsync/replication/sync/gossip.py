@@ -17,8 +17,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-import msgspec
-
 from crdtsync.clocks.vector import covers, missing
 from crdtsync.membership.placement import by_priority, priority
 from crdtsync.replication import replica as verdicts
@@ -31,7 +29,6 @@ from crdtsync.replication.peers import BULK, Link, Peer, Push
 from crdtsync.replication.replica import Incoming
 from crdtsync.replication.sync.reorder_buffer import BufferedPush, ReorderBuffer
 from crdtsync.replication.sync.transfers import UNSURE, RequestedPull, Transfers
-from crdtsync.rows.packed import NO_ROWS
 
 GRACE_MESH = 0.02  # seconds to wait for a push before pulling its events; in a full mesh it is probably in flight
 GRACE_FAN_OUT = 0.002  # the same in a large cluster, where most events arrive by pull
@@ -42,6 +39,7 @@ PACE = 0.15
 PACED = 100
 RETRY_BUCKETS = 16  # deferred buckets that are retried at a time; most may have to be deferred again
 SMALL = 16 * 1024  # bytes of rows allowed per push while the data in flight is between one and two times its limit
+TINY_WINDOW = 2  # multiple of credit_parts that may be in flight, while they total less than SMALL bytes
 LIGHT_PAIRS = 16  # pairs of a changed bucket and a peer in a light push
 LIGHT_EVENTS = 64  # events that a peer may lack in a light push
 BULK_PAUSE = 0.5  # seconds without pushes to a peer that should pull instead
@@ -69,6 +67,8 @@ class Gossip:
         self.pulled_at: dict[str, float] = {}  # bucket -> when it was last pulled
         self.pull_at = ctx.now + ctx.jitter(ctx.settings.pull_interval)
         self.advertise_to: list[tuple[Link, str]] = []  # (link, bucket) that `Heartbeats` must advertise now
+        self.credits_unsent = 0  # acknowledgements of pushes among the effects that have not been taken yet
+        self.credited_bytes = 0  # bytes of rows in those pushes
 
     # -- pushing
     def local(self, buckets: Iterable[str]) -> None:
@@ -105,29 +105,33 @@ class Gossip:
         for bucket in by_priority(self.ctx.settings.bucket_priorities, dirty):
             if self.ctx.replica.has_copy(bucket):
                 self._push(bucket)
-        if any(peer.held for peer in self.ctx.peers.values()):
-            for peer in self.ctx.partners():
+        for peer in self.ctx.partners():
+            if peer.held:
                 self.resume_deferred(peer)
 
     def _push(self, bucket: str) -> None:
         ctx = self.ctx
         clock = ctx.store.buckets.clock(bucket)
         made: list[tuple[Clock, int, Part | None]] = []  # peers with the same assumed vector share one chunk
-        for peer in self._targets(bucket):
+        mesh = ctx.full_mesh()
+        for peer in ctx.holders(bucket) if mesh else self._random_holders(bucket):
+            if not peer.announced:
+                continue
             believed = peer.believed.get(bucket, {})
             if len(believed) > len(clock):
                 believed = peer.believed[bucket] = ctx.store.buckets.shorten(bucket, believed)
             if covers(believed, clock) or not self._may_push(peer, bucket):
                 continue
-            if not ctx.full_mesh() and self._more_than_own(believed, clock):
+            if not mesh and self._more_than_own(believed, clock):
                 self._advertise_later(bucket, ctx.store.node)
                 continue
             limit = self._push_limit(peer)
-            part = next((part for base, bound, part in made if base == believed and bound == limit), NO_PART)
-            if part is NO_PART:
+            for base, bound, shared in made:
+                if base == believed and bound == limit:
+                    part = shared
+                    break
+            else:
                 part = ctx.replica.push(bucket, believed, ctx.next_transfer(), limit)
-                if part is not None:  # keep pushes small; heartbeats carry these fields
-                    part = msgspec.structs.replace(part, members=(), members_digest=0, synced={})
                 made.append((believed, limit, part))
             if part is None and limit:
                 peer.held.add(bucket)
@@ -144,12 +148,13 @@ class Gossip:
         own = self.ctx.store.identity.actor()
         return any(actor != own for actor in missing(believed, clock))
 
-    def _targets(self, bucket: str) -> list[Peer]:
+    def _random_holders(self, bucket: str) -> list[Peer]:
         ready = [peer for peer in self.ctx.holders(bucket) if peer.announced]
-        return ready if self.ctx.full_mesh() else self.ctx.sample(ready, self.ctx.settings.fan_out)
+        return self.ctx.sample(ready, self.ctx.settings.fan_out)
 
     def _may_push(self, peer: Peer, bucket: str) -> bool:
-        if len(peer.in_flight.get(bucket, ())) >= self.ctx.settings.credit_parts:
+        window = self.ctx.settings.credit_parts * (TINY_WINDOW if peer.in_flight_bytes < SMALL else 1)
+        if len(peer.in_flight.get(bucket, ())) >= window:
             peer.waiting.add(bucket)
             return False
         if bucket in peer.held:
@@ -235,6 +240,8 @@ class Gossip:
             ctx.counters["conflicts"] += ctx.replica.last_applied.conflicts
             if link.number in ctx.links:
                 ctx.send(link, Credit(transfer=part.transfer, push=True, number=0, window=ctx.settings.credit_parts))
+                self.credits_unsent += 1
+                self.credited_bytes += part.rows.size()
             self._advanced(part, peer, by_push=True)
         elif verdict == verdicts.STALE_BASE:
             self._park(link, peer, part, staged)
@@ -243,6 +250,12 @@ class Gossip:
             self._refuse(link, part, verdict if verdict != verdicts.OLD_NEWS else verdicts.BELOW_FLOOR)
             if verdict == verdicts.BELOW_FLOOR:
                 self.bootstrap.behind_horizon(part.bucket, peer)
+
+    def credits_can_wait(self) -> bool:
+        """Return whether the unsent acknowledgements take up less than half of a sender's window."""
+        return (
+            2 * self.credits_unsent < TINY_WINDOW * self.ctx.settings.credit_parts and 2 * self.credited_bytes < SMALL
+        )
 
     def _park(self, link: Link, peer: Peer, part: Part, staged: Incoming) -> None:
         self.ctx.counters["pushes_parked"] += 1
@@ -272,11 +285,10 @@ class Gossip:
         """Record the sender's version vector after applying its delta, and spread the change if necessary."""
         ctx, bucket = self.ctx, part.bucket
         source.holds(bucket, part.target)
-        mesh = ctx.full_mesh()
         for peer in ctx.holders(bucket):
             if peer is source:
                 continue
-            if not (by_push and mesh):
+            if not (by_push and ctx.full_mesh()):
                 self._advertise_later(bucket, source.node)
             elif peer.unsure_until > ctx.now:
                 self.local([bucket])
@@ -341,8 +353,13 @@ class Gossip:
             self.behind.pop(bucket, None)  # the events have arrived by another route
 
     def _ahead(self, bucket: str) -> list[Peer]:
-        ctx = self.ctx
-        return [peer for peer in ctx.holders(bucket) if not ctx.replica.has(bucket, peer.clock.get(bucket, {}))]
+        buckets, ahead = self.ctx.store.buckets, []
+        clock = buckets.clock(bucket)
+        for peer in self.ctx.holders(bucket):
+            theirs = peer.clock.get(bucket, {})
+            if not covers(clock, theirs) and not buckets.has(bucket, theirs):
+                ahead.append(peer)
+        return ahead
 
     def _pulls_in_order(self) -> list[tuple[str, tuple[float, str]]]:
         """Return the scheduled pulls by priority. One that outranks a pull that is due becomes due as well."""
@@ -462,6 +479,3 @@ class Gossip:
             if any(max(push.sent_at, moved_at) < self.ctx.now - patience for push in in_flight.values()):
                 self.ctx.counters["pushes_lost"] += 1
                 peer.disbelieve(bucket)
-
-
-NO_PART = Part(transfer=0, bucket="", push=True, node="", start=0, number=0, base={}, rows=NO_ROWS, last=True)

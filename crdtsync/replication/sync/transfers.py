@@ -532,6 +532,8 @@ class Transfers:
 
     def serving(self, peer: Peer, bucket: str) -> bool:
         """Return whether a transfer of this bucket is being sent to `peer`."""
+        if not self.served:
+            return False
         return any(one.peer is peer and one.bucket == bucket and not one.done for one in self.served.values())
 
     # -- closed links and timers

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Sequence
-from contextlib import nullcontext
-from itertools import chain
-from typing import Any, NamedTuple
+from itertools import repeat
+from typing import Any
+
+import msgspec
 
 from crdtsync.clocks.hybrid import STAMP_FLOOR_LAST, stamp_of_ms
 from crdtsync.clocks.vector import Clock, covers, missing
@@ -35,7 +36,7 @@ from crdtsync.storage.wal.record_types import payload_of
 Images = list[bytes | None]
 
 
-class Joined(NamedTuple):
+class Joined(msgspec.Struct):
     """The rows that a join changes, as columns."""
 
     keys: list[bytes]
@@ -74,16 +75,24 @@ class DeltaApplier:
         core = self._core
         core.wal.check_usable()
         with core.lock, core.errors:
-            named = chain(floor, *(chunk.actors for chunk in staged))
+            named = list(floor)
+            for chunk in staged:
+                named += chunk.part.actors
             target = self._catalog.expand(bucket, target, None if self._catalog.damaged(bucket) else named, staged)
             self.check_versions(bucket, staged, target, floor, stamp_floor)
-            unknown = core.actors.unknown(target)
-            with core.tentative_actors(unknown) if unknown else nullcontext():
-                check_no_duplicates(staged)
-                held = self._catalog.ensure(bucket)
-                chunks = (chunk.columns(core.actors.index) for chunk in staged)
-                inward = core.actors.to_indexes
-                return self._join_chunks(held, chunks, inward(target), inward(floor), stamp_floor, True)
+            if target.keys() <= core.actors.index.keys():
+                return self._join_staged(bucket, staged, target, floor, stamp_floor)
+            with core.tentative_actors(core.actors.unknown(target)):
+                return self._join_staged(bucket, staged, target, floor, stamp_floor)
+
+    def _join_staged(
+        self, bucket: str, staged: Sequence[ValidatedChunk], target: Clock, floor: Clock, stamp_floor: int
+    ) -> ApplyResult:
+        """Join chunks whose actors all have an index."""
+        actors = self._core.actors
+        check_no_duplicates(staged)
+        held, chunks = self._catalog.ensure(bucket), map(ValidatedChunk.columns, staged, repeat(actors.index))
+        return self._join_chunks(held, chunks, actors.to_indexes(target), actors.to_indexes(floor), stamp_floor, True)
 
     def check_versions(
         self, bucket: str, staged: Sequence[ValidatedChunk], target: Clock, floor: Clock, stamp_floor: int
@@ -126,29 +135,33 @@ class DeltaApplier:
             incoming = [row for chunk in chunks for row in zip(*chunk, strict=True)]
             ordinary, repaired = self._split_repairs(bucket, incoming, target)
             chunks = [columns_of(ordinary)]
-        results = [self.preview(bucket, *columns, strict) for columns in chunks]
+        results: list[Joined] = []
+        for keys, images in chunks:
+            results.append(self.preview(bucket, keys, images, strict))
         if repaired:
             keys, images = columns_of(repaired)
             results.append(self.merge(keys, [None] * len(keys), images, {}))
-        applied = ApplyResult(rows=sum(len(joined.keys) for joined in results))
+        changed: list[bytes] = []
+        encoded: list[bytes] = []
+        for joined in results:  # as one pair of columns, which `payload_of` encodes without a second copy
+            changed += joined.keys
+            encoded += joined.images
+        applied = ApplyResult(rows=len(changed))
         new_events, new_floor = missing(bucket.clock, target), missing(bucket.floor, floor)
         if applied.rows or new_events or new_floor or stamp_floor > bucket.stamp_floor:
             core.keep_actors()
-            changed: list[bytes] = []
-            encoded: list[bytes] = []
-            for joined in results:  # as one pair of columns, which `payload_of` encodes without a second copy
-                changed += joined.keys
-                encoded += joined.images
             versions = flat(new_events), flat(new_floor), stamp_floor
             data = payload_of([(changed, encoded)], record_types.JOIN, bucket.number, *versions)
 
             def apply() -> None:
-                self._catalog.inherit_floor(bucket, new_floor)
+                if new_floor:
+                    self._catalog.inherit_floor(bucket, new_floor)
                 if not strict and bucket.state == LIVE:  # a restore drops tombstones that a later backup lacks
                     core.deletions.raise_horizon(bucket.name, floor)
                 for joined in results:
                     bucket.install(joined.keys, joined.images, joined.before)
-                    bucket.note_unstored(joined.unstored)
+                    if joined.unstored:
+                        bucket.note_unstored(joined.unstored)
                 bucket.claim(new_events)
                 bucket.raise_floor(new_floor, stamp_floor)
 
@@ -156,7 +169,9 @@ class DeltaApplier:
             if repaired:
                 self.end_quarantine(bucket, {key for key, _ in repaired})
             core.add_dirty(bucket, len(data), applied.rows)
-            applied.conflicts = sum(self.report(bucket, joined) for joined in results)
+            for joined in results:
+                if joined.skewed or joined.conflicts:
+                    applied.conflicts += self.report(bucket, joined)
         return applied
 
     def preview(self, bucket: Bucket, keys: list[bytes], incoming: list[bytes], strict: bool = False) -> Joined:
@@ -169,7 +184,7 @@ class DeltaApplier:
         joined = self.merge(keys, current, incoming, bucket.clock)
         if len(joined.keys) < len(keys) and None in current and not self._core.config.is_edge:
             # Only a server raises the GC horizon, so an edge node has no use for these.
-            joined = joined._replace(unstored=_unstored_tombstones(keys, current, incoming, set(joined.keys)))
+            joined.unstored = _unstored_tombstones(keys, current, incoming, set(joined.keys))
         if strict:
             for key, ours, theirs in joined.suspects:
                 if fault := contradiction(ours, theirs):

@@ -21,6 +21,7 @@ from crdtsync.storage.util.timeslice import Sliced, run_to_end, sort_in_slices
 from crdtsync.storage.view import View
 
 LOCKED_SLICES = 8  # a delta of up to this many slices is read under the lock, without a view: pushes are small
+FEW_EVENTS = 64  # a delta of up to this many events is also packed under the lock
 STREAMED_ROWS = 10_000  # a replica with nothing is sent more table rows than this without collecting them first
 PACKED_PER_SLICE = 192 << 10  # bytes of such rows in a time slice: a millisecond or two. A pause follows each slice.
 FILTERED_CHUNKS = 16  # snapshot chunks that `scan_changes` examines for one page
@@ -57,6 +58,14 @@ class DeltaReader:
 
         Return None if the rows exceed `bytes_max`. The lock is held only to read a few rows or to open a view.
         """
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:  # a push is small, and time slices would cost more than reading it
+            held = core.named.get(bucket)
+            if held is not None and not held.damaged:
+                rows = self._small_delta(held, clock, bytes_max, FEW_EVENTS)
+                if rows and not held.damaged and self._packer.fit_one_chunk(rows, min(part_bytes, bytes_max)):
+                    return Delta([self._packer.pack(sorted(rows))], *self._versions(held))
         return run_to_end(self.read_sliced(bucket, clock, part_bytes, bytes_max))
 
     def read_sliced(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Sliced[Delta | None]:
@@ -72,10 +81,10 @@ class DeltaReader:
                 if held is None:
                     return Delta([], {}, {}, 0, {})
                 refuse_damaged(held)
-                few = self._small_delta(held, clock, bytes_max)
+                few = self._small_delta(held, clock, bytes_max, LOCKED_SLICES * core.config.slice_rows)
                 refuse_damaged(held)
                 view = View(held, core.table.snapshot()) if few is None else None
-                versions = catalog.clock(bucket), catalog.floor(bucket), held.stamp_floor, catalog.synced_clock(bucket)
+                versions = self._versions(held)
                 known = {} if view is None else core.actors.to_indexes(catalog.expand(bucket, clock))
             if view is not None and not known and held.rows > STREAMED_ROWS:
                 with closing(view):
@@ -130,13 +139,20 @@ class DeltaReader:
                 yield
         return chunks + [packer.pack(chunk) for chunk in packer.split(rows, part_bytes)]
 
-    def _small_delta(self, held: Bucket, clock: Clock, bytes_max: int) -> list[Row] | None:
+    def _versions(self, held: Bucket) -> tuple[Clock, Clock, int, Clock]:
+        """Return the fields of a Delta that follow its rows. The caller holds the lock."""
+        catalog, name = self._catalog, held.name
+        return catalog.clock(name), catalog.floor(name), held.stamp_floor, catalog.synced_clock(name)
+
+    def _small_delta(self, held: Bucket, clock: Clock, bytes_max: int, most: int) -> list[Row] | None:
         """Call `Bucket.small_delta`, without looking at retired actors if `clock` implies all of them."""
-        core, retired = self._core, self._catalog.retired(held.name)
-        among = self._catalog.listed(held) if retired.heads and retired.heads <= clock.keys() else {}
-        if retired.rows:
+        among: dict[int, int] = {}
+        if held.retired.rows:
+            retired = self._catalog.retired(held.name)
+            if retired.heads and retired.heads <= clock.keys():
+                among = self._catalog.listed(held)
             clock = retired.expand(clock, among.values() if among else None)
-        return held.small_delta(core.actors.to_indexes(clock), LOCKED_SLICES * core.config.slice_rows, bytes_max, among)
+        return held.small_delta(self._core.actors.to_indexes(clock), most, bytes_max, among)
 
     def read_sorted(self, bucket: str, clock: Clock, bytes_max: int) -> Sliced[SortedDelta | None]:
         """Like `read_sliced`, but leave the rows unpacked. The state that they are from may not be durable yet."""

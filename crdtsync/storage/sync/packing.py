@@ -26,9 +26,13 @@ class Packer:
             return NO_ROWS
         ids = self._actors.ids
         order = sorted(rows_actors(rows), key=ids.__getitem__)
-        positions = {index: position for position, index in enumerate(order)}
-        keys, images = rows_pack(rows, positions)
-        return PackedRows(tuple(ids[index] for index in order), len(rows), keys, images)
+        keys, images = rows_pack(rows, dict(zip(order, range(len(order)), strict=True)))
+        return PackedRows(tuple(map(ids.__getitem__, order)), len(rows), keys, images)
+
+    def fit_one_chunk(self, rows: list[Row], part_bytes: int) -> bool:
+        """Return whether `split` would leave these rows together."""
+        most = self._config.actors_per_part_max
+        return rows_size(rows) < part_bytes and (len(self._actors.ids) <= most or len(rows_actors(rows)) <= most)
 
     def pack_all(self, rows: list[Row]) -> list[PackedRows]:
         """Pack rows into as many chunks as `actors_per_part_max` requires."""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import pairwise
-from typing import Any, NamedTuple
+from itertools import pairwise, repeat
+from typing import Any
+
+import msgspec
 
 from crdtsync.clocks.hybrid import STAMP_LAST
 from crdtsync.clocks.vector import Clock
@@ -34,7 +36,7 @@ WRAPPER_BYTES_MAX = 2048  # extra bytes that an extension type may store in a li
 Columns = tuple[list[bytes], list[bytes]]  # row keys and encoded rows
 
 
-class ValidatedChunk(NamedTuple):
+class ValidatedChunk(msgspec.Struct, frozen=True):
     """A fully validated chunk."""
 
     part: PackedRows
@@ -58,9 +60,11 @@ class ValidatedChunk(NamedTuple):
 
         `bound` is the seq assumed for actors that are not in `clock`.
         """
-        if all(seq <= clock.get(actor, bound) for actor, seq in zip(self.actors, self.last, strict=True)):
-            return -1
-        return rows_beyond(self.rows, {at: clock.get(actor, bound) for at, actor in enumerate(self.actors)})
+        actors = self.part.actors
+        for at, actor in enumerate(actors):
+            if self.last[at] > clock.get(actor, bound):
+                return rows_beyond(self.rows, {at: clock.get(actor, bound) for at, actor in enumerate(actors)})
+        return -1
 
     def most(self, clock: Clock) -> Clock:
         """Return each actor's highest event in the rows, if it is beyond `clock` ({actor id: seq})."""
@@ -69,7 +73,7 @@ class ValidatedChunk(NamedTuple):
     def columns(self, index: Mapping[int, int]) -> Columns:
         """Return the keys and the encoded rows, with local actor indexes."""
         part = self.part
-        return part_rows(part.count, part.keys, part.images, [index.get(actor, 0) for actor in part.actors])
+        return part_rows(part.count, part.keys, part.images, list(map(index.get, part.actors, repeat(0))))
 
     def local(self, index: Mapping[int, int]) -> list[Row]:
         """Return the rows with local actor indexes."""
@@ -113,7 +117,7 @@ def check_events(part: PackedRows) -> None:
 
 def check_no_duplicates(staged: Sequence[ValidatedChunk]) -> None:
     """Raise BadTransfer if a row appears twice in the chunks of a delta."""
-    parts = [part for part in staged if part.part.count]
+    parts = [part for part in staged if part.part.count] if len(staged) > 1 else []
     if len(parts) < 2 or (
         all(part.ascending for part in parts) and all(one.final < other.first for one, other in pairwise(parts))
     ):

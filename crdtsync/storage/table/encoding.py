@@ -120,7 +120,7 @@ def decode_meta(key: bytes, value: bytes, what: str) -> Any:
 
 def flat(clock: dict[int, int]) -> list[int]:
     """Flatten a version vector to a list: actor, seq, actor, seq, ..."""
-    return [number for entry in clock.items() for number in entry]
+    return list(chain.from_iterable(clock.items()))
 
 
 def unflat(numbers: list[int]) -> dict[int, int]:

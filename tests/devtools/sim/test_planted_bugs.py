@@ -51,13 +51,13 @@ def skip_a_delta(patch: Patch) -> None:
 
 def overstate_the_version_vector(patch: Patch) -> None:
     """A sender's version vector is one event too high for every actor."""
-    claim = Replica._final_fields
+    versions = DeltaReader._versions
 
-    def buggy_fields(self: Replica, answer: Any) -> dict[str, Any]:
-        claimed = claim(self, answer)
-        return claimed | {"target": {actor: seq + 1 for actor, seq in claimed["target"].items()}}
+    def buggy_versions(self: DeltaReader, held: Any) -> tuple[Any, ...]:
+        target, *others = versions(self, held)
+        return {actor: seq + 1 for actor, seq in target.items()}, *others
 
-    patch.setattr(Replica, "_final_fields", buggy_fields)
+    patch.setattr(DeltaReader, "_versions", buggy_versions)
 
 
 def lose_removals_in_a_merge(patch: Patch) -> None:
