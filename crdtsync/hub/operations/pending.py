@@ -84,6 +84,8 @@ class Drain:
         hub, beats = describe(self._store), heartbeats(self._store)
         flows = {flow.name: flow for flow in (*hub.flows, *hub.partitioned_flows) if flow.entity in self._entities}
         found = status(self._store)
+        if direction == "out":
+            yield from self._unfinished_sagas(found["sagas"])
         copied = sum(stage["done"] for stage in found["first_copy"])
         for row in found["flows"]:
             flow = flows.get(row["name"])
@@ -101,6 +103,16 @@ class Drain:
                 left = (row["lag"] or 0, -copied, -(row["backfill"] or {}).get("done", 0), -read_until)
                 pause = flow.every if flow.tier == "batch" and not row["error"] else 0
                 yield Pending(flow.name, f"{reason} {_cause(row)}".strip(), left, pause)
+
+    def _unfinished_sagas(self, sagas: list[Row]) -> Iterator[Pending]:
+        """Those that have started before the present step."""
+        for row in (row for row in sagas if row["name"] in self._entities and row["name"] not in self._given_up):
+            age = max((each["age"] for each in row["unfinished"]), default=-math.inf)
+            if row["states"]["running"] is None:
+                yield Pending(row["name"], "Its sagas have not been counted.")
+            elif age >= self._store.clock.time() - (self._since or 0):
+                count = row["states"]["running"] + row["states"]["compensating"]
+                yield Pending(row["name"], f"Sagas that have not ended: {count:,}.", (count,))
 
     def _reason(self, row: Row, tasks: dict[str, Row]) -> str:
         """Why one direction of a flow is not through yet, or an empty string."""

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from crdtsync import errors
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations import health, schedules, totals
+from crdtsync.hub.operations import health, sagas, schedules, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
@@ -165,6 +165,7 @@ def status(store: State) -> Row:
         "systems": systems,
         "flows": flows,
         "derived": life_cycles.derived(),
+        "sagas": sagas.status(hub, beats.get(runner_of(beats, MERGE), {}).get("workers", {}), now),
         "first_copy": _first_copy(store, hub, beats),
         "open_conflicts": len(conflicts),
         "overdue_conflicts": sum(deadline < now for _, deadline in conflicts),
@@ -437,6 +438,7 @@ def _of_nodes(found: Row, hub: Description, beats: dict[str, Row]) -> Iterator[A
 
 
 def _warnings(found: Row, life_cycles: LifeCycles, reports: int) -> Iterator[Alert]:
+    yield from sagas.warnings(found["sagas"], life_cycles)
     for row in found["derived"]:
         if (wait := row["waiting_for"]) is not None and wait["overdue"]:
             yield life_cycles.overdue(row["entity"], wait)

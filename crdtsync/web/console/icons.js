@@ -9,6 +9,7 @@ const PATHS = {
   sql: "M5 7l5 5-5 5M12 18h7",
   conflicts: "M12 21v-8M12 13 5 5M12 13l7-8M4 10V4h6M20 10V4h-6",
   letters: "M3 13h5l2 3h4l2-3h5M3 13l3-8h12l3 8v6H3z",
+  sagas: "M4 8h15M15 4l4 4-4 4M20 16H5M9 12l-4 4 4 4",
   events: "M13 3 5 14h6l-1 7 8-11h-6z",
   keys: "M8 12a4 4 0 1 0 0 8 4 4 0 0 0 0-8zM11 13l9-9M16 8l3 3",
   node: "M4 4h16v7H4zM4 13h16v7H4zM8 7.5h.01M8 16.5h.01",

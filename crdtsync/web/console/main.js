@@ -14,6 +14,7 @@ import { members } from "./pages/members.js";
 import { overview } from "./pages/overview.js";
 import { records } from "./pages/records.js";
 import { report } from "./pages/report.js";
+import { hasSagas, sagas } from "./pages/sagas.js";
 import { sql } from "./pages/sql.js";
 import { systems } from "./pages/systems.js";
 import { current } from "./router.js";
@@ -28,6 +29,7 @@ const PAGES = {
   sql: { title: "SQL", symbol: "sql", show: sql },
   conflicts: { title: "Conflicts", symbol: "conflicts", show: conflicts, needs: "hub.view", every: 3, hub: true, queue: "open_conflicts" },
   "dead-letters": { title: "Dead letters", symbol: "letters", show: letters, needs: "hub.view", every: 3, hub: true, queue: "dead_letters" },
+  sagas: { title: "Sagas", symbol: "sagas", show: sagas, needs: "hub.view", every: 3, hub: true, isUsed: hasSagas },
   systems: { title: "Systems", symbol: "system", show: systems, needs: "hub.view", every: 3, hub: true },
   events: { title: "Events", symbol: "events", show: events, needs: "hub.view", hub: true },
   keys: { title: "Keys", symbol: "keys", show: keys, every: 2 },

@@ -15,7 +15,7 @@ function explain() {
 
 export function sidebar(pages, { page, user, hubs, hub, may }) {
   const bucket = hubs.length > 1 ? hub?.bucket : "";
-  const usable = (name, each) => (each.hub ? hub : may(each.needs) || (name === "overview" && hub));
+  const usable = (name, each) => (each.hub ? hub && (each.isUsed?.() ?? true) : may(each.needs) || (name === "overview" && hub));
   const shown = Object.entries(pages).filter(([name, each]) => name === page || usable(name, each));
   const link = ([name, { title, symbol, queue }]) =>
     h("a.item", { href: href(name, "", { bucket }), "aria-current": name === page && "page", "data-key": name },

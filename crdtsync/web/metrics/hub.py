@@ -63,9 +63,19 @@ def _waits(found: dict[str, Any]) -> Iterator[tuple[tuple[str, ...], float]]:
     for row in found["flows"]:
         if (wait := row["waiting_for"]) is not None:
             yield (row["name"], row["direction"], wait["condition"]), wait["age"]
-    for row in found["derived"]:
+    for row in (*found["derived"], *found["sagas"]):
         if (wait := row["waiting_for"]) is not None:
             yield (row["name"], "in", wait["condition"]), wait["age"]
+
+
+def _saga_states(found: dict[str, Any]) -> Iterator[tuple[tuple[str, ...], float]]:
+    for row in found["sagas"]:
+        yield from (((row["name"], state), count) for state, count in row["states"].items() if count is not None)
+
+
+def _saga_ages(found: dict[str, Any]) -> Iterator[tuple[tuple[str, ...], float]]:
+    for row in found["sagas"]:
+        yield (row["name"],), max((each["age"] for each in row["unfinished"]), default=0)
 
 
 def _source_delay(row: dict[str, Any]) -> float | None:
@@ -168,6 +178,10 @@ METRICS = (
     definitions.Metric(
         "crdtsync_hub_dead_letters", GAUGE, "Dead letters awaiting replay or drop.",
         lambda found: (((row["name"],), row["dead_letters"]) for row in found["systems"]), ("system",),
+    ),
+    definitions.Metric("crdtsync_hub_sagas", GAUGE, "Sagas in each state.", _saga_states, ("saga", "state")),
+    definitions.Metric(
+        "crdtsync_hub_saga_age_seconds", GAUGE, "The age of the oldest unfinished saga.", _saga_ages, ("saga",)
     ),
     definitions.Metric(
         "crdtsync_hub_open_conflicts", GAUGE, "Conflicts awaiting manual resolution.",

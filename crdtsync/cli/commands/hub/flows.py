@@ -99,8 +99,11 @@ def _is_notable(flow: Row) -> bool:
 
 
 def _closing_lines(found: Row) -> Iterator[str]:
-    """What flows wait for, the first copy's progress, what is wrong, and the verdict."""
-    derived = [row | {"direction": "in"} for row in found["derived"]]
+    """The sagas, what flows wait for, the first copy's progress, what is wrong, and the verdict."""
+    if sagas := [{"saga": row["name"], "entity": row["entity"], **row["states"]} for row in found["sagas"]]:
+        yield from lines_of(sagas, tuple(sagas[0]))
+        yield ""
+    derived = [row | {"direction": "in"} for row in (*found["derived"], *found["sagas"])]
     if waiting := [row for row in (*derived, *found["flows"]) if row["waiting_for"]]:
         yield from lines_of(map(_wait_row, waiting), WAIT_COLUMNS)
         yield ""

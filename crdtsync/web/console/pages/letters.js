@@ -3,7 +3,7 @@
 import { get, post } from "../api.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
-import { flowTitle } from "../names.js";
+import { entityNamed, flowTitle } from "../names.js";
 import { go, href, leave, withQuery } from "../router.js";
 import { bulkButton, selectionColumn } from "../selection.js";
 import {
@@ -17,6 +17,7 @@ const KINDS = { event: "quarantined", delivery: "not delivered", report: "report
 const HEADINGS = {
   event: ["Quarantined event from", "A replay sends the event through its flow again."],
   delivery: ["Failed delivery to", "A replay sends the record as it is now."],
+  saga: ["A saga's call to", "A replay sends the call, or starts a saga that is held."],
   report: ["Report about a record from", "The record is stored. The report ends with its cause."],
 };
 const OUTCOMES = {
@@ -62,11 +63,11 @@ export async function letters({ id, may, query: { kind, flow, search, entity, sy
 }
 
 function detail(row, bucket, may) {
-  const event = row.kind === "event";
-  const [title, advice] = HEADINGS[row.kind];
+  const event = row.kind === "event", kind = entityNamed(row.entity)?.saga_of && row.flow.endsWith(".calls") ? "saga" : row.kind;
+  const [title, advice] = HEADINGS[kind];
   const correction = event
     ? !row.uncorrectable && may("hub.operate") && h("button", { onclick: action(() => correctEvent(row, bucket)) }, "Correct")
-    : row.kind === "delivery" && row.key && may("write") && h("button", { onclick: action(() => correctRecord(row, bucket)) }, "Edit record");
+    : kind === "delivery" && row.key && may("write") && h("button", { onclick: action(() => correctRecord(row, bucket)) }, "Edit record");
   return [
     back("Dead letters", href("dead-letters", "", { bucket })),
     heading(`${title} ${row.system}`, advice, correction, may("hub.operate") && controls(row.id, bucket)),

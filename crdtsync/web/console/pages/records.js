@@ -92,7 +92,7 @@ function recordTable(entity, { columns, rows, queries: { sorted, descending } },
   const content = ({ name, isKey }) => (row) => (isKey && entity ? link(row, cell(row[name])) : cell(row[name]));
   const edit = (row) =>
     h("button.small", { onclick: action(() => editRecord(entity, row[KEY], bucket)), "aria-label": `Edit ${row[KEY]}` }, "Edit");
-  const isKeyless = entity && !columns.some((column) => column.isKey), mayEdit = entity && mayWrite && !entity.derived && !isKeyless;
+  const isKeyless = entity && !columns.some((column) => column.isKey), mayEdit = entity && mayWrite && !entity.derived && !entity.saga_of && !isKeyless;
   return table([
     ...columns.map((column) => [column.title, content(column), columnKind(rows, column.name), header(column)]),
     ...(isKeyless ? [["", (row) => link(row, "Open"), "actions pinned"]] : []),

@@ -1,0 +1,92 @@
+"""The node that runs the sagas is cut off while it still reaches the services, or is restored from a backup."""
+
+import pytest
+
+from tests.hub.clock import clock
+from tests.hub.conftest import Cluster
+from tests.hub.helpers import until
+from tests.hub.sagas.services import LOSE
+from tests.hub.sagas.site import CHECKOUT, COMPENSATED, COMPLETED
+
+pytestmark = pytest.mark.long
+
+NAMES = ["a", "b", "c"]
+
+
+def start_cluster(site, saga, nodes_of=lambda system: NAMES, skew=0):
+    """c is a witness, and the clock of a is ahead by `skew`."""
+    site.cleanup.enter_context(clock.made_virtual())
+    skews = dict.fromkeys(NAMES, clock.skew) | {"a": clock.skew + skew}
+    cluster = site.cleanup.enter_context(Cluster(clock.virtual, NAMES, skews=skews))
+    for system in ("erp", "copy", "stock", "payments", "shipping"):
+        site.base = site.base.replace(f"[systems.{system}]\n", f"[systems.{system}]\nnodes = {nodes_of(system)}\n")
+    site.write(saga)
+    first, second = (site.run_on(cluster.node(name)) for name in NAMES[:2])
+    site.hub = first
+    clock.sleep(10)
+    return cluster, first, second
+
+
+def test_a_timeout_that_only_the_node_that_was_cut_off_knows_refunds_nothing(site, services):
+    services.payments.behave = lambda body: None if "compensates" in body else LOSE
+    cluster, first, second = start_cluster(site, CHECKOUT, skew=40)
+    clock.sleep(40)  # until the database's clock has passed the saga's start
+    site.place(1)
+    site.reaches(1, "running", "pay")
+    clock.sleep(58)
+    cluster.partition(["a"])
+    site.reaches(1, "compensating")
+    until(lambda: not first.roles)
+    services.payments.behave = lambda body: None
+    site.hub = second
+    site.reaches(1, "completed", seconds=60)
+    cluster.heal()
+    until(lambda: len(first.roles) == 5, 60)
+    clock.sleep(30)
+    assert [hub.node.get("checkout:1")["state"] for hub in (first, second)] == ["completed"] * 2
+    assert (services.effects(1), services.payments.undone) == (COMPLETED, set())
+    assert (site.counts(), site.letters()) == ({"completed": 1}, [])
+
+
+def test_an_order_that_both_nodes_start_is_sent_with_one_body(site, services):
+    cluster, first, second = start_cluster(site, CHECKOUT)
+    cluster.partition(["a"])
+    site.place(1)
+    site.reaches(1, "running")
+    site.edit(1, "cents = 900")
+    site.hub = second
+    site.reaches(1, "completed", seconds=60)
+    cluster.heal()
+    until(lambda: len(first.roles) == 5, 60)
+    clock.sleep(10)
+    assert (services.effects(1), site.counts(), len(services.stock.requests)) == (COMPLETED, {"completed": 1}, 1)
+
+
+def test_a_service_may_run_on_another_node_than_the_one_that_merges(site, services):
+    services.shipping.refuses = lambda body: body["key"] == "2"
+    _, _, second = start_cluster(site, CHECKOUT, lambda system: ["b"] if system == "payments" else ["a"])
+    site.place(1, 2)
+    site.reaches(1, "completed", seconds=60)
+    site.reaches(2, "compensated")
+    assert (second.roles, services.effects(1), services.effects(2)) == (["payments"], COMPLETED, COMPENSATED)
+
+
+def test_a_restored_hub_holds_the_orders_whose_sagas_it_has_forgotten(site, services):
+    site.cleanup.enter_context(clock.made_virtual())
+    cluster = site.cleanup.enter_context(Cluster(clock.virtual, ["a"], skews={"a": clock.skew}))
+    site.node = cluster.node("a")
+    site.start()
+    clock.sleep(10)
+    backup = cluster.backup("a")
+    site.place(1)
+    site.reaches(1, "completed")
+    clock.sleep(120)
+    site.hub.stop()
+    cluster.stop("a")
+    site.node = cluster.restore("a", backup)
+    site.start()
+    site.reaches(1, "held", seconds=90)
+    clock.sleep(10)
+    site.place(2)
+    site.reaches(2, "completed")
+    assert len(services.payments.bodies(1)) == 1
