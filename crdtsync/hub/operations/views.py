@@ -75,7 +75,7 @@ def sync_state(store: State, *, entity: str = "", key: str = "", system: str = "
     failed = {name.removeprefix(state.DEAD_LETTERS) for name in store.bucket.keys(state.DEAD_LETTERS + "d")}
     for name in names:
         flows = [*hub.writers(name), *(flow for flow in hub.readers(name) if not flow.two_way)]
-        flows = [flow for flow in flows if system in ("", flow.system)]
+        flows = [flow for flow in flows if system in ("", flow.system) and not flow.is_saga]
         mappers = {flow.name: hub.mapper(flow) for flow in flows}
         screens = {flow.name: hub.screen(store, name, flow.restriction) for flow in flows}
         for keys in chunks(filter(is_key, [key]) if key else record_keys(store, name)):
