@@ -20,6 +20,7 @@ from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.config.renames import Followed
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.connector import Connector, Problem, Unavailable
+from crdtsync.hub.connectors.messengers import Message, Messenger
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.operations.reading import Row
@@ -35,12 +36,16 @@ from crdtsync.hub.schema.triggers.advice import foresee
 from crdtsync.hub.spec import Flow, HubConfig
 
 FindFollowed = Callable[[HubConfig], Followed]
+TEST_MESSAGE = Message(
+    "test", "[test] hub: notifications arrive", ["Nothing is wrong."], ["Sent by `crdtsync hub check --notify`."]
+)
 
 
 def check(
     path: str | os.PathLike[str],
     *,
     connect: bool = True,
+    notify: bool = False,
     environment: Mapping[str, str] | None = None,
     find_followed: FindFollowed | None = None,
 ) -> Iterator[Row]:
@@ -48,10 +53,12 @@ def check(
 
     A system without errors gets one `ok`.  So does each of its ranges of ids, and what its check has seen.
     Systems are only checked once the file is valid.  `find_followed` may be slow, so it is called only once a
-    database does not fit the file.
+    database does not fit the file.  With `notify`, each receiver of notifications gets a test message.
     """
     try:
-        yield from _findings(load(path, environment), connect, find_followed)
+        config = load(path, environment)
+        yield from _test_messages(config) if notify else ()
+        yield from _findings(config, connect, find_followed)
     except ConfigError as error:
         for line in error.message.splitlines():
             match = re.fullmatch(rf"({re.escape(os.path.normpath(path))}(?::\d+)?): (.*)", line)
@@ -73,6 +80,19 @@ def _findings(config: HubConfig, connect: bool, find_followed: FindFollowed | No
                 found = list(check_system(config, name, answers=answers))
         yield from found
     yield from chain(_interleaving(config), _ranges(config)) if connect else ()
+
+
+def _test_messages(config: HubConfig) -> Iterator[Row]:
+    if not config.hub.notify:
+        yield finding("error", config.where(), "", "The file has no [[hub.notify]], so no test message was sent.")
+    for index, receiver in enumerate(config.hub.notify):
+        where = config.where("hub", "notify", index, "url")
+        try:
+            Messenger(receiver.url).send(TEST_MESSAGE)
+        except Unavailable as error:
+            yield finding("error", where, "", f"{receiver.label} did not get the test message. {error} Check its `url`.")
+        else:
+            yield finding("ok", where, "", f"{receiver.label} has taken the test message.")
 
 
 def _may_be_about_migration(row: Row) -> bool:
@@ -175,6 +195,9 @@ def _file(config: HubConfig) -> Iterator[Row]:
                 yield finding("warning", where, "", "Without a `secret`, these notifications are not signed.")
         except ValueError as error:
             yield finding("error", where, "", str(error))
+    known = {*config.systems, *(flow.name for flow in config.flows)}
+    for name in (name for name in config.hub.unusual.ignore if name not in known):
+        yield finding("warning", config.where("hub", "unusual", "ignore"), "", f"No system or flow is named {name!r}.")
     for key in ("tls_cert", "tls_key"):
         if (name := getattr(config.hub, key)) and not os.access(config.folder / name, os.R_OK):
             yield finding("error", config.where("hub", key), "", f"Cannot read {name}. Correct `{key}`.")

@@ -24,6 +24,10 @@ TEXT = """\
 # pii_key = "${PII_KEY}"              # encrypts fields with pii = true; make one with: openssl rand -base64 32
 # retention = { events = "7d" }       # how long the logs are kept
 
+# Send problems and warnings to Slack, Teams, email or a webhook.  It needs: pip install 'crdtsync[notify]'
+# [[hub.notify]]
+# url = "${NOTIFY_URL}"
+
 # Call a webhook when a conflict has waited for a person this long.  Repeat the table for more levels.
 # [[hub.escalation]]
 # after = "1h"

@@ -8,10 +8,7 @@ from crdtsync.hub.runtime.alerts import gauges, watcher
 from crdtsync.hub.store.logs import trends as stored
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, system, until
-from tests.hub.kinds.conftest import connect, database
 from tests.hub.whole_databases.databases import has
-
-__all__ = ["connect", "database"]
 
 FILE = system("erp") + system("cache") + flow("erp", "in") + flow("cache", "out")
 ENTITY = '[entities.item]\n{}\n[entities.item.fields]\nname = "lww"\nnote = "lww"\n'

@@ -161,10 +161,11 @@ def _line(finding: dict[str, Any]) -> str:
 @click.command("check")
 @click.argument("file", type=FilePath(), metavar="FILE")
 @click.option("--offline", is_flag=True, help="Check only the file, and connect to no system.")
+@click.option("--notify", is_flag=True, help="Send a test message to each receiver of [[hub.notify]].")
 @click.option("--print", "spell_out", is_flag=True, help="Only print the entities and flows that [shop] stands for.")
 @node_option
 @output_option
-def check(file: Path, offline: bool, spell_out: bool, node: Path | None, output: str) -> int:
+def check(file: Path, offline: bool, notify: bool, spell_out: bool, node: Path | None, output: str) -> int:
     """Check a hub file, and each system's connection and permissions.
 
     Each finding names the line that it is about. Nothing is changed. The exit code is 1 if there is an error.
@@ -177,7 +178,7 @@ def check(file: Path, offline: bool, spell_out: bool, node: Path | None, output:
     findings, migrations = [], Migrations(node)
 
     def all_findings() -> Iterator[dict[str, Any]]:
-        yield from findings_of(file, connect=not offline, find_followed=migrations.find)
+        yield from findings_of(file, connect=not offline, notify=notify, find_followed=migrations.find)
         yield from () if offline else check_new_tables(file, migrations.found)
 
     for row in all_findings():

@@ -1,9 +1,16 @@
-"""The hub's history.
+"""The hub's history, the warnings that follow from it, and notifications.  docs/guide/hub-alerts.md is the manual.
 
-| module     | job                                                                       |
-|------------|---------------------------------------------------------------------------|
-| `gauges`   | measures a node's disk, and the log that a database retains for the hub   |
-| `figures`  | reads the counts of a step, and samples changed records for empty fields  |
-| `sampler`  | adds those and the flows' lag to the history, once a minute               |
-| `watcher`  | the task that runs the sampler                                            |
+| module      | job                                                                       |
+|-------------|---------------------------------------------------------------------------|
+| `watcher`   | the tasks that run all this, on the node that merges                      |
+| `gauges`    | measures a node's disk, and the log that a database retains for the hub   |
+| `figures`   | reads the counts of a step, and samples changed records for empty fields  |
+| `sampler`   | adds those and the flows' lag to the history, once a minute               |
+| `forecasts` | warns of what will be full                                                |
+| `unusual`   | warns of flows that are unlike earlier days, by `volumes` and `emptiness` |
+| `causes`    | follows the alerts of the status, and keeps what each receiver knows      |
+| `messages`  | words the notifications                                                   |
+| `sender`    | sends them to one receiver                                                |
+
+An early warning is stored, and the status shows it like any other.  Notifications know only the status.
 """

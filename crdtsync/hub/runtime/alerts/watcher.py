@@ -1,27 +1,85 @@
-"""The task that looks at the whole hub, on the node that merges."""
+"""The tasks that look at the whole hub, on the node that merges."""
 
 from __future__ import annotations
 
+from functools import cache, partial
+
+import msgspec
+
+from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.operations.status import heartbeats, status
+from crdtsync.hub.runtime.alerts.causes import Causes
+from crdtsync.hub.runtime.alerts.forecasts import forecast
 from crdtsync.hub.runtime.alerts.gauges import reported_gauges
 from crdtsync.hub.runtime.alerts.sampler import Sampler
+from crdtsync.hub.runtime.alerts.sender import Attempt, Sender
+from crdtsync.hub.runtime.alerts.unusual import Warnings, unusual_flows
+from crdtsync.hub.runtime.lifecycle.alerts import Alert
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
+from crdtsync.hub.store.logs import trends
+from crdtsync.hub.store.logs.alerts import EarlyWarning, load_early_warnings, save_early_warnings
+from crdtsync.hub.store.state import State
 
 SAMPLE_SECONDS = 60.0
-REST_FACTOR = 50  # with very many flows or dead letters, the looks take at most a fiftieth of the time
+LOOK_SECONDS = 10.0  # for notifications
+REST_FACTOR = 50  # with very many flows or dead letters, each task takes at most a fiftieth of the time
+WARNINGS_MAX = 200  # early ones
+OF_GAUGES = ("slot/", "disk/", "ids/")  # how the keys of their warnings begin
 
 
-def alert_workers(context: WorkerContext) -> list[Worker]:
-    return [] if context.config.partition is not None else [Worker(context, "watcher", _watch)]
+class Watcher:
+    """It lasts as long as the hub, and builds its tasks anew for each file."""
+
+    def __init__(self, context: WorkerContext) -> None:
+        self._context, self._causes = context, Causes(context.store)
+        self._attempts: dict[str, Attempt] = {}
+
+    def workers(self) -> list[Worker]:
+        context, receivers = self._context, self._context.config.hub.notify
+        if context.config.partition is not None:
+            return []
+        workers = [Worker(context, "history", _keep_history)]
+        if not receivers:
+            self._causes.forget_all()
+            return workers
+        self._causes.start()
+        senders = {each.label: Sender(self._causes, each, self._attempts) for each in receivers}
+        workers.append(Worker(context, "alerts", partial(self._look, list(senders.values()))))
+        return workers + [Worker(context, f"notify/{name}", sender.run) for name, sender in senders.items()]
+
+    def _look(self, senders: list[Sender], worker: Worker) -> Steps[None]:
+        began = worker.clock.processor_time()
+        present = msgspec.convert(status(self._context.store)["alerts"], list[Alert])
+        self._causes.observe(self._context.config.whole, present)
+        for sender in senders:
+            sender.looked.set()
+        worker.succeeded()
+        yield max(LOOK_SECONDS, REST_FACTOR * (worker.clock.processor_time() - began))
 
 
-def _watch(worker: Worker) -> Steps[None]:
-    store, clock = worker.context.store, worker.clock
+def _keep_history(worker: Worker) -> Steps[None]:
+    config, store, clock = worker.context.config.whole, worker.context.store, worker.clock
     yield SAMPLE_SECONDS
-    sampler = Sampler(worker.context.config.whole, store)
+    sampler, is_first = Sampler(config, store), True
     while not worker.stopping:
-        began = clock.processor_time()
-        sampler.record(status(store)["flows"], reported_gauges(heartbeats(store)))
+        began, gauges, before = clock.processor_time(), list(reported_gauges(heartbeats(store))), load_early_warnings(store)
+        is_new_step = sampler.record(status(store)["flows"], gauges)
+        of_flows = {key: each for key, each in before.items() if not key.startswith(OF_GAUGES)}
+        if is_new_step or is_first:
+            of_flows, is_first = unusual_flows(config, store, of_flows), False
+        found = dict(list((_filling_up(store, gauges, before) | of_flows).items())[:WARNINGS_MAX])
+        if found != before:
+            save_early_warnings(store, found)
         worker.succeeded()
         yield max(SAMPLE_SECONDS, REST_FACTOR * (clock.processor_time() - began))
+
+
+def _filling_up(store: State, gauges: list[Gauge], before: Warnings) -> Warnings:
+    now, found = store.clock.time(), {}
+    history = cache(lambda time: trends.load_levels(store, trends.step_of(time)))
+    for gauge in gauges:
+        earlier = before.get(gauge.key)
+        if alert := forecast(gauge, now, history, has_begun=earlier is not None):
+            found[gauge.key] = EarlyWarning(alert, earlier.since if earlier else now)
+    return found

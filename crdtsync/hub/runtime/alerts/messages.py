@@ -1,0 +1,53 @@
+"""Words the notifications.  They leave the hub for good, where `hub forget` cannot follow."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from crdtsync.hub.connectors.messengers import Message
+from crdtsync.hub.runtime.lifecycle.alerts import Alert
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store.logs.alerts import Cause
+
+LINES_MAX = 5
+LINE_LENGTH_MAX = 600
+WITHHELD = "The details may have personal data, so only `crdtsync hub status` shows them."
+
+
+def outward_lines(config: HubConfig, alerts: Sequence[Alert]) -> list[str]:
+    """Return the texts of one cause, without secrets.  Nothing is quoted from a system that has personal data."""
+    first = alerts[0]
+    systems = [first.system] if first.system in config.systems else config.systems
+    if first.kind.quotes and any(map(config.has_personal_data, systems)):
+        return [WITHHELD]
+    texts = [config.redact(alert.text.removesuffix(alert.remedy)).strip()[:LINE_LENGTH_MAX] for alert in alerts]
+    return _shortened(texts)
+
+
+def message_about(causes: Sequence[Cause], receiver: str, node: str, given_up: int) -> Message:
+    """The causes are from `Causes.due`.  A title has only the hub's own words, and the name of a system."""
+    first = min(causes, key=lambda cause: cause.alert.level != "problem")
+    systems = {cause.alert.system for cause in causes} - {""}
+    title = f"{systems.pop() if len(systems) == 1 else 'hub'}: {first.alert.kind.title}"
+    lines = _shortened([line for cause in causes for line in cause.lines])
+    began, closing = _shown(min(cause.began for cause in causes)), []
+    if first.ended is None:
+        closing += [*dict.fromkeys(cause.alert.remedy for cause in causes), f"Since {began}."][-LINES_MAX:]
+    else:
+        closing.append(f"It lasted from {began} to {_shown(max(cause.ended or 0 for cause in causes))}.")
+        closing += [] if receiver in first.told else ["The message about its beginning could not be delivered."]
+    closing += [f"Earlier alerts that could not be delivered: {given_up:,}."] if given_up else []
+    closing.append(f"Sent by the crdtsync hub on {node}.")
+    if first.ended is None:
+        return Message(first.alert.level, f"[{first.alert.level}] {title}", lines, closing)
+    return Message("ended", f"[ended] {title}", [f"It was: {line}" for line in lines[:1]] + lines[1:], closing)
+
+
+def _shortened(lines: list[str]) -> list[str]:
+    lines = list(dict.fromkeys(lines))
+    return lines if len(lines) <= LINES_MAX else [*lines[: LINES_MAX - 1], "The status has more of these."]
+
+
+def _shown(time: float) -> str:
+    return datetime.fromtimestamp(time, UTC).strftime("%Y-%m-%d %H:%M UTC")

@@ -1,0 +1,119 @@
+"""Warns of the inbound flows whose last hours are unlike the same hours of earlier days.
+
+A warning lasts until the flow is seen to be as before, since the days with which it is compared soon have the fault too.
+After a week the change counts as normal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.cron import zone_named
+from crdtsync.hub.runtime.alerts.emptiness import Emptiness
+from crdtsync.hub.runtime.alerts.volumes import STEPS_NEEDED, Deviation, Volumes
+from crdtsync.hub.runtime.lifecycle import alerts
+from crdtsync.hub.spec import Flow, HubConfig, Unusual
+from crdtsync.hub.store.logs import trends
+from crdtsync.hub.store.logs.alerts import EarlyWarning
+from crdtsync.hub.store.logs.trends import STEP
+from crdtsync.hub.store.state import State
+
+STALLED_SECONDS = 300  # of lag, from which a step says nothing about its source
+NORMAL_SECONDS = 7 * 86_400
+FIELDS_NAMED_MAX = 5  # of one flow
+
+Warnings = dict[str, EarlyWarning]  # by condition/flow or system/field
+
+
+class Week:
+    """What one flow has read in the last STEPS_NEEDED steps, oldest first."""
+
+    def __init__(self, is_unknown: list[bool]) -> None:
+        self.changes, self.busy_minutes, self.is_unknown = [0] * STEPS_NEEDED, [0] * STEPS_NEEDED, list(is_unknown)
+        self.emptiness = Emptiness()
+
+
+def is_holiday(settings: Unusual, time: float) -> bool:
+    day = datetime.fromtimestamp(time, zone_named(settings.time_zone)).date().isoformat()
+    return day in settings.holidays or day[5:] in settings.holidays
+
+
+def unusual_flows(config: HubConfig, store: State, before: Warnings) -> Warnings:
+    """Judge the steps before the present one.  `config` is the whole file, and `before` has the last result."""
+    now, ignored = store.clock.time(), set(config.hub.unusual.ignore)
+    flows = [flow for flow in config.flows if flow.inbound and ignored.isdisjoint((flow.name, flow.system))]
+    weeks = _read_weeks(config.hub.unusual, store, flows)
+    judge = _Judge(now, {key: each for key, each in before.items() if now - each.since < NORMAL_SECONDS})
+    found: Warnings = {}
+    for system, some in grouped(flows, lambda flow: flow.system).items():
+        of_system = dict(judge.volume(system, system, _volumes([weeks[flow.name] for flow in some])))
+        found |= of_system
+        for flow in some:
+            if len(some) > 1 and not of_system:
+                found.update(judge.volume(flow.name, system, _volumes([weeks[flow.name]])))
+            found.update(judge.empty_values(flow, weeks[flow.name].emptiness))
+    return found
+
+
+def _read_weeks(settings: Unusual, store: State, flows: list[Flow]) -> dict[str, Week]:
+    end, recorded = trends.step_of(store.clock.time()), set(trends.recorded_steps(store))
+    starts = range(end - STEPS_NEEDED * STEP, end, STEP)
+    is_unknown = [start not in recorded or is_holiday(settings, start) for start in starts]
+    weeks = {flow.name: Week(is_unknown) for flow in flows}
+    for start, step in trends.all_flows(store, starts[0]):
+        if step.direction == "in" and start < end and (week := weeks.get(step.flow)):
+            place = starts.index(start)
+            week.changes[place], week.busy_minutes[place] = step.changes, step.busy_minutes
+            week.is_unknown[place] |= step.lag_seconds > STALLED_SECONDS
+            if not is_unknown[place]:
+                week.emptiness.add(STEPS_NEEDED - 1 - place, step)
+    return weeks
+
+
+def _volumes(weeks: list[Week]) -> Volumes:
+    def by_step(lists: Iterable[list[int] | list[bool]]) -> Iterator[tuple[int, ...]]:
+        return zip(*lists, strict=True)
+
+    return Volumes(
+        list(map(sum, by_step(week.changes for week in weeks))),
+        list(map(max, by_step(week.busy_minutes for week in weeks))),
+        list(map(any, by_step(week.is_unknown for week in weeks))),
+    )
+
+
+class _Judge:
+    def __init__(self, now: float, before: Warnings) -> None:
+        self._now, self._before = now, before
+
+    def volume(self, name: str, system: str, volumes: Volumes) -> Iterator[tuple[str, EarlyWarning]]:
+        """`name` is of a flow or of its system.  Either way the cause is the system's, whose flows fail together."""
+        low, high = (f"{kind.name}/{name}" for kind in (alerts.LOW_VOLUME, alerts.HIGH_VOLUME))
+        if found := volumes.too_few():
+            yield low, self._warning(low, alerts.LOW_VOLUME.alert(_told(name, found, "at least"), system))
+        elif low in self._before and not volumes.has_recovered():
+            yield low, self._before[low]
+        elif found := volumes.too_many():
+            yield high, self._warning(high, alerts.HIGH_VOLUME.alert(_told(name, found, "at most"), system))
+
+    def empty_values(self, flow: Flow, emptiness: Emptiness) -> list[tuple[str, EarlyWarning]]:
+        prefix = f"{alerts.EMPTY_VALUES.name}/{flow.name}/"
+        found = {
+            key: each
+            for key, each in self._before.items()
+            if key.startswith(prefix) and not emptiness.has_recovered(key.removeprefix(prefix), each.usual)
+        }
+        for name, (share, usual) in emptiness.rises().items():
+            text = f"`{name}` is empty in {share:.0%} of the records that {flow.name} changes, and usually in {usual:.0%}."
+            alert = alerts.EMPTY_VALUES.alert(text, flow.system, flow.name)
+            found.setdefault(prefix + name, EarlyWarning(alert, self._now, usual))
+        return list(found.items())[:FIELDS_NAMED_MAX]
+
+    def _warning(self, key: str, alert: alerts.Alert) -> EarlyWarning:
+        return EarlyWarning(alert, self._before[key].since if key in self._before else self._now)
+
+
+def _told(name: str, found: Deviation, bound: str) -> str:
+    period = "an hour" if found.hours == 1 else f"{found.hours} hours"
+    return f"{name} has had {found.changes:,} changes in {period}. At that time it usually has {bound} {found.usual:,}."

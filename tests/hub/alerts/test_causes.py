@@ -1,0 +1,116 @@
+"""When a cause begins and ends, and which causes share a message."""
+
+import pytest
+
+import crdtsync
+import crdtsync.hub
+from crdtsync.hub.runtime.alerts import causes as module
+from crdtsync.hub.runtime.alerts.causes import Causes
+from crdtsync.hub.runtime.alerts.messages import WITHHELD, message_about
+from crdtsync.hub.runtime.lifecycle import alerts
+from crdtsync.hub.spec import Notify
+from crdtsync.hub.store.logs.alerts import load_causes
+from crdtsync.hub.store.state import State
+from crdtsync.support.clock import Clock
+from tests.hub.helpers import flow, system
+from tests.hub.test_operations import KEY
+
+FILE = (
+    f'[hub]\npii_key = "{KEY}"\n[entities.item.fields]\nname = "lww"\n[entities.person.fields]\nemail = {{ pii = true }}\n'
+    + system("erp") + system("crm") + flow("erp", "in") + flow("crm", "in", entity="person")
+)  # fmt: skip
+DOWN = [alerts.FAILING.alert(f"erp.{name} (in): refused", "erp") for name in "abcdefg"]
+FAILS, ENDED = "[problem] erp: a flow or a task fails", "[ended] erp: a flow or a task fails"
+
+
+class HandClock(Clock):
+    now = 1_800_000_000.0
+
+    def time(self):
+        return self.now
+
+    monotonic = time
+
+
+class Watch:
+    def __init__(self, store, config):
+        self.store, self.config, self.causes = store, config, Causes(store)
+
+    def look(self, present, seconds, every=10):
+        """Return the messages that a working receiver gets meanwhile."""
+        messages = []
+        for _ in range(seconds // every):
+            self.store.clock.now += every
+            self.causes.observe(self.config, present)
+            messages += self.messages("up")
+        return messages
+
+    def messages(self, receiver):
+        found = []
+        while due := self.causes.due(receiver):
+            given_up = self.causes.given_up(receiver)
+            found.append(message_about(due, receiver, "node", given_up))
+            self.causes.note_told(receiver, due, given_up)
+        return found
+
+    def titles(self, present, seconds):
+        return [message.title for message in self.look(present, seconds)]
+
+
+@pytest.fixture
+def watch(tmp_path):
+    config = crdtsync.hub.parse(FILE, tmp_path / "hub.toml")
+    config.hub.notify = [Notify("", "up"), Notify("", "down")]
+    with crdtsync.open(tmp_path / "node") as node:
+        store = State(node)
+        store.clock = HandClock()
+        yield Watch(store, config)
+
+
+def test_an_outage_is_one_message_whatever_follows_from_it(watch):
+    assert watch.titles(DOWN, 50) + watch.titles([], 30) + watch.titles(DOWN, 50) == []
+    (message,) = watch.look([*DOWN, alerts.WAITING.alert("It waits.", "erp")], 200)
+    assert (message.title, len(message.details), message.closing[0]) == (FAILS, 5, alerts.FAILING.remedy)
+    assert watch.titles([], 50) + watch.titles(DOWN[:1], 100) == []
+    assert watch.titles([], 200) == [ENDED]
+    assert watch.titles(DOWN, 100) == [FAILS]
+
+
+def test_a_new_run_neither_repeats_nor_ends_what_its_tasks_have_yet_to_find(watch):
+    slot = alerts.SLOT.alert("It is nearly full.", "erp", "main")
+    assert len(watch.titles([slot, *DOWN], 100)) == 2
+    watch.causes = Causes(watch.store)
+    assert watch.titles([], 100) + watch.titles(DOWN, 300) + watch.titles([slot], 100) == [ENDED]
+
+
+def test_causes_of_one_kind_that_come_together_share_a_message(watch):
+    first, second, third = (alerts.QUESTION.alert(f"See {id}.", "erp", id) for id in "abc")
+    assert [message.details for message in watch.look([first, second], 20)] == [["See a.", "See b."]]
+    assert [message.details for message in watch.look([first, second, third], 20)] == [["See c."]]
+
+
+def test_a_receiver_that_was_down_learns_what_it_has_missed(watch):
+    watch.look(DOWN, 100), watch.look([], 100), watch.look(DOWN, 100)
+    missed, lasting = watch.messages("down")
+    assert (missed.title, lasting.title) == (ENDED, FAILS) and "could not be delivered" in " ".join(missed.closing)
+    watch.look(DOWN, 10)
+    assert len(load_causes(watch.store)) == 1
+
+
+def test_what_waits_for_a_receiver_is_bounded_and_the_loss_is_counted(watch, monkeypatch):
+    monkeypatch.setattr(module, "CAUSES_MAX", 3)
+    questions = [alerts.QUESTION.alert(id, "erp", id) for id in "abcde"]
+    assert watch.titles([*questions, *DOWN], 100)[1:] == [FAILS] and len(load_causes(watch.store)) == 4
+    watch.look(questions[3:], 200)
+    assert [cause.lines for cause in load_causes(watch.store) if cause.ended is None] == [["d"], ["e"]]
+    assert len(load_causes(watch.store)) == 3
+    watch.look(questions[3:], 2 * 86_400, every=43_200)
+    (message,) = watch.messages("down")
+    assert "Earlier alerts that could not be delivered: 4." in message.closing and not watch.causes.given_up("down")
+
+
+def test_personal_data_and_secrets_are_neither_stored_nor_sent(watch):
+    quoting = [alerts.FAILING.alert("Key (email)=(ann@example.com)", name) for name in ("crm", "")]
+    messages = watch.look([*quoting, alerts.FAILING.alert(f"{KEY} is wrong", "erp")], 100)
+    assert [message.details for message in messages] == [[WITHHELD], [WITHHELD], ["*** is wrong"]]
+    assert "ann@" not in str(load_causes(watch.store))
