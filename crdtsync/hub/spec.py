@@ -81,6 +81,26 @@ class Escalation(Table):
     min_priority: int = 0
 
 
+class Notify(Table):
+    """One `[[hub.notify]]` table: a receiver of the hub's problems and warnings."""
+
+    url: str  # as Apprise reads it
+    name: str = ""
+
+    @property
+    def label(self) -> str:
+        """What stands for it in the status, the log and the hub's state."""
+        return self.name or self.url.partition("://")[0]
+
+
+class Unusual(Table):
+    """The `[hub.unusual]` table: where the warnings about volumes and empty values do not apply."""
+
+    holidays: list[str] = []  # such as "12-25" or "2027-03-26"
+    time_zone: str = "UTC"
+    ignore: list[str] = []  # systems and flows
+
+
 class Tracing(Table):
     """The `[hub.tracing]` table.  What it leaves out comes from the OTEL_* variables."""
 
@@ -121,6 +141,8 @@ class Settings(Table):
     failover_after: Seconds = Seconds(5)
     retention: Retention = msgspec.field(default_factory=Retention)
     escalation: list[Escalation] = []
+    notify: list[Notify] = []
+    unusual: Unusual = msgspec.field(default_factory=Unusual)
     tracing: Tracing | None = None
     coordination: Literal["majority", "etcd", "kubernetes"] = "majority"
     leases: Leases = msgspec.field(default_factory=Leases)

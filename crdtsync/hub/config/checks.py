@@ -12,6 +12,7 @@ from typing import Any
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import changes, columns, derived, keyless, logins, partitions, sagas, schedules, stock
+from crdtsync.hub.config.alerts import problems as alert_problems
 from crdtsync.hub.config.extension import file_extension_of
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
@@ -158,6 +159,7 @@ def _settings(config: HubConfig) -> Findings:
     yield from _attempt(("hub", "pii_key" if hub.pii_key else "pii_key_file"), Cipher.of, config)
     yield from _attempt(("hub", "tracing"), destination, hub.tracing)
     yield from ((("hub", *keys), message) for keys, message in lease_mistakes(hub))
+    yield from alert_problems(config)
     for index, level in enumerate(hub.escalation):
         keys = ("hub", "escalation", index, "url")
         yield from _attempt(keys, lambda url: check_url("url", url, insecure=hub.insecure), level.url)

@@ -45,7 +45,9 @@ class Messenger:
             import apprise
         except ImportError:
             raise ValueError("Notifications need Apprise. Install it with: pip install 'crdtsync[notify]'.") from None
-        asset = apprise.AppriseAsset(app_id="crdtsync", app_desc="crdtsync", app_url="", image_url_mask="", image_url_logo="")
+        asset = apprise.AppriseAsset(
+            app_id="crdtsync", app_desc="crdtsync", app_url="", image_url_mask="", image_url_logo=""
+        )
         with _captured_log():
             self._service: Any = apprise.Apprise.instantiate(url, asset=asset)
         if self._service is None or not self._service.enabled:
@@ -61,7 +63,9 @@ class Messenger:
         """Whether a message would leave this machine without TLS."""
         service = self._service
         if hasattr(service, "smtp_host"):
-            return bool(service.secure_mode == "insecure") and not is_loopback((service.smtp_host or service.host).strip("[]"))
+            return bool(service.secure_mode == "insecure") and not is_loopback(
+                (service.smtp_host or service.host).strip("[]")
+            )
         plain = service.protocol if isinstance(service.protocol, tuple | list) else [service.protocol]
         is_plain = self._scheme in (*plain, "http") and service.secure_protocol and not service.secure
         return bool(is_plain) and not is_loopback((service.host or "").strip("[]"))
@@ -82,7 +86,9 @@ class Messenger:
                 raise Unavailable(f"Apprise has failed with {type(error).__name__}.") from None
         if not is_sent:
             status = HTTP_STATUS.search(" ".join(logged))
-            raise Unavailable(f"It answered HTTP {status[1]}." if status else "It cannot be reached, or refuses the message.")
+            raise Unavailable(
+                f"It answered HTTP {status[1]}." if status else "It cannot be reached, or refuses the message."
+            )
 
 
 def inert(text: str) -> str:

@@ -90,7 +90,9 @@ def _test_messages(config: HubConfig) -> Iterator[Row]:
         try:
             Messenger(receiver.url).send(TEST_MESSAGE)
         except Unavailable as error:
-            yield finding("error", where, "", f"{receiver.label} did not get the test message. {error} Check its `url`.")
+            yield finding(
+                "error", where, "", f"{receiver.label} did not get the test message. {error} Check its `url`."
+            )
         else:
             yield finding("ok", where, "", f"{receiver.label} has taken the test message.")
 

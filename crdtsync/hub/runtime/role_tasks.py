@@ -9,7 +9,7 @@ from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config.derived import held_systems
 from crdtsync.hub.runtime import continuity, merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.alerts.gauges import log_meters
-from crdtsync.hub.runtime.alerts.watcher import alert_workers
+from crdtsync.hub.runtime.alerts.watcher import Watcher
 from crdtsync.hub.runtime.identities import with_guard
 from crdtsync.hub.runtime.inventories import inventory_takers
 from crdtsync.hub.runtime.partitions import PartitionHost, look_for_strays
@@ -49,6 +49,7 @@ class RoleTasks:
         self._pipeline, self._context, self._upkeep = pipeline, context, upkeep
         self._partitions, self._exchange = partitions, exchange
         self._budget = Budget()  # for all verification on this node
+        self._watcher = Watcher(context)
 
     def of(self, role: str) -> list[Worker]:
         """Return the tasks of a role, for the pipeline's present file.  They have not started."""
@@ -60,7 +61,7 @@ class RoleTasks:
             found = [
                 *merging.workers(pipeline, context, self._exchange, self._budget),
                 *self._upkeep.workers(context),
-                *alert_workers(context),
+                *self._watcher.workers(),
                 Worker(context, "upgrade", partial(upgrade.convert, pipeline), lane="upkeep"),
             ]
             if self._partitions is not None:

@@ -1,5 +1,8 @@
 """When a cause begins and ends, and which causes share a message."""
 
+import re
+from pathlib import Path
+
 import pytest
 
 import crdtsync
@@ -16,7 +19,7 @@ from tests.hub.helpers import flow, system
 from tests.hub.test_operations import KEY
 
 FILE = (
-    f'[hub]\npii_key = "{KEY}"\n[entities.item.fields]\nname = "lww"\n[entities.person.fields]\nemail = {{ pii = true }}\n'
+    f'[hub]\npii_key = "{KEY}"\n[entities.item]\n[entities.person.fields]\nemail = {{ pii = true }}\n'
     + system("erp") + system("crm") + flow("erp", "in") + flow("crm", "in", entity="person")
 )  # fmt: skip
 DOWN = [alerts.FAILING.alert(f"erp.{name} (in): refused", "erp") for name in "abcdefg"]
@@ -114,3 +117,13 @@ def test_personal_data_and_secrets_are_neither_stored_nor_sent(watch):
     messages = watch.look([*quoting, alerts.FAILING.alert(f"{KEY} is wrong", "erp")], 100)
     assert [message.details for message in messages] == [[WITHHELD], [WITHHELD], ["*** is wrong"]]
     assert "ann@" not in str(load_causes(watch.store))
+
+
+def test_the_guide_lists_each_condition_with_its_delay():
+    delays = {"none": 0, "1 minute": 60, "5 minutes": 300, "15 minutes": 900, "1 hour": 3600}
+    listed = {}
+    for line in (Path(__file__).parents[3] / "docs/guide/hub-alerts.md").read_text().splitlines():
+        first, _, rest = line.removeprefix("| ").partition(" | ")
+        if first in delays or (line.startswith("| `") and first != "`condition`"):
+            listed |= dict.fromkeys(re.findall(r"`(\w+)`", rest if first in delays else first), delays.get(first, 0))
+    assert listed == {name: kind.delay for name, kind in alerts.KINDS.items()}

@@ -53,7 +53,9 @@ def test_one_outage_is_two_messages_across_a_restart_and_a_reload(hub, systems, 
     assert "erp is down" in webhook.received[0]["message"] and alerts.FAILING.remedy in webhook.received[0]["message"]
     running.stop()
     await_failure(running := hub(running.config))
-    running.reload(crdtsync.hub.parse(file_with(new=added.url, mail=mailbox.url, chat=webhook.url), tmp_path / "hub.toml"))
+    running.reload(
+        crdtsync.hub.parse(file_with(new=added.url, mail=mailbox.url, chat=webhook.url), tmp_path / "hub.toml")
+    )
     await_failure(running)
     systems["erp"].down = False
     until(lambda: not load_causes(running.pipeline.state), 60)
@@ -66,11 +68,20 @@ def test_a_receiver_that_hangs_or_refuses_delays_nothing_and_shows_in_the_status
     hanging.may_answer.clear()
     refusing.status = 503
     running = ready(hub(file_with(hanging=f"{hanging.url}?rto=120", refusing=refusing.url, good=good.url)))
-    store, warning = running.pipeline.state, "The receiver refusing does not get its notifications. It answered HTTP 503."
+    store, warning = (
+        running.pipeline.state,
+        "The receiver refusing does not get its notifications. It answered HTTP 503.",
+    )
     systems["cache"].down = True
     systems["erp"].put("A", name="Kettle")
     until(lambda: good.received and hanging.attempts and warning in status(store)["warnings"])
-    running.reload(crdtsync.hub.parse(file_with(settings="inbox_max = 7", hanging=f"{hanging.url}?rto=120", refusing=refusing.url, good=good.url), running.config.path), timeout=60)
+    running.reload(
+        crdtsync.hub.parse(
+            file_with(settings="inbox_max = 7", hanging=f"{hanging.url}?rto=120", refusing=refusing.url, good=good.url),
+            running.config.path,
+        ),
+        timeout=60,
+    )
     systems["cache"].down = False
     until(lambda: systems["cache"].get("A") and len(good.received) == 2)
     hanging.may_answer.set()
@@ -112,3 +123,20 @@ def test_a_missing_library_is_named(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "apprise", None)
     with pytest.raises(ConfigError, match=r"crdtsync\[notify\]"):
         crdtsync.hub.parse(file_with(chat="json://localhost"), tmp_path / "hub.toml")
+
+
+def test_the_node_that_takes_over_ends_the_alert_and_does_not_repeat_it(crdtsync_cluster, hub, systems, webhooks):
+    nodes, webhook = list(crdtsync_cluster(3)), webhooks()
+    text = file_with(
+        settings='failover_after = "3s"', nodes=f"nodes = {[each.name for each in nodes]}", chat=webhook.url
+    )
+    first, second = hub(text, node=nodes[0]), hub(text, node=nodes[1])
+    until(lambda: len(first.roles) == 2)
+    systems["erp"].down = True
+    until(lambda: webhook.received)
+    first.stop()
+    until(lambda: len(second.roles) == 2 and "alerts" in second.workers(), 60)
+    await_failure(second)
+    systems["erp"].down = False
+    until(lambda: not load_causes(second.pipeline.state), 60)
+    assert webhook.titles == [FAILS, ENDED] and nodes[1].name in webhook.received[1]["message"]

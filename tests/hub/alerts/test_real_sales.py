@@ -1,7 +1,7 @@
 """The warnings about volumes and empty values, on the year of real sales that the demo uses.
 
-The figures are printed with `-s`.  A year is too long to send through a hub, so the sales are counted into the steps that
-the sampler would store.
+The figures are printed with `-s`.  A year is too long to send through a hub, so the sales are counted into the
+steps that the sampler would store.
 """
 
 import statistics
@@ -79,7 +79,10 @@ def lines():
     except EnvironmentFault as error:
         pytest.skip(error.message)
     filled = {row["product_id"]: {name: bool(row[name]) for name in FIELDS} for row in products.to_pylist()}
-    minutes, unlisted = sales["transaction_timestamp"].to_numpy().astype("datetime64[m]").astype(int), dict.fromkeys(FIELDS, False)
+    minutes, unlisted = (
+        sales["transaction_timestamp"].to_numpy().astype("datetime64[m]").astype(int),
+        dict.fromkeys(FIELDS, False),
+    )
     of_lines = [filled.get(id, unlisted) for id in sales["product_id"].to_pylist()]
     return list(zip(sales["store_id"].to_pylist(), minutes.tolist(), of_lines, strict=True))
 
@@ -104,7 +107,7 @@ def test_a_silence_is_noticed_whenever_it_begins(sales):
     places = [place for place in range(STEPS_NEEDED, len(sales.steps), 17 * HOUR) if sales.day_of(place) < "2017-12-22"]
     hours = [sales.hours_to_notice_silence(place) for place in places]
     assert None not in hours
-    print(f"{len(hours)} silences: noticed after {statistics.median(hours)} hours, quantiles {statistics.quantiles(hours, n=10)}, at most {max(hours)}")
+    print(f"{len(hours)} silences; deciles of the hours: {statistics.quantiles(hours, n=10)}; at most {max(hours)}")
     assert statistics.median(hours) <= 3
 
 
@@ -120,12 +123,22 @@ def test_the_empty_values_of_ordinary_days_raise_none(sales):
     ("fault", "key"),
     [
         (lambda step: FlowStep(step.flow, "in"), "low_volume/till"),
-        (lambda step: FlowStep(step.flow, "in", changes=step.changes, busy_minutes=step.busy_minutes, sampled=step.sampled, filled={FIELDS[0]: step.filled.get(FIELDS[0], 0)}), "empty_values/till.item/package_size"),
+        (
+            lambda step: FlowStep(
+                step.flow,
+                "in",
+                changes=step.changes,
+                busy_minutes=step.busy_minutes,
+                sampled=step.sampled,
+                filled={FIELDS[0]: step.filled.get(FIELDS[0], 0)},
+            ),
+            "empty_values/till.item/package_size",
+        ),
     ],
 )
 def test_a_fault_of_four_days_is_one_warning_which_ends_with_it(sales, tmp_path, fault, key):
     config = crdtsync.hub.parse("[entities.item]\n" + system("till") + flow("till", "in"), tmp_path / "hub.toml")
-    begin = 100 * DAY + 16 * HOUR
+    begin = 100 * DAY + 6 * HOUR  # early in the afternoon
     end, found, seen = begin + 4 * DAY, {}, []
     with crdtsync.open(tmp_path / "node") as node:
         store = State(node)

@@ -50,7 +50,9 @@ class Emptiness:
             earlier = [sample for sample in earlier if sample.records >= RECORDS_MIN]
             if today.records >= RECORDS_MIN and len(earlier) >= DAYS_MIN:
                 names = sorted({name for sample in earlier for name in sample.filled})
-                found = {name: Rise(today.empty_share(name), max(day.empty_share(name) for day in earlier)) for name in names}
+                found = {
+                    name: Rise(today.empty_share(name), max(day.empty_share(name) for day in earlier)) for name in names
+                }
                 return {name: rise for name, rise in found.items() if rise.share > rise.usual + RISE}
         return {}
 

@@ -27,7 +27,9 @@ class Attempt:
 
     def __init__(self, causes: Causes, spec: Notify, node: str, due: list[Cause]) -> None:
         self.error, self.ended = "", Signal()
-        self.thread = threading.Thread(target=self._run, args=(causes, spec, node, due), name="hub message", daemon=True)
+        self.thread = threading.Thread(
+            target=self._run, args=(causes, spec, node, due), name="hub message", daemon=True
+        )
 
     def _run(self, causes: Causes, spec: Notify, node: str, due: list[Cause]) -> None:
         self.error = "The hub could not store that it was sent."

@@ -1,6 +1,6 @@
 """Warns of the inbound flows whose last hours are unlike the same hours of earlier days.
 
-A warning lasts until the flow is seen to be as before, since the days with which it is compared soon have the fault too.
+A warning lasts until the flow is seen to be as before, since the earlier days soon have the fault too.
 After a week the change counts as normal.
 """
 
@@ -105,7 +105,9 @@ class _Judge:
             if key.startswith(prefix) and not emptiness.has_recovered(key.removeprefix(prefix), each.usual)
         }
         for name, (share, usual) in emptiness.rises().items():
-            text = f"`{name}` is empty in {share:.0%} of the records that {flow.name} changes, and usually in {usual:.0%}."
+            text = (
+                f"`{name}` is empty in {share:.0%} of the records that {flow.name} changes, and usually in {usual:.0%}."
+            )
             alert = alerts.EMPTY_VALUES.alert(text, flow.system, flow.name)
             found.setdefault(prefix + name, EarlyWarning(alert, self._now, usual))
         return list(found.items())[:FIELDS_NAMED_MAX]

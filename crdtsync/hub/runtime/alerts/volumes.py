@@ -36,7 +36,9 @@ class Volumes:
 
     def __init__(self, changes: list[int], busy_minutes: list[int], is_unknown: list[bool]) -> None:
         """A step `is_unknown` on a holiday, and if the hub did not run or could not read the source."""
-        self._changes, self._busy, self._unknown = ([0, *accumulate(each)] for each in (changes, busy_minutes, is_unknown))
+        self._changes, self._busy, self._unknown = (
+            [0, *accumulate(each)] for each in (changes, busy_minutes, is_unknown)
+        )
 
     def too_few(self) -> Deviation | None:
         """Return the shortest period up to now that has had far fewer changes than usual."""

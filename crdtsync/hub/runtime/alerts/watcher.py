@@ -63,7 +63,11 @@ def _keep_history(worker: Worker) -> Steps[None]:
     yield SAMPLE_SECONDS
     sampler, is_first = Sampler(config, store), True
     while not worker.stopping:
-        began, gauges, before = clock.processor_time(), list(reported_gauges(heartbeats(store))), load_early_warnings(store)
+        began, gauges, before = (
+            clock.processor_time(),
+            list(reported_gauges(heartbeats(store))),
+            load_early_warnings(store),
+        )
         is_new_step = sampler.record(status(store)["flows"], gauges)
         of_flows = {key: each for key, each in before.items() if not key.startswith(OF_GAUGES)}
         if is_new_step or is_first:

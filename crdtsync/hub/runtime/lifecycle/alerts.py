@@ -1,4 +1,4 @@
-"""Names each problem and warning of the status.  The reference's table is generated from `KINDS`.
+"""Names each problem and warning of the status.  docs/guide/hub-alerts.md lists the names, which stay as they are.
 
 The status decides what is wrong, and notifications only pass that on.  Lines with the same condition, system and
 subject have one cause, however their figures change.
@@ -94,7 +94,7 @@ REPORTS = _warning(
     "reports", MINUTE, "a flow has reports", "Read and drop them. See: crdtsync hub dlq list --kind report", quotes=True
 )
 MISSED_CHANGES = _warning("missed_changes", MINUTE, "a flow does not deliver every change", SEE_STATUS, quotes=True)
-DRIFT = _warning("drift", 15 * MINUTE, "records differ", "Compare them with: crdtsync hub reconcile", quotes=True)
+DRIFT = _warning("drift", 15 * MINUTE, "records differ", "List them with: crdtsync hub reconcile FILE", quotes=True)
 SETUP = _warning("setup", 5 * MINUTE, "its setup needs attention", SEE_STATUS, quotes=True)
 FILE = _warning("file", 5 * MINUTE, "the hub file is not in effect", "Correct it, and run: crdtsync hub reload")
 PAUSED = _warning("paused", HOUR, "flows are paused", "Run: crdtsync hub resume NAME")
