@@ -73,7 +73,8 @@ def watch(tmp_path):
 def test_an_outage_is_one_message_whatever_follows_from_it(watch):
     assert watch.titles(DOWN, 50) + watch.titles([], 30) + watch.titles(DOWN, 50) == []
     (message,) = watch.look([*DOWN, alerts.WAITING.alert("It waits.", "erp")], 200)
-    assert (message.title, len(message.details), message.closing[0]) == (FAILS, 5, alerts.FAILING.remedy)
+    assert (message.title, message.closing[0]) == (FAILS, alerts.FAILING.remedy)
+    assert message.details == ["erp.a (in), erp.b (in), erp.c (in) and 4 more: refused"]
     assert watch.titles([], 50) + watch.titles(DOWN[:1], 100) == []
     assert watch.titles([], 200) == [ENDED]
     assert watch.titles(DOWN, 100) == [FAILS]

@@ -3,8 +3,10 @@
 import pytest
 
 from crdtsync.hub.operations import NotFound, Rejected, actions
+from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.trends import trends
 from crdtsync.hub.runtime.alerts import gauges, watcher
+from crdtsync.hub.runtime.alerts.volumes import STEPS_NEEDED
 from crdtsync.hub.store.logs import trends as stored
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, system, until
@@ -82,3 +84,22 @@ def test_postgres_reports_its_slot_and_its_ranges(database, connect):
         return sorted(row["kind"] for row in trends(running.pipeline.state, 1)["levels"])
 
     until(lambda: kinds() == ["disk", "ids", "ids", "slot", "slot"], 60)
+
+
+def test_a_source_that_has_fallen_silent_degrades_the_hub_until_the_file_ignores_it(hub, systems):
+    text = ENTITY.format("") + FILE
+    running = ready(hub(text))
+    running.stop()
+    store, now = running.pipeline.state, stored.step_of(clock.time())
+    for age in range(1, STEPS_NEEDED + 2):
+        stored.save_levels(store, stored.Levels(now - age * stored.STEP, {}))
+        busy = [stored.FlowStep("erp.item", "in", changes=50, busy_minutes=10)]
+        stored.save_flows(store, now - age * stored.STEP, busy if age > 4 else [])
+    running = hub(text)
+    until(lambda: status(store)["state"] == "degraded")
+    (alert,) = status(store)["alerts"]
+    assert (alert["condition"], alert["system"]) == ("low_volume", "erp")
+    assert alert["text"] == "erp has had 0 changes in an hour. At that time it usually has at least 200."
+    running.stop()
+    hub('[hub.unusual]\nignore = ["erp"]\n' + text)
+    until(lambda: status(store)["state"] == "healthy")

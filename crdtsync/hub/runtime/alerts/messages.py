@@ -6,11 +6,14 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from crdtsync.hub.connectors.messengers import Message
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.runtime.lifecycle.alerts import FAILING, Alert
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.logs.alerts import Cause
 
 LINES_MAX = 5
+NAMES_MAX = 3
 LINE_LENGTH_MAX = 600
 WITHHELD = "The details may have personal data, so only `crdtsync hub status` shows them."
 
@@ -22,7 +25,13 @@ def outward_lines(config: HubConfig, alerts: Sequence[Alert]) -> list[str]:
     if first.kind.quotes and any(map(config.has_personal_data, systems)):
         return [WITHHELD]
     texts = [config.redact(alert.text.removesuffix(alert.remedy)).strip()[:LINE_LENGTH_MAX] for alert in alerts]
-    return _shortened(texts)
+    return _shortened(_by_error(texts) if first.kind is FAILING else texts)
+
+
+def _by_error(texts: list[str]) -> list[str]:
+    """Name the flows and tasks that have the same error before that error."""
+    parts = grouped((text.partition(": ") for text in texts), lambda part: part[2])
+    return [listed([name for name, _, _ in some], NAMES_MAX) + some[0][1] + error for error, some in parts.items()]
 
 
 def message_about(causes: Sequence[Cause], receiver: str, node: str, given_up: int) -> Message:

@@ -12,11 +12,12 @@ from crdtsync import errors
 from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.alerts.figures import counts_of_step, sample_fields
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.store.logs import trends
+from crdtsync.hub.store.logs import metrics, trends
 from crdtsync.hub.store.logs.trends import FIELDS_MAX, FlowStep, Level, Levels
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import PAUSED, State
 
 T = TypeVar("T")
 Steps = dict[tuple[str, str], FlowStep]  # by flow and direction
@@ -34,21 +35,31 @@ class Sampler:
         self._readers = {(flow.entity, flow.system): flow.name for flow in readers}
         self._ends: dict[int | None, dict[str, int]] = {}  # by partition, of its change log at the last look
         self._start = max(trends.recorded_steps(store), default=None)
+        self._calm_since: float | None = None  # the time of the last look at the flows, if none was behind
 
-    def record(self, flows: list[Row], gauges: Iterable[Gauge]) -> bool:
-        """Add a look to the present step.  `flows` are rows of the status.  Returns whether a new step has begun."""
+    def record(self, gauges: Iterable[Gauge]) -> bool:
+        """Add a look to the present step.  Returns whether a new step has begun."""
         store, now = self._store, self._store.clock.time()
         start, before = trends.step_of(now), self._start
         if before is not None and before != start:
             self._update(before, [], [])
             trends.trim(store, now)
-        self._update(start, flows, list(self._samples()))
+        if before != start or not self._is_idle():
+            flows = status(store)["flows"]
+            self._update(start, flows, list(self._samples()))
+            self._calm_since = None if any(row["lag"] or _seconds_behind(row) for row in flows) else now
         stored = trends.load_levels(store, start)
         levels = {gauge.key: Level(gauge.used, gauge.limit) for gauge in gauges}
         if stored is None or levels.keys() - stored.by_key.keys():
             trends.save_levels(store, Levels(now, levels))
         self._start = start
         return before != start
+
+    def _is_idle(self) -> bool:
+        """Whether nothing has happened since the last look.  Telling that costs far less than the status."""
+        if self._calm_since is None or len(self._parts) > 1:
+            return False
+        return not (any(metrics.minutes(self._store, self._calm_since)) or any(self._store.bucket.keys(PAUSED)))
 
     def _update(self, start: int, flows: list[Row], samples: list[Any]) -> None:
         stored = trends.load_flows(self._store, start)

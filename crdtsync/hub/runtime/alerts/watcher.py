@@ -68,7 +68,7 @@ def _keep_history(worker: Worker) -> Steps[None]:
             list(reported_gauges(heartbeats(store))),
             load_early_warnings(store),
         )
-        is_new_step = sampler.record(status(store)["flows"], gauges)
+        is_new_step = sampler.record(gauges)
         of_flows = {key: each for key, each in before.items() if not key.startswith(OF_GAUGES)}
         if is_new_step or is_first:
             of_flows, is_first = unusual_flows(config, store, of_flows), False

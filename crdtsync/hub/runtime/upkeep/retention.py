@@ -17,6 +17,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.backlog import entities_with_row_readers
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import cursors, metrics, undo_log
+from crdtsync.hub.store.logs.change_log import SegmentEnd
 from crdtsync.hub.store.logs.event_log import EventLog
 from crdtsync.hub.store.records.stored import read_merged
 
@@ -25,6 +26,7 @@ log = logging.getLogger("crdtsync.hub")
 SLICE = 100
 REST = 0.005  # s between slices
 INTERVAL_MIN = 0.2
+IDLE_INTERVAL_MAX = 60  # s between two sweeps of a change log that has not grown
 ABSENCE_MARGIN = 3600  # s before a member went out of reach, from which its movements may be unreplicated
 
 
@@ -45,6 +47,8 @@ class Retainer:
         if keep.dead_letters:
             self._intervals[self._dead_letters] = min(keep.dead_letters / 10, 3600)
         self._due = dict.fromkeys(self._intervals, 0.0)
+        self._swept_ends: list[tuple[str, str, SegmentEnd]] = []
+        self._idle_due = 0.0  # of the change log, while it has those ends
 
     def run(self, worker: Worker) -> Steps[None]:
         for sweep, interval in self._intervals.items():
@@ -59,7 +63,10 @@ class Retainer:
         EventLog(self._store, self._keep.event_ids).trim(self._keep.events, self._keep.events_max)
 
     def _changes(self, worker: Worker) -> None:
-        change_log = self._pipeline.change_log
+        change_log, now = self._pipeline.change_log, self._pipeline.clock.monotonic()
+        if (ends := change_log.segments()) == self._swept_ends and now < self._idle_due:
+            return
+        self._swept_ends, self._idle_due = ends, now + min(self._keep.changes / 10, IDLE_INTERVAL_MAX)
         for keys in chunks(
             change_log.expired(self._pipeline.clock.time() - self._keep.changes, self._keep.changes_bytes_max), SLICE
         ):
