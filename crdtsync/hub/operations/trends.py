@@ -99,9 +99,10 @@ def trends(store: State, hours: int = HOURS_MAX, step_minutes: int = 60, system:
 
 def _highest_levels(store: State, times: range) -> dict[int, Levels]:
     found: dict[int, Levels] = {}
-    for start, each in stored.all_levels(store, times[0]):
-        highest = found.setdefault(start - start % times.step, each).by_key
-        highest |= {key: level for key, level in each.by_key.items() if level.used >= highest.get(key, level).used}
+    for start, levels in stored.all_levels(store, times[0]):
+        kept = found.setdefault(start - start % times.step, levels).by_key
+        for key, level in levels.by_key.items():
+            kept[key] = max(level, kept.get(key, level), key=lambda each: each.highest)
     return found
 
 
@@ -110,7 +111,7 @@ def _levels(levels: dict[int, Levels], times: range) -> list[Row]:
     for key in sorted({key for each in levels.values() for key in each.by_key}):
         kind, owner, name = key.split("/", 2)
         found = [levels[time].by_key.get(key) if time in levels else None for time in times]
-        figures = {"used": [each and each.used for each in found], "limit": [each and each.limit for each in found]}
+        figures = {"used": [each and each.highest for each in found], "limit": [each and each.limit for each in found]}
         rows.append(
             {"kind": kind, "owner": owner, "name": name, "unit": "ids" if kind == "ids" else "bytes", **figures}
         )

@@ -128,3 +128,8 @@ def test_the_guide_lists_each_condition_with_its_delay():
         if first in delays or (line.startswith("| `") and first != "`condition`"):
             listed |= dict.fromkeys(re.findall(r"`(\w+)`", rest if first in delays else first), delays.get(first, 0))
     assert listed == {name: kind.delay for name, kind in alerts.KINDS.items()}
+
+
+def test_only_the_others_are_told_of_a_receiver_that_is_down(watch):
+    assert len(watch.look([alerts.RECEIVER.alert("It does not answer.", "", "down")], 400)) == 1
+    assert watch.messages("down") == []

@@ -2,10 +2,12 @@
 
 import pytest
 
+from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.operations import NotFound, Rejected, actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.trends import trends
 from crdtsync.hub.runtime.alerts import gauges, watcher
+from crdtsync.hub.runtime.alerts.sampler import Sampler
 from crdtsync.hub.runtime.alerts.volumes import STEPS_NEEDED
 from crdtsync.hub.store.logs import trends as stored
 from tests.hub.clock import clock
@@ -103,3 +105,13 @@ def test_a_source_that_has_fallen_silent_degrades_the_hub_until_the_file_ignores
     running.stop()
     hub('[hub.unusual]\nignore = ["erp"]\n' + text)
     until(lambda: status(store)["state"] == "healthy")
+
+
+def test_a_graph_shows_the_peak_of_a_level(hub, systems):
+    running = hub(ENTITY.format("") + FILE)
+    running.stop()
+    sampler = Sampler(running.config, running.pipeline.state)
+    for used in (10, 90, 20):
+        sampler.record([Gauge("slot", "erp", "main", used, 100)])
+    (row,) = trends(running.pipeline.state, 2, system="erp")["levels"]
+    assert max(filter(None, row["used"])) == 90

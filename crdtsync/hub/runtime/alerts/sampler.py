@@ -19,6 +19,8 @@ from crdtsync.hub.store.logs import metrics, trends
 from crdtsync.hub.store.logs.trends import FIELDS_MAX, FlowStep, Level, Levels
 from crdtsync.hub.store.state import PAUSED, State
 
+PEAK_FACTOR = 1.05  # smaller growth within a step is not worth a write
+
 T = TypeVar("T")
 Steps = dict[tuple[str, str], FlowStep]  # by flow and direction
 
@@ -48,12 +50,19 @@ class Sampler:
             flows = status(store)["flows"]
             self._update(start, flows, list(self._samples()))
             self._calm_since = None if any(row["lag"] or _seconds_behind(row) for row in flows) else now
-        stored = trends.load_levels(store, start)
-        levels = {gauge.key: Level(gauge.used, gauge.limit) for gauge in gauges}
-        if stored is None or levels.keys() - stored.by_key.keys():
-            trends.save_levels(store, Levels(now, levels))
+        self._note_levels(list(gauges), now)
         self._start = start
         return before != start
+
+    def _note_levels(self, gauges: list[Gauge], now: float) -> None:
+        stored = trends.load_levels(self._store, trends.step_of(now))
+        levels = Levels(now, {}) if stored is None else msgspec.structs.replace(stored, by_key=dict(stored.by_key))
+        for gauge in gauges:
+            level = levels.by_key.setdefault(gauge.key, Level(gauge.used, gauge.limit))
+            if gauge.used > PEAK_FACTOR * level.highest:
+                levels.by_key[gauge.key] = level._replace(peak=gauge.used)
+        if levels != stored:
+            trends.save_levels(self._store, levels)
 
     def _is_idle(self) -> bool:
         """Whether nothing has happened since the last look.  Telling that costs far less than the status."""
@@ -63,7 +72,7 @@ class Sampler:
 
     def _update(self, start: int, flows: list[Row], samples: list[Any]) -> None:
         stored = trends.load_flows(self._store, start)
-        steps = {(each.flow, each.direction): msgspec.structs.replace(each) for each in stored}
+        steps: Steps = {(each.flow, each.direction): msgspec.structs.replace(each) for each in stored}
         self._add_counts(steps, start)
         for row in flows:
             if (seconds := _seconds_behind(row)) or row["lag"]:

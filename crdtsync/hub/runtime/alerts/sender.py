@@ -49,31 +49,32 @@ class Sender:
     def __init__(self, causes: Causes, spec: Notify, attempts: dict[str, Attempt]) -> None:
         """`attempts` are by receiver, and last through reloads, so that one under way is not made again."""
         self._causes, self._spec, self._attempts, self._name = causes, spec, attempts, spec.label
+        self._pause = RETRY_SECONDS_MIN  # after the next failure
         self.looked = Signal()  # set it after each look at the status
 
     def run(self, worker: Worker) -> Steps[None]:
-        pause = RETRY_SECONDS_MIN
-        while not worker.stopping:
-            self.looked.clear()
-            if self._name not in self._attempts and not self._begin(worker):
-                worker.warn([])
-                worker.succeeded()
-                yield Wait(self.looked, IDLE_SECONDS)
-                continue
-            attempt = self._attempts[self._name]
-            yield Wait(attempt.ended, SLOW_SECONDS)
-            if worker.stopping:
-                attempt.thread.join(STOP_SECONDS)
-            elif not attempt.ended.is_set:
-                self._warn(worker, "It does not answer.")
-            elif self._attempts.pop(self._name).error:
-                self._warn(worker, attempt.error)
-                yield pause
-                pause = min(2 * pause, RETRY_SECONDS_MAX)
-            else:
-                worker.warn([])
-                pause = RETRY_SECONDS_MIN
-                yield APART_SECONDS
+        self.looked.clear()
+        if self._name in self._attempts or self._begin(worker):
+            yield from self._await(worker, self._attempts[self._name])
+        else:
+            worker.warn([])
+            worker.succeeded()
+            yield Wait(self.looked, IDLE_SECONDS)
+
+    def _await(self, worker: Worker, attempt: Attempt) -> Steps[None]:
+        yield Wait(attempt.ended, SLOW_SECONDS)
+        if worker.stopping:
+            attempt.thread.join(STOP_SECONDS)
+        elif not attempt.ended.is_set:
+            self._warn(worker, "It does not answer.")
+        elif self._attempts.pop(self._name).error:
+            self._warn(worker, attempt.error)
+            yield self._pause
+            self._pause = min(2 * self._pause, RETRY_SECONDS_MAX)
+        else:
+            worker.warn([])
+            self._pause = RETRY_SECONDS_MIN
+            yield APART_SECONDS
 
     def _begin(self, worker: Worker) -> bool:
         """Return whether a message is due."""

@@ -10,7 +10,7 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
+from crdtsync.hub.runtime.lifecycle.alerts import RECEIVER, Alert
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -38,6 +38,9 @@ class Cause(Struct):
     told: dict[str, Literal["begin", "end"]] = {}  # by receiver
 
     def is_due(self, receiver: str) -> bool:
+        """A receiver needs no message about its own outage."""
+        if self.alert.kind is RECEIVER and self.alert.subject == receiver:
+            return False
         return self.told.get(receiver) != ("begin" if self.ended is None else "end")
 
 

@@ -42,6 +42,11 @@ class FlowStep(Struct, array_like=True):
 class Level(NamedTuple):
     used: int
     limit: int | None
+    peak: int = 0  # of the later readings in the step, if that was clearly higher
+
+    @property
+    def highest(self) -> int:
+        return max(self.used, self.peak)
 
 
 class Levels(Struct, array_like=True):
