@@ -64,6 +64,7 @@ nav:
       - Daily work:
           - guide/hub-safety.md
           - guide/hub-operations.md
+          - guide/hub-alerts.md
           - guide/console.md
           - guide/hub-history.md
           - guide/hub-consent.md

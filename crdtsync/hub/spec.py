@@ -141,11 +141,11 @@ class Settings(Table):
     failover_after: Seconds = Seconds(5)
     retention: Retention = msgspec.field(default_factory=Retention)
     escalation: list[Escalation] = []
-    notify: list[Notify] = []
-    unusual: Unusual = msgspec.field(default_factory=Unusual)
     tracing: Tracing | None = None
     coordination: Literal["majority", "etcd", "kubernetes"] = "majority"
     leases: Leases = msgspec.field(default_factory=Leases)
+    notify: list[Notify] = []
+    unusual: Unusual = msgspec.field(default_factory=Unusual)
 
 
 class Field(Table):
