@@ -1,4 +1,4 @@
-"""Builds the store's compiled kernels and the hub's compiled routines from native/. The rest is in pyproject.toml.
+"""Builds the compiled routines of the store, the hub and the Redis listener from native/. See also pyproject.toml.
 
 Environment variables:
 
@@ -14,7 +14,11 @@ import os
 
 from setuptools import Extension, setup
 
-SOURCES = {"crdtsync._native": "native/_native.pyx", "crdtsync.hub._native": "native/_hub.pyx"}
+SOURCES = {
+    "crdtsync._native": "native/_native.pyx",
+    "crdtsync.hub._native": "native/_hub.pyx",
+    "crdtsync.redis._native": "native/_redis.pyx",
+}
 SANITIZERS = ["-fsanitize=address,undefined", "-fno-sanitize-recover=undefined", "-fno-omit-frame-pointer"]
 
 

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
+import socket
 import ssl
 from contextlib import suppress
+from functools import partial
 from typing import Any, Protocol
 
 from crdtsync.errors import BadRequest, CrdtsyncError, ServerBusy
-from crdtsync.listener.sockets import join_address
 from crdtsync.redis import replies
-from crdtsync.redis.limits import ANONYMOUS_BYTES_MAX, HANDSHAKE_SECONDS, STALL_SECONDS, UNREAD_BYTES_MAX
+from crdtsync.redis.limits import ANONYMOUS_BYTES_MAX, HANDSHAKE_SECONDS, READ_BYTES, STALL_SECONDS, UNREAD_BYTES_MAX
 from crdtsync.redis.parser import Parser, ProtocolError
+from crdtsync.redis.poller import READABLE, WRITABLE, Poller
 from crdtsync.redis.session import Session, Shared
+from crdtsync.redis.tls import Tls
 from crdtsync.security.identity import identity_in
 
 log = logging.getLogger("crdtsync.redis")
@@ -25,71 +27,108 @@ class Host(Protocol):
 
     shared: Shared
     tls: ssl.SSLContext | None
-    buffer: memoryview  # for reading. All connections share it
-
-    def admit(self, connection: Connection) -> bool:
-        """Count a new connection, or return False if there is no room for it."""
+    poller: Poller
+    ready: dict[Connection, None]  # the next round serves their sessions, and then calls their `flush`
 
     def forget(self, connection: Connection) -> None: ...
-
-    def wake(self, connection: Connection) -> None:
-        """Serve the connection's session in the next round, and then call its `flush`."""
 
     def note_buffered(self, change: int) -> None: ...
 
 
-class Connection(asyncio.BufferedProtocol):
+class Connection:
     """Requests that have arrived are run even if the client has gone, as it may not have waited for their replies."""
 
-    session: Session
+    __slots__ = (
+        "_events", "_fault", "_has_ended", "_host", "_is_closing", "_is_lost", "_is_silent", "_is_stalled", "_parser",
+        "_poller", "_ready", "_socket", "_tls", "_unsent", "buffered", "received", "session",
+    )  # fmt: skip
 
-    def __init__(self, host: Host) -> None:
-        self._host, self._buffer = host, host.buffer
-        self._transport: Any = None  # None during the TLS handshake, and once the connection is lost
+    def __init__(self, host: Host, accepted: socket.socket, address: str) -> None:
+        """`accepted` does not block, and now belongs to the connection."""
+        self._host, self._poller, self._ready, self._socket = host, host.poller, host.ready, accepted
+        self.session = Session(host.shared, address)
+        self._parser = Parser(self.session.requests, host.shared.node.config.cluster.value_bytes_max)
+        self._tls = None if host.tls is None else Tls(host.tls)
+        self._unsent = bytearray()  # what the socket has had no room for
+        self._events = READABLE  # those that the poller reports
         self._fault = b""  # the error that follows the replies to the requests before it
         self._has_ended = False  # no more requests will come
         self._is_silent = False  # the client has closed its sending side
-        self._is_lost = self._is_reading_paused = False
-        self._closing: asyncio.TimerHandle | None = None
-        self._stall: asyncio.TimerHandle | None = None  # set while too many replies are unread
+        self._is_stalled = False  # so many replies are unread that the requests wait
+        self._is_closing = False  # no more replies will come
+        self._is_lost = False  # the socket is closed
         self.received = 0  # bytes of the requests that wait in the session
         self.buffered = 0  # bytes that the connection holds besides, when it was last measured
+        self._poller.add(accepted, self)
+        if self._tls is not None:
+            self._poller.call_later(self, HANDSHAKE_SECONDS, partial(self._fail_tls, TimeoutError()))
 
-    # -- opening
+    # -- reading
 
-    def connection_made(self, transport: Any) -> None:
-        self._socket = transport  # the one below TLS
-        host, port = (transport.get_extra_info("peername") or ("", 0))[:2]
-        shared = self._host.shared
-        self.session = Session(shared, join_address(host, port))
-        self._parser = Parser(self.session.requests, shared.node.config.cluster.value_bytes_max)
-        if not self._host.admit(self):
-            if self._host.tls is None:
-                transport.write(replies.error("max number of clients reached"))
-            transport.close()
-        elif self._host.tls is None:
-            self._begin(transport)
-        else:
-            transport.pause_reading()
-            self._handshake = asyncio.get_running_loop().create_task(self._start_tls(self._host.tls))
-
-    async def _start_tls(self, tls: ssl.SSLContext) -> None:
-        """It starts here and not in the listener, so that a connection counts during its handshake too."""
-        if self._is_lost:
+    def on_events(self, events: int) -> None:
+        if events & WRITABLE:
+            self._send_unsent()
+            if events == WRITABLE or self._is_lost:
+                return
+        if self.session.requests:  # the client is ahead of the server, and the rest waits in the network
             return
         try:
-            transport = await asyncio.get_running_loop().start_tls(
-                self._socket, self, tls, server_side=True, ssl_handshake_timeout=HANDSHAKE_SECONDS
-            )
-            if transport is None or self._is_lost:
-                raise ConnectionError("the client has gone")
-            if certificate := transport.get_extra_info("peercert"):
-                self._certify(certificate)
-        except (OSError, CrdtsyncError) as error:
-            log.info("The TLS handshake with the Redis client at %s failed: %r", self.session.address, error)
-            self.abort()
+            data = self._socket.recv(READ_BYTES)
+        except BlockingIOError:
+            return
+        except OSError:
+            self._lose()
+            return
+        if not data:
+            self._note_silence()
+        elif self._has_ended:
+            pass
+        elif self._tls is None:
+            self._feed(data)
         else:
-            self._begin(transport)
+            self._decrypt(self._tls, data)
+
+    def _feed(self, data: bytes) -> None:
+        self.received += len(data)
+        try:
+            self._parser.feed(data)
+        except ProtocolError as error:
+            self._fail(error)
+        self._ready[self] = None
+
+    def _fail(self, error: ProtocolError) -> None:
+        self._has_ended, self._fault = True, replies.error(f"Protocol error: {error}")
+        self._parser = Parser(self.session.requests, 0)  # frees what the other one holds
+        refused = BadRequest(f"The Redis client at {self.session.address} broke the protocol: {error}.", hint="")
+        self.session.shared.node.local.refused(refused)
+
+    def _note_silence(self) -> None:
+        """Still answer a client that closes its sending side after its requests, as `nc` does."""
+        is_in_handshake = self._tls is not None and not self._tls.is_established
+        if self._is_silent or is_in_handshake or (self._is_closing and not self._unsent):
+            self._lose()
+        else:
+            self._has_ended = self._is_silent = True
+            self._choose_events()
+            self._ready[self] = None
+
+    # -- TLS
+
+    def _decrypt(self, tls: Tls, data: bytes) -> None:
+        was_established = tls.is_established
+        try:
+            data = tls.decrypt(data)
+            if tls.is_established and not was_established:
+                self._poller.cancel(self)
+                if certificate := tls.certificate:
+                    self._certify(certificate)
+        except (OSError, CrdtsyncError) as error:
+            self._send(tls.take_output())
+            self._fail_tls(error)
+            return
+        self._feed(data)
+        self._send(tls.take_output())
+        self._has_ended |= tls.has_ended
 
     def _certify(self, certificate: dict[str, Any]) -> None:
         session = self.session
@@ -98,70 +137,30 @@ class Connection(asyncio.BufferedProtocol):
         )
         session.certified, session.certified_until = session.who, ssl.cert_time_to_seconds(certificate["notAfter"])
 
-    def _begin(self, transport: Any) -> None:
-        self._transport = transport
-        transport.set_write_buffer_limits(UNREAD_BYTES_MAX)
-        self._host.wake(self)  # requests may have come with the end of the handshake
-
-    # -- reading
-
-    def get_buffer(self, sizehint: int) -> memoryview:
-        return self._buffer
-
-    def buffer_updated(self, nbytes: int) -> None:
-        if self._has_ended:
-            return
-        if self.session.requests and self._transport is not None:  # the client is ahead of the server
-            self._is_reading_paused = True
-            self._transport.pause_reading()
-        self.received += nbytes
-        try:
-            self._parser.feed(self._buffer[:nbytes].tobytes())
-        except ProtocolError as error:
-            self._fail(error)
-        if self._stall is not None:
-            self._report()
-        elif self._transport is not None:
-            self._host.wake(self)
-
-    def _fail(self, error: ProtocolError) -> None:
-        self._has_ended, self._fault = True, replies.error(f"Protocol error: {error}")
-        self._parser = Parser(self.session.requests, 0)  # frees what the other one holds
-        refused = BadRequest(f"The Redis client at {self.session.address} broke the protocol: {error}.", hint="")
-        self.session.shared.node.local.refused(refused)
-
-    def eof_received(self) -> bool:
-        """Still answer a client that closes its sending side after its requests, as `nc` does. TLS cannot."""
-        self._has_ended = self._is_silent = True
-        if self._host.tls is not None or self.session.is_ending:
-            return False
-        if self._stall is None:
-            self._host.wake(self)
-        return True
+    def _fail_tls(self, error: Exception) -> None:
+        log.info("TLS with the Redis client at %s failed: %r", self.session.address, error)
+        self.abort()
 
     # -- writing
 
     def flush(self) -> None:
         """Send the session's replies, and arrange for what comes next."""
-        session, transport = self.session, self._transport
-        if session.replies:
-            if transport is not None and not transport.is_closing():
-                transport.write(b"".join(session.replies))
-            session.replies.clear()
+        session = self.session
+        if answered := session.replies:
+            self._reply(b"".join(answered))
+            answered.clear()
         if session.is_ending:
             self._end(b"")
         elif session.requests or session.steps is not None:
-            if self._stall is None:
-                self._host.wake(self)
-        elif self._has_ended or self._is_reading_paused or self._parser.buffered:
+            if not self._is_stalled:
+                self._ready[self] = None
+        elif self._has_ended or self._parser.buffered:
             self._await_requests()
         else:
             self.received = 0
+            if not (self.buffered or self._unsent or session.queue):  # it holds nothing, as is usual
+                return
         self._report()
-
-    def _report(self) -> None:
-        if change := self.measure():
-            self._host.note_buffered(change)
 
     def _await_requests(self) -> None:
         buffered = self.received = self._parser.buffered
@@ -169,53 +168,98 @@ class Connection(asyncio.BufferedProtocol):
             self._fail(ProtocolError(f"before AUTH, a command may have {ANONYMOUS_BYTES_MAX:,} bytes"))
         if self._has_ended:
             self._end(self._fault)
-        elif self._is_reading_paused:
-            self._is_reading_paused = False
-            self._transport.resume_reading()
 
-    def measure(self) -> int:
-        """Update `buffered`, and return its change."""
-        before, queue, transport = self.buffered, self.session.queue, self._transport
-        self.buffered = 0 if transport is None else self._parser.buffered + transport.get_write_buffer_size()
-        self.buffered += 0 if queue is None else queue.size
-        return self.buffered - before
+    def _reply(self, data: bytes) -> None:
+        if self._tls is not None:
+            try:
+                data = self._tls.encrypt(data)
+            except ssl.SSLError:
+                self._lose()
+        self._send(data)
 
-    def pause_writing(self) -> None:
-        self._watch_reader(self._transport.get_write_buffer_size() + 1)
+    def _send(self, data: bytes) -> None:
+        if self._is_lost or not data:
+            return
+        try:
+            sent = 0 if self._unsent else self._socket.send(data)
+        except BlockingIOError:
+            sent = 0
+        except OSError:
+            self._lose()
+            return
+        if sent < len(data):
+            self._unsent += memoryview(data)[sent:]
+            if len(self._unsent) > UNREAD_BYTES_MAX and not self._is_stalled:
+                self._is_stalled = True
+                self._watch_reader(len(self._unsent) + 1)
+            self._choose_events()
+
+    def _send_unsent(self) -> None:
+        try:
+            del self._unsent[: self._socket.send(self._unsent)]
+        except BlockingIOError:
+            return
+        except OSError:
+            self._lose()
+            return
+        if self._is_stalled and len(self._unsent) <= UNREAD_BYTES_MAX // 4:
+            self._is_stalled, self._ready[self] = False, None
+            if not self._is_closing:
+                self._poller.cancel(self)
+        self._choose_events()
+        self._report()
+        if self._is_closing and not self._unsent:
+            self._shut_down()
+
+    def _choose_events(self) -> None:
+        events = (WRITABLE if self._unsent else 0) | (0 if self._is_silent or self._is_stalled else READABLE)
+        if events != self._events:
+            self._events = events
+            self._poller.watch(self._socket, events)
 
     def _watch_reader(self, unread_before: int) -> None:
-        if (unread := self._transport.get_write_buffer_size()) < unread_before:
-            self._stall = asyncio.get_running_loop().call_later(STALL_SECONDS, self._watch_reader, unread)
+        if (unread := len(self._unsent)) < unread_before:
+            self._poller.call_later(self, STALL_SECONDS, partial(self._watch_reader, unread))
         else:
             self.drop(f"it has read none of {unread:,} bytes of replies for {STALL_SECONDS:g} s")
 
-    def resume_writing(self) -> None:
-        if self._stall is not None:
-            self._stall.cancel()
-            self._stall = None
-        self._host.wake(self)
+    def _report(self) -> None:
+        if change := self.measure():
+            self._host.note_buffered(change)
+
+    def measure(self) -> int:
+        """Update `buffered`, and return its change."""
+        before, queue = self.buffered, self.session.queue
+        self.buffered = self._parser.buffered + len(self._unsent) + (0 if queue is None else queue.size)
+        return self.buffered - before
 
     # -- closing
 
     def _end(self, last_reply: bytes) -> None:
-        """Close after the replies. Closing while the client still sends would reset the connection, and lose them."""
-        session, transport = self.session, self._transport
+        """Close after the replies."""
+        session = self.session
         session.requests.clear()
         session.reset()
         self._has_ended = session.is_ending = True
-        if transport is None:
+        if self._is_lost:
             self._host.forget(self)
-        elif self._closing is None and not transport.is_closing():
-            transport.write(last_reply)
-            transport.resume_reading()
-            if transport.can_write_eof():
-                with suppress(OSError):  # the client has just reset the connection
-                    transport.write_eof()
-            self._closing = asyncio.get_running_loop().call_later(0 if self._is_silent else LINGER_SECONDS, self._close)
+        elif not self._is_closing:
+            self._is_closing = True
+            self._reply(last_reply)
+            self._send(b"" if self._tls is None else self._tls.end())
+            if self._unsent:
+                self._watch_reader(len(self._unsent) + 1)
+            else:
+                self._shut_down()
 
-    def _close(self) -> None:
-        self._transport.close()
-        self._closing = asyncio.get_running_loop().call_later(STALL_SECONDS, self.abort)
+    def _shut_down(self) -> None:
+        """Closing while the client still sends would reset the connection, and lose the last replies."""
+        if self._is_silent or self._is_lost:
+            self._lose()
+        else:
+            with suppress(OSError):  # the client has just reset the connection
+                self._socket.shutdown(socket.SHUT_WR)
+            self._poller.call_later(self, LINGER_SECONDS, self._lose)
 
     def drop(self, reason: str) -> None:
         """Close at once, because of a limit."""
@@ -225,18 +269,19 @@ class Connection(asyncio.BufferedProtocol):
 
     def abort(self) -> None:
         """Close at once, and run no more requests."""
-        self.session.is_ending = True
-        self._socket.abort()
-        self.connection_lost(None)
+        self._lose()
         self._end(b"")
         self._report()
 
-    def connection_lost(self, error: Exception | None) -> None:
+    on_bug = abort
+
+    def _lose(self) -> None:
+        """Close the socket. The requests that have arrived still run."""
         if self._is_lost:
             return
         self._is_lost = self._has_ended = True
-        for timer in filter(None, (self._stall, self._closing)):
-            timer.cancel()
-        self._transport = self._stall = None
+        self._poller.remove(self._socket)
+        self._socket.close()
+        self._tls, self._unsent, self._is_stalled = None, bytearray(), False
         self._parser = Parser(self.session.requests, 0)
-        self._host.wake(self)
+        self._ready[self] = None

@@ -4,7 +4,8 @@ A transaction of the store costs many times what a command does. So the leading 
 *runs*, share one transaction for each database, in which each sees the earlier ones. No reply leaves before it is
 committed. If it fails, nothing has changed, and each command runs again by itself, so that only the faulty one fails.
 
-Runs that repeat the same command get a transaction of their own, on the fast paths of `commands.columns`.
+A run may have a whole MULTI, up to its EXEC, which is then atomic as the run is. Each command is first offered to the
+compiled `Shortcuts`.
 """
 
 from __future__ import annotations
@@ -13,39 +14,41 @@ import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import islice, takewhile
+from itertools import chain, islice, takewhile
 from operator import itemgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, NotDurable, Overloaded
 from crdtsync.redis import replies
 from crdtsync.redis.commands.arguments import wrong_arity
-from crdtsync.redis.commands.columns import COLUMNS, REQUESTS_MIN
 from crdtsync.redis.commands.refused import refusal
 from crdtsync.redis.commands.spec import Command, InMulti, Kind, Steps
 from crdtsync.redis.commands.table import COMMANDS
-from crdtsync.redis.commands.transactions import discarded
+from crdtsync.redis.commands.transactions import discarded, run_queued
+from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.database import Database
+from crdtsync.redis.hub_records import entity_of
 from crdtsync.redis.keyspace import Keyspace
 from crdtsync.redis.limits import ARGUMENT_OVERHEAD, REQUEST_BYTES_MAX
 from crdtsync.redis.parser import Request
-from crdtsync.redis.replies import ErrorReply
+from crdtsync.redis.replies import OK, QUEUED, ErrorReply
 from crdtsync.redis.session import Queue, Session, Shared
 
 log = logging.getLogger("crdtsync.redis")
-T = TypeVar("T")
 
 REPLY_BYTES_AT_ONCE = 4 << 20  # after so many, the other requests wait until these have been handed to the network
-ON_KEYS = {
+MULTI, EXEC = COMMANDS[b"MULTI"], COMMANDS[b"EXEC"]
+IN_RUNS = {
     spelling: command
     for name, command in COMMANDS.items()
-    if command.kind in (Kind.READ, Kind.WRITE)
+    if command.kind in (Kind.READ, Kind.WRITE) or command in (MULTI, EXEC)
     for spelling in (name, name.lower())
 }
-READERS = frozenset(command for command in COMMANDS.values() if command.kind is Kind.READ)
+ALONE = {name: [command] for name, command in IN_RUNS.items() if command not in (MULTI, EXEC)}  # runs of one command
+WRITERS = frozenset(command for command in COMMANDS.values() if command.kind is Kind.WRITE)
 Run = tuple[Session, list[Command]]  # the commands of a session's first requests
 
-_name_of = itemgetter(0)
+_name_of, _commands_of = itemgetter(0), itemgetter(1)
 
 
 class Executor:
@@ -60,20 +63,15 @@ class Executor:
     def serve(self, sessions: Iterable[Session]) -> None:
         """Move some of each session's requests, usually all, to its replies. Call it again for the rest."""
         self._room, self._is_open, self._stall = REPLY_BYTES_AT_ONCE, self._access.is_open, None
-        mixed: defaultdict[Database, list[Run]] = defaultdict(list)
-        alike: defaultdict[tuple[Database, Command, int], list[Run]] = defaultdict(list)  # those of one command
+        runs: defaultdict[Database, list[Run]] = defaultdict(list)
+        is_open = self._is_open
         for session in sessions:
-            if not (commands := self._advance(session)):
-                continue
-            if (first := commands[0]) in COLUMNS and commands.count(first) == len(commands):
-                alike[session.database, first, session.protocol.version].append((session, commands))
-            else:
-                mixed[session.database].append((session, commands))
-        for (database, command, _), runs in alike.items():
-            if not self._run_column(database, command, runs):
-                mixed[database] += runs
-        for database, runs in mixed.items():
-            self._run_together(database, runs)
+            requests = session.requests
+            is_single = len(requests) == 1 and is_open and session.steps is None and session.queue is None
+            if commands := (is_single and ALONE.get(requests[0][0])) or self._advance(session):
+                runs[session.database].append((session, commands))
+        for database, some in runs.items():
+            self._run_together(database, some)
 
     def _advance(self, session: Session) -> list[Command]:
         """Answer a session's requests up to its next run, and return that."""
@@ -81,14 +79,15 @@ class Executor:
         if session.steps is not None:
             self._answer(session, self._guarded(next, session.steps))
         while requests and session.steps is None and self._room > 0 and not session.is_ending:
-            if session.queue is None and (first := ON_KEYS.get(requests[0][0])):
-                if len(requests) == 1 and self._is_open:  # the usual case, without a pipeline
-                    return [first]
-                commands: Iterator[Any] = takewhile(bool, map(ON_KEYS.get, map(_name_of, requests)))
-                if run := list(commands if self._is_open else self._access.permitted(session, commands)):
-                    return run
+            if session.queue is None and requests[0][0] in IN_RUNS and (run := self._run_of(session)):
+                return run
             self._answer(session, self._guarded(self._run_one, session, requests.popleft()))
         return []
+
+    def _run_of(self, session: Session) -> list[Command]:
+        commands: Iterator[Any] = takewhile(bool, map(IN_RUNS.get, map(_name_of, session.requests)))
+        run = list(commands if self._is_open else self._access.permitted(session, commands))
+        return run[: _whole_transactions(session, run)] if MULTI in run or EXEC in run else run
 
     def _answer(self, session: Session, reply: bytes | None) -> None:
         if reply is not None:
@@ -111,87 +110,63 @@ class Executor:
 
     # -- runs
 
-    def _run_column(self, database: Database, command: Command, runs: list[Run]) -> bool:
-        """Try the fast path for runs that repeat one command, in one protocol. Returns whether they are done."""
-        requests: list[Request] = []
-        for session, commands in runs:
-            waiting = session.requests
-            requests += waiting if len(waiting) == len(commands) else islice(waiting, len(commands))
-        length, run = COLUMNS[command]
-        if len(requests) < REQUESTS_MIN or set(map(len, requests)) != {length} or self._stall is not None:
-            return False
-        work = partial(run, requests=requests, protocol=runs[0][0].protocol)
-        answers = self._attempt(database, work, command.kind is Kind.WRITE, lambda reply: [reply] * len(requests))
+    def _run_together(self, database: Database, runs: list[Run]) -> None:
+        answers = None if self._stall is not None else self._attempt(database, runs)
         if answers is None:
-            return False
-        end = 0
-        for session, commands in runs:
-            start, end = end, end + len(commands)
-            self._deliver(session, commands, answers[start:end])
-        return True
+            for session, commands in runs:
+                self._run_apart(session, len(commands))
+        else:
+            self._deliver(runs, answers)
 
-    def _attempt(
-        self, database: Database, work: Callable[[Any], T], writes: bool, failed: Callable[[bytes], T]
-    ) -> T | None:
-        """Return the result of work for several commands, or None if it has failed and changed nothing."""
+    def _attempt(self, database: Database, runs: list[Run]) -> list[list[bytes]] | None:
+        """Return the replies of the runs, or None if their transaction has failed and changed nothing."""
+        writes = not WRITERS.isdisjoint(chain.from_iterable(map(_commands_of, runs)))
         try:
-            return database.write(work) if writes else database.read(work)
+            return (database.write if writes else database.read)(partial(self._run_all, runs))
         except NotDurable as error:
-            return failed(replies.error_of(self._local.refused(error)))
+            reply = replies.error_of(self._local.refused(error))
+            return [[reply] * len(commands) for _, commands in runs]
         except (ErrorReply, CrdtsyncError) as error:
             self._note_stall(error)
         except Exception:
             log.exception("%s: Redis commands failed together, and run again one by one", self._shared.node.name)
         return None
 
-    def _deliver(self, session: Session, commands: list[Command], answered: list[bytes]) -> None:
-        """Replace the first requests of a run by their replies."""
-        requests = session.requests
-        if not self._is_open:
-            self._access.wrote(session, islice(zip(commands, requests, strict=False), len(answered)))
-        session.replies += answered
-        self._shared.commands_run += len(answered)
-        if len(answered) == len(requests):
-            requests.clear()
-        else:
-            for _ in answered:
-                requests.popleft()
-
-    def _run_together(self, database: Database, runs: list[Run]) -> None:
-        writes = not all(READERS.issuperset(commands) for _, commands in runs)
-        answers = None
-        if self._stall is None:
-            work = partial(self._run_all, runs)
-            answers = self._attempt(database, work, writes, lambda reply: [[reply] * len(run[1]) for run in runs])
-        if answers is None:
-            for session, commands in runs:
-                self._run_apart(session, len(commands))
-        else:
-            for (session, commands), answered in zip(runs, answers, strict=False):
-                self._deliver(session, commands, answered)
-
     def _run_all(self, runs: list[Run], space: Keyspace) -> list[list[bytes]]:
         """Return the replies of each run. They end early when there is no room for more, and after a slow command."""
-        answers, room = [], self._room
+        answers, room, shortcuts = [], self._room, space.shortcuts(entity_of)
+        usual = shortcuts.answer
         for session, commands in runs:
-            space.session = session
             answered: list[bytes] = []
             answers.append(answered)
-            for command, request in zip(commands, session.requests, strict=False):
-                try:
-                    if len(request) not in command.lengths:
-                        raise wrong_arity(request[0])
-                    reply = command.run(space, request)
-                except ErrorReply as error:
-                    reply = error.reply
+            null, count, pending = session.protocol.null, len(commands), iter(session.requests)
+            for request in pending:
+                if (reply := usual(request, null)) is None:
+                    space.session = session
+                    reply = _run_next(space, shortcuts, commands, answered, request, pending)
+                    if space.has_read_much:
+                        space.has_read_much, count = False, 0
                 answered.append(reply)
                 room -= len(reply)
                 if room < 0:
                     return answers
-                if space.has_read_much:
-                    space.has_read_much = False
+                if len(answered) >= count:
                     break
         return answers
+
+    def _deliver(self, runs: list[Run], answers: list[list[bytes]]) -> None:
+        """Replace the first requests of each run by their replies."""
+        for (session, commands), answered in zip(runs, answers, strict=False):
+            requests = session.requests
+            if not self._is_open:
+                self._access.wrote(session, islice(zip(commands, requests, strict=False), len(answered)))
+            session.replies += answered
+            if len(answered) == len(requests):
+                requests.clear()
+            else:
+                for _ in answered:
+                    requests.popleft()
+        self._shared.commands_run += sum(map(len, answers))
 
     def _run_apart(self, session: Session, count: int) -> None:
         for _ in range(count):
@@ -261,6 +236,38 @@ class Executor:
         return reply
 
 
+def _whole_transactions(session: Session, commands: list[Command]) -> int:
+    """Return how many of a session's first commands can be a run, in which each MULTI has to reach its EXEC."""
+    count, is_inside = 0, False
+    for end, (command, request) in enumerate(zip(commands, session.requests, strict=False), 1):
+        is_misplaced = command is MULTI if is_inside else command is EXEC
+        if is_misplaced or len(request) not in command.lengths or (command is MULTI and session.watch.starts):
+            break
+        is_inside = command is not EXEC if is_inside else command is MULTI
+        count = count if is_inside else end
+    return count
+
+
+def _run_next(
+    space: Keyspace, shortcuts: Shortcuts, commands: list[Command], answered: list[bytes], request: Request,
+    following: Iterator[Request],
+) -> bytes:  # fmt: skip
+    """Return the reply to the next request of a run. For MULTI, take and answer the others up to EXEC's reply."""
+    at = len(answered)
+    command = commands[at]
+    if command is MULTI:
+        queued = commands[at + 1 : commands.index(EXEC, at)]
+        answered += [OK, *[QUEUED] * len(queued)]
+        return run_queued(space, shortcuts, zip(queued, list(islice(following, len(queued) + 1)), strict=False))
+    try:
+        if len(request) not in command.lengths:
+            raise wrong_arity(request[0])
+        reply: bytes = command.run(space, request)
+    except ErrorReply as error:
+        return error.reply
+    return reply
+
+
 def _run_in(session: Session, command: Command, request: Request, space: Keyspace) -> bytes:
     space.session = session
     reply: bytes = command.run(space, request)
@@ -273,7 +280,7 @@ def _enqueue(session: Session, queue: Queue, command: Command, request: Request)
         session.is_ending = True
         raise ErrorReply(f"Protocol error: the commands of one MULTI may have {REQUEST_BYTES_MAX:,} bytes")
     queue.commands.append((command, request))
-    return b"+QUEUED\r\n"
+    return QUEUED
 
 
 def _begin(session: Session, steps: Steps) -> bytes | None:

@@ -12,16 +12,16 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from itertools import chain, groupby
-from typing import TYPE_CHECKING, Any, NamedTuple
+from itertools import groupby
+from typing import TYPE_CHECKING, NamedTuple
 
 from crdtsync.datatypes import expiry, gset, lwwregister, orset
 from crdtsync.errors import ValueTooLarge
 from crdtsync.kernels import row_dead, rows_size
 from crdtsync.redis import names, text
+from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.limits import WHOLE_KEY_BYTES_MAX
 from crdtsync.redis.names import MARK_START
-from crdtsync.redis.plain_hashes import is_field_register
 from crdtsync.redis.replies import ErrorReply
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, MAP, after_object, name_of
@@ -41,8 +41,6 @@ PAGE_BYTES_MAX = 4 << 20
 ROWS_AT_ONCE = 128  # of unknown size
 ROW_OVERHEAD = 150  # bytes that Python needs for a row
 EXPIRY_MARGIN_US = 60_000_000  # longer than any command runs
-COLUMN_SLICE, COLUMN_BYTES_MAX = 128, 4 << 20  # keys that are read at once, and the size of all their rows
-SMALL_HASH = 128  # rows
 TILDE = ord("~")  # with which the hub's own keys begin
 WITNESSES_MAX, WITNESS_BYTES_MAX = 4096, 1024  # see `Keyspace.holds`
 
@@ -74,6 +72,10 @@ class Keyspace:
         self._any_expired = bucket is not None and bool(self._expiring) and self.has_passed(bucket.deadlines.earliest())
         self._expired: tuple[bytes, ...] = ()  # the scopes, of the keys used so far, whose rows only await removal
         self._long_names: dict[bytes, bytes] = {}  # by scope, the bytes of those that are being written
+
+    def shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
+        """Return the compiled versions of the usual commands. `entity_of` is that of `hub_records`."""
+        return Shortcuts(self, self._bucket, None, entity_of)
 
     def _scan_bucket(self, prefix: bytes, after: bytes, limit: int) -> list[Row]:
         bucket = self._bucket
@@ -259,44 +261,6 @@ class Keyspace:
 
     def _large_set_size(self, head: bytes) -> int:
         return self.database.stored_set_size(head)
-
-    # -- many keys at once, before anything is written. See commands/columns.py
-
-    def are_valid(self, some: list[bytes]) -> bool:
-        """Return True only if these keys or fields are their own names."""
-        joined, lengths = b"/".join(some), set(map(len, some))
-        is_text = joined.isascii() or (MARK_START not in joined and type(text.untyped(joined)) is str)
-        return is_text and 0 not in joined and 0 not in lengths and max(lengths) <= self._name_max
-
-    def are_plain(self, keys: list[bytes], to_write: bool) -> bool:
-        """Return True only if these keys are their own names, and no deadline has to be considered."""
-        if not self.are_valid(keys) or names.HUB_STATE in b"".join(keys):
-            return False
-        if self._any_expired or (to_write and self._expiring):
-            return self._expiring.keys().isdisjoint(map(bytes.decode, keys))
-        return True
-
-    def small_keys(self, keys: list[bytes]) -> list[list[Row]] | None:
-        """Return all rows of each key, with its tombstones; or None unless they are small."""
-        if (bucket := self._bucket) is None:
-            return None
-        found: list[list[Row]] = []
-        scan, room = bucket.objects.scan, COLUMN_BYTES_MAX
-        for at in range(0, len(keys), COLUMN_SLICE):
-            some: list[Any] = [scan(bucket, key + b"\0", b"", FEW) for key in keys[at : at + COLUMN_SLICE]]
-            if None in some or max(map(len, some)) == FEW:
-                return None
-            if (room := room - rows_size(list(chain.from_iterable(some)))) < 0:
-                return None
-            found += some
-        return found
-
-    def has_only_registers(self, head: bytes) -> bool:
-        """Return True only if no field of a hash holds anything but a register."""
-        if self._is_plain_hash(head):
-            return True
-        rows = self.scan(head + HASH, b"", SMALL_HASH)
-        return len(rows) < SMALL_HASH and all(is_field_register(rowkey) for rowkey, _ in rows)
 
     # -- listing
 

@@ -9,14 +9,13 @@ from __future__ import annotations
 import re
 from collections import deque
 
+from crdtsync.redis.compiled import requests_parse
 from crdtsync.redis.limits import ARGUMENT_OVERHEAD, ARGUMENTS_MAX, INLINE_BYTES_MAX, REQUEST_BYTES_MAX
 
 Request = list[bytes]  # the command's name, and its arguments
 CRLF = b"\r\n"
 HEADER_BYTES_MAX = 32
 
-_LINES_AFTER = {b"*%d" % count: 2 * count for count in range(1, 1024)}  # by the header of an array
-_HEADERS = [b"$%d" % length for length in range(4096)]  # by the length of a bulk string
 _LENGTH = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _WORD = re.compile(rb"""\s*+(?:"((?>(?:[^"\\]|\\.)*))"|'((?>(?:\\'|[^'])*))'|([^\s"']++))(?=\s|\Z)""", re.DOTALL)
 _ESCAPE = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))", re.DOTALL)
@@ -47,32 +46,9 @@ class Parser:
             data = bytes(self._unparsed)
             self._unparsed.clear()
             self.buffered = 0
-        if rest := self._parse_lines(data):
+        if rest := requests_parse(data, self._requests, self._argument_max):
             self._unparsed += rest
             self._parse(only_one=False)
-
-    def _parse_lines(self, data: bytes) -> bytes:
-        """Parse the leading requests whose arguments are short and have no line break. Returns the rest.
-
-        Those are most requests, and one `split` finds their arguments several times as fast as `_parse` does.
-        """
-        lines = data.split(CRLF)
-        start, last, append, headers = 0, len(lines) - 1, self._requests.append, _HEADERS
-        try:
-            while start < last:
-                end = start + _LINES_AFTER[lines[start]] + 1
-                if end > last:
-                    break
-                request, at = lines[start + 2 : end : 2], start + 1
-                for argument in request:
-                    if lines[at] != headers[len(argument)]:
-                        return CRLF.join(lines[start:])
-                    at += 2
-                append(request)
-                start = end
-        except LookupError:  # a header that is not in the tables
-            pass
-        return lines[last] if start == last else CRLF.join(lines[start:])
 
     def _parse(self, only_one: bool) -> bool:
         """Parse any input. With `only_one`, stop at the end of a request and return whether it was reached."""

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from crdtsync.errors import BucketLoading, CrdtsyncError, Denied, StartingOver, Unauthenticated, ValueTooLarge
 from crdtsync.redis.limits import REPLY_BYTES_MAX
 
-OK = b"+OK\r\n"
+OK, QUEUED = b"+OK\r\n", b"+QUEUED\r\n"
 ZERO, ONE = b":0\r\n", b":1\r\n"
 _CODES = ((Unauthenticated, "NOAUTH"), (Denied, "NOPERM"), (StartingOver, "LOADING"), (BucketLoading, "LOADING"))
 

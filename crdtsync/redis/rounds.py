@@ -2,47 +2,96 @@
 
 from __future__ import annotations
 
-import asyncio
+import logging
+import socket
 import ssl
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from operator import attrgetter
 
 from crdtsync.config import KIB
 from crdtsync.errors import ServerBusy
+from crdtsync.redis import replies
+from crdtsync.redis.acceptor import Acceptor
 from crdtsync.redis.connection import Connection
 from crdtsync.redis.executor import Executor
-from crdtsync.redis.limits import BUFFERED_BYTES_MAX, CONNECTIONS_MAX, READ_BYTES
+from crdtsync.redis.limits import BUFFERED_BYTES_MAX, CONNECTIONS_MAX
+from crdtsync.redis.poller import Poller
 from crdtsync.redis.session import Shared
 from crdtsync.transport.descriptors import connection_limit
 
+log = logging.getLogger("crdtsync.redis")
 GROUP_BYTES = 64 * KIB  # of requests that share a transaction, and so one hold of the store's lock
 
 
 class Rounds:
-    """The `Host` of a server's connections. Only the server's thread uses it."""
+    """The `Host` of a server's connections. Only the thread that calls `run` uses it, except for `stop`."""
 
-    def __init__(self, shared: Shared, tls: ssl.SSLContext | None) -> None:
-        self.shared, self.tls, self.buffer = shared, tls, memoryview(bytearray(READ_BYTES))
+    def __init__(self, shared: Shared, tls: ssl.SSLContext | None, listening: socket.socket) -> None:
+        self.shared, self.tls, self.poller = shared, tls, Poller()
+        self.ready: dict[Connection, None] = {}
+        self._acceptor, self._stop = Acceptor(listening, self.poller, self._admit), _Stop(self.poller)
         self._executor = Executor(shared)
         self._connections: dict[Connection, None] = {}  # oldest first
         self._connections_max = connection_limit("redis", CONNECTIONS_MAX)
-        self._ready: dict[Connection, None] = {}
         self._buffered = 0  # the sum of `Connection.buffered`
 
-    def admit(self, connection: Connection) -> bool:
-        """At the limit, a connection that has not authenticated makes room, so that strangers lock nobody out."""
-        if len(self._connections) >= self._connections_max:
-            stranger = next((each for each in self._connections if self.shared.access.is_stranger(each.session)), None)
-            if stranger is None:
-                busy = ServerBusy(
-                    f"{self._connections_max:,} Redis clients are connected, which is the limit.", hint=""
-                )
-                self.shared.node.local.refused(busy)
-                return False
+    def run(self) -> None:
+        """Serve until `stop`, and then close all sockets."""
+        try:
+            while not self._stop.is_set:
+                self.poller.poll(waits=not self.ready)
+                ready = list(self.ready)
+                self.ready.clear()
+                for group in _groups(ready):
+                    self._serve(group)
+        finally:
+            self._close()
+
+    def stop(self) -> None:
+        """Make `run` return after the present round."""
+        self._stop.set()
+
+    def _serve(self, group: list[Connection]) -> None:
+        try:
+            self._executor.serve([connection.session for connection in group])
+            for connection in group:
+                connection.flush()
+        except Exception:
+            log.exception("%s: the Redis server failed to serve %d clients", self.shared.node.name, len(group))
+            for connection in group:
+                connection.abort()
+
+    def _close(self) -> None:
+        self._acceptor.close()
+        for connection in list(self._connections):
+            connection.abort()
+        self._stop.close()
+        self.poller.close()
+        with self.shared.node.local.store.lock:
+            for database in self.shared.databases:
+                database.plain_hashes.clear()
+
+    # -- the common limits
+
+    def _admit(self, accepted: socket.socket, address: str) -> None:
+        if len(self._connections) < self._connections_max or self._make_room():
+            connection = Connection(self, accepted, address)
+            self._connections[connection] = None
+            self.shared.sessions.add(connection.session)
+            return
+        busy = ServerBusy(f"{self._connections_max:,} Redis clients are connected, which is the limit.", hint="")
+        self.shared.node.local.refused(busy)
+        with accepted, suppress(OSError):
+            if self.tls is None:
+                accepted.send(replies.error("max number of clients reached"))
+
+    def _make_room(self) -> bool:
+        """Close a connection that has not authenticated, so that strangers lock nobody out. False if there is none."""
+        stranger = next((each for each in self._connections if self.shared.access.is_stranger(each.session)), None)
+        if stranger is not None:
             stranger.drop("it has not authenticated, and another client needs its place")
-        self._connections[connection] = None
-        self.shared.sessions.add(connection.session)
-        return True
+        return stranger is not None
 
     def forget(self, connection: Connection) -> None:
         self._connections.pop(connection, None)
@@ -51,29 +100,33 @@ class Rounds:
     def note_buffered(self, change: int) -> None:
         self._buffered += change
         if self._buffered > BUFFERED_BYTES_MAX and change > 0:
-            self._buffered += sum(each.measure() for each in self._connections)  # clients have read some meanwhile
+            self._buffered += sum(each.measure() for each in self._connections)  # some have sent or lost theirs
             while self._buffered > BUFFERED_BYTES_MAX:
                 largest = max(self._connections, key=attrgetter("buffered"))
                 largest.drop(f"all connections together may hold {BUFFERED_BYTES_MAX:,} bytes, and it holds the most")
 
-    def wake(self, connection: Connection) -> None:
-        if not self._ready:
-            asyncio.get_running_loop().call_soon(self._serve_round)
-        self._ready[connection] = None
 
-    def _serve_round(self) -> None:
-        ready, self._ready = self._ready, {}
-        for group in _groups(ready):
-            self._executor.serve([connection.session for connection in group])
-            for connection in group:
-                connection.flush()
+class _Stop:
+    """A flag that any thread may set, which wakes the poller."""
 
-    def stop(self) -> None:
-        for connection in list(self._connections):
-            connection.abort()
-        with self.shared.node.local.store.lock:
-            for database in self.shared.databases:
-                database.plain_hashes.clear()
+    def __init__(self, poller: Poller) -> None:
+        self.is_set = False
+        self._sender, self._receiver = socket.socketpair()
+        poller.add(self._receiver, self)
+
+    def set(self) -> None:
+        with suppress(OSError):  # it is already closed
+            self._sender.shutdown(socket.SHUT_WR)
+
+    def on_events(self, events: int) -> None:
+        self.is_set = True
+
+    def on_bug(self) -> None:
+        """Do nothing: `on_events` cannot fail."""
+
+    def close(self) -> None:
+        self._sender.close()
+        self._receiver.close()
 
 
 def _groups(connections: Iterable[Connection]) -> Iterator[list[Connection]]:

@@ -1,18 +1,15 @@
 """`serve_redis` and `RedisServer`: the listener, and the thread that serves its connections in rounds.
 
-It has an event loop of its own, since a command may wait for the store's lock or for the disk, and the loop that
+It has a thread of its own, since a command may wait for the store's lock or for the disk, and the loop that
 carries replication must not.
 """
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import os
-import socket
 import threading
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.config import is_loopback, split_address
@@ -20,7 +17,6 @@ from crdtsync.listener.sockets import listen
 from crdtsync.listener.tls import RenewingContext
 from crdtsync.redis import settings
 from crdtsync.redis.access import Access
-from crdtsync.redis.connection import Connection
 from crdtsync.redis.rounds import Rounds
 from crdtsync.redis.session import Shared
 from crdtsync.transport.loop import check_process
@@ -31,7 +27,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("crdtsync.redis")
 
 THREAD = "crdtsync-redis"
-BACKLOG = 1024
 
 
 def serve_redis(
@@ -61,12 +56,10 @@ class RedisServer:
         self._node, self._process = node, os.getpid()
         self._shared = Shared(node, settings.database_buckets(buckets), Access(node, needs_login))
         tls = RenewingContext(config.tls_cert, config.tls_key, config.tls_ca, "Redis") if has_tls else None
-        self._rounds = Rounds(self._shared, tls.context if tls else None)
         listening, self.address, _ = listen(address, "The Redis server")
         self.url = f"{'rediss' if has_tls else 'redis'}://{self.address}"
-        listening.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # ends the connections of hosts that are gone
-        self._loop, self._stopping = asyncio.new_event_loop(), asyncio.Event()
-        self._thread = threading.Thread(target=self._run, args=(listening,), name=THREAD, daemon=True)
+        self._rounds = Rounds(self._shared, tls.context if tls else None, listening)
+        self._thread = threading.Thread(target=self._rounds.run, name=THREAD, daemon=True)
         self._thread.start()
         try:
             node.attach(self)
@@ -75,28 +68,12 @@ class RedisServer:
             raise
         log.info("%s: serves Redis clients at %s", node.name, self.url)
 
-    def _run(self, listening: socket.socket) -> None:
-        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
-            runner.run(self._serve(listening))
-
-    async def _serve(self, listening: socket.socket) -> None:
-        server = await self._loop.create_server(lambda: Connection(self._rounds), sock=listening, backlog=BACKLOG)
-        await self._stopping.wait()
-        # asyncio leaks a connection that it has accepted, and not set up yet, when its server closes.
-        self._loop.remove_reader(listening)
-        await asyncio.sleep(0)
-        server.close()
-        await asyncio.sleep(0)
-        self._rounds.stop()
-        await asyncio.sleep(0)  # lets the transports close their sockets
-
     def close(self) -> None:
         """Finish the commands that are running, close all connections, and stop listening. Idempotent."""
         if os.getpid() != self._process:
             return  # in a forked child, the port and the thread belong to the parent
         self._node.detach(self)
-        with suppress(RuntimeError):  # the loop has already ended
-            self._loop.call_soon_threadsafe(self._stopping.set)
+        self._rounds.stop()
         self._thread.join()
         self._shared.access.guard.audit.flush(counts=True)
 

@@ -5,11 +5,9 @@ The usual writes put their rows directly. Those to a key with a deadline go thro
 
 from __future__ import annotations
 
-from array import array
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Callable
 from functools import cached_property
-from itertools import accumulate, count, repeat
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes import expiry, gset, lwwregister, pncounter
@@ -18,12 +16,11 @@ from crdtsync.errors import CounterOverflow
 from crdtsync.kernels import cell_add, latest_set, presence_add, row_dead, row_latest, value_pack
 from crdtsync.node.local import BoundedTxn
 from crdtsync.redis import names
+from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.keyspace import SET, TILDE, Keyspace
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, Place, name_of, place_of
-from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import Verb, remove_if_live
-from crdtsync.storage import bulk
 
 if TYPE_CHECKING:
     from crdtsync.redis.database import Database
@@ -44,6 +41,9 @@ class Transaction(Keyspace):
         self._stamp = txn.stamp(0)  # the earliest that a register can get
         self._counted: set[bytes] = set()  # the heads in which it has written a counter
         self._timed: set[bytes] = set()  # the heads, among those to write, that have a deadline in them
+
+    def shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
+        return Shortcuts(self, self._bucket, self._txn, entity_of)
 
     @cached_property
     def _bounded(self) -> BoundedTxn:
@@ -194,34 +194,6 @@ class Transaction(Keyspace):
 
     def _is_plain_hash(self, head: bytes) -> bool:
         return head not in self._counted and super()._is_plain_hash(head)
-
-    # -- many keys at once. See commands/columns.py
-
-    def get_many(self, rowkeys: list[bytes]) -> list[bytes | None]:
-        self._txn.preload(rowkeys)
-        return list(map(self.get, rowkeys))
-
-    def write_registers(self, payloads: dict[bytes, bytes], before: list[bytes | None]) -> None:
-        """Make writing these registers the whole transaction. `before` has their rows, from `get_many`."""
-        txn = self._txn
-        images = map(
-            latest_set, before, repeat(txn.actor), count(txn.next), map(self._stamp_after, before), payloads.values()
-        )
-        txn.rows.update(zip(payloads, images, strict=True))
-        txn.keys += payloads
-        txn.next += len(payloads)
-
-    def write_column(
-        self, kind: int, code: bytes, keys: list[bytes], arguments: tuple[Any, ...], known: Iterable[Row] | None = None
-    ) -> None:
-        """Make one operation on each key the whole transaction. See `storage.bulk.write_columns`."""
-        column = array("q", accumulate(map(len, keys), initial=0)), b"".join(keys)
-        bulk.write_columns(self._txn, kind, code, column, arguments, self.database.batch_max, known)
-
-    def column_changes(self) -> tuple[list[bytes], Iterable[tuple[bytes, bytes | None]]]:
-        """Return the row key of each operation of `write_column`, and each of those rows as it was before."""
-        (rowkeys, _, below), recent = self._txn.columns(), self._txn.layers()[0][0]
-        return self._txn.keys, zip(rowkeys, map(recent.get, rowkeys, below), strict=True)
 
     def _large_set_size(self, head: bytes) -> int:
         txn, prefix = self._txn, head + SET

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
 from crdtsync.errors import CrdtsyncError
 from crdtsync.redis.commands.spec import ALL_KEYS, Command, Group, InMulti, Kind, Steps
+from crdtsync.redis.compiled import Shortcuts
+from crdtsync.redis.hub_records import entity_of
 from crdtsync.redis.keyspace import Keyspace
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, ErrorReply, array
@@ -91,7 +94,13 @@ def _run_all(session: Session, commands: list[tuple[Command, Request]], space: K
     if not session.shared.watches.holds(session.watch):
         return session.protocol.null_array
     space.session = session
-    return array(_run(space, command, request) for command, request in commands)
+    return run_queued(space, space.shortcuts(entity_of), commands)
+
+
+def run_queued(space: Keyspace, shortcuts: Shortcuts, commands: Iterable[tuple[Command, Request]]) -> bytes:
+    """Run the commands of one MULTI for `space.session`, and return the reply to its EXEC."""
+    usual, null = shortcuts.answer, space.session.protocol.null
+    return array(usual(request, null) or _run(space, command, request) for command, request in commands)
 
 
 def _run(space: Keyspace, command: Command, request: Request) -> bytes:

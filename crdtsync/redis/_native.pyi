@@ -1,0 +1,18 @@
+from collections import deque
+from collections.abc import Callable
+from typing import Any, final
+
+from crdtsync.redis.keyspace import Keyspace
+from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.txn import Txn
+
+__test__: dict[str, Any]  # Cython makes one in every module
+
+def requests_parse(data: bytes, requests: deque[list[bytes]], argument_max: int) -> bytes: ...
+
+@final
+class Shortcuts:
+    def __init__(
+        self, space: Keyspace, bucket: Bucket | None, txn: Txn | None, entity_of: Callable[[Keyspace, bytes], Any]
+    ) -> None: ...
+    def answer(self, request: list[bytes], null: bytes) -> bytes | None: ...

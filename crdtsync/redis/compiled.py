@@ -1,0 +1,50 @@
+"""Selects the listener's compiled routines, `crdtsync.redis._native`, which are built from native/_redis.pyx.
+
+They take the usual cases, and leave all others to the Python code that is their reference. Without them, as with
+CRDTSYNC_KERNELS=pure, that code takes every case.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import deque
+from typing import TYPE_CHECKING
+
+from crdtsync import kernels
+
+
+def _parse_none(data: bytes, requests: deque[list[bytes]], argument_max: int) -> bytes:
+    return data
+
+
+class _NoShortcuts:
+    def __init__(self, *_: object) -> None:
+        pass
+
+    def answer(self, request: list[bytes], null: bytes) -> None:
+        return None
+
+
+def _native_loads() -> bool:
+    """Raises ImportError if the compiled routines are forced but missing."""
+    if kernels.IMPLEMENTATION == "pure":
+        return False
+    try:
+        import crdtsync.redis._native  # noqa: F401
+    except ImportError as error:
+        if os.environ.get("CRDTSYNC_KERNELS") == "native":
+            raise ImportError(
+                "CRDTSYNC_KERNELS=native, but the Redis listener's compiled routines cannot be loaded: "
+                f"{error}.  Build them with `python setup.py build_ext --inplace`."
+            ) from error
+        return False
+    return True
+
+
+AVAILABLE = _native_loads()
+if TYPE_CHECKING or AVAILABLE:
+    from crdtsync.redis._native import Shortcuts, requests_parse
+else:
+    Shortcuts, requests_parse = _NoShortcuts, _parse_none
+
+__all__ = ["AVAILABLE", "Shortcuts", "requests_parse"]
