@@ -1,7 +1,7 @@
 # The usual cases of the most frequent commands. Reference: their handlers in crdtsync/redis/commands/.
 #
-# A method that answers a command returns None, having written nothing, to leave it to its handler. It does so for a
-# name that needs escaping, a key that has expired or holds another type, a hub's record, and whatever gives an error.
+# A method that answers a command returns None to leave it to its handler. Only MSET has then written anything. That
+# is the way of a name that needs escaping, a key that has expired or holds another type, a hub's record, and any error.
 
 from zlib import crc32 as _crc32
 
@@ -21,7 +21,7 @@ cdef int64_t NO_INTEGER = -(<int64_t>1 << 62)  # has more than DIGITS_MAX digits
 cdef uint64_t STAMP_MAX = <uint64_t>1 << 62  # later stamps are near their limits
 
 cdef enum:
-    COUNTER_ROWS_MAX = 31
+    FEW_ROWS = 31
     REGISTER = 108  # the type bytes "l", "m", "o" and "p"
     HASH = 109
     SET = 111
@@ -38,9 +38,11 @@ cdef class Shortcuts:
     """Answers commands in a Keyspace or a Transaction, in turn with their handlers."""
 
     cdef object space, bucket, txn  # `txn` is None in a Keyspace
-    cdef object entity_of, scan, actor, value_max
+    cdef object entity_of, scan_stored, actor, value_max
     cdef dict expiring, rows, before
     cdef list keys
+    cdef set written  # the heads of the first `seen` of `keys`
+    cdef Py_ssize_t seen
     cdef set timed
     cdef set checked  # the prefixes of the large hashes and sets that take writes here, until a handler runs
     cdef dict entities  # whether the keys that begin with a name and a colon are a hub's
@@ -53,16 +55,26 @@ cdef class Shortcuts:
         if bucket is None:  # it has never been written
             return
         self.space, self.bucket, self.txn, self.entity_of = space, bucket, txn, entity_of
-        self.expiring = bucket.expiring
+        self.expiring, self.scan_stored = bucket.expiring, bucket.objects.scan
         self.name_max, self.value_max, self.now_ms = space.database.name_max, space.database.value_max, space.now_ms
-        if txn is None:
-            self.scan, self.timed = bucket.objects.scan, set()
-        else:
-            self.scan, self.rows, self.before, self.keys = txn._draft.scan, txn.rows, txn.before, txn.keys
-            self.actor, self.first, self.checked, self.entities = txn.actor, txn.first, set(), {}
+        if txn is not None:
+            self.rows, self.before, self.keys = txn.rows, txn.before, txn.keys
+            self.actor, self.first = txn.actor, txn.first
             self.timed, self.own_cell, self.stamp = space._timed, space._own_cell, space._stamp
+            self.written, self.checked, self.entities = set(), set(), {}
 
-    def answer(self, list request not None, bytes null not None):
+    def run(self, requests, Py_ssize_t count, list answered not None, bytes null not None, Py_ssize_t room):
+        """Append the replies to those of the first `count` requests that have none yet, up to one that it leaves.
+
+        It also ends when the replies have taken more than `room` bytes. Returns the room that is left.
+        """
+        cdef bytes reply
+        while room >= 0 and len(answered) < count and (reply := self.answer(requests[len(answered)], null)) is not None:
+            answered.append(reply)
+            room -= len(reply)
+        return room
+
+    cpdef bytes answer(self, list request, bytes null):
         """Run a request and return its reply, or return None. `null` is the reply for an absent value."""
         cdef bytes name = request[0], reply = None
         if self.bucket is None:
@@ -85,6 +97,10 @@ cdef class Shortcuts:
             return self.set_string(request[1], request[2], self.deadline(request[4], 1))
         if length == 4 and is_word(name, b"SETEX"):
             return self.set_string(request[1], request[3], self.deadline(request[2], 1000))
+        if length >= 3 and length % 2 and is_word(name, b"MSET"):
+            return self.set_strings(request)
+        if length == 3 and is_word(name, b"EXPIRE"):
+            return self.expire(request[1], self.deadline(request[2], 1000))
         if length == 2 and (is_word(name, b"INCR") or is_word(name, b"DECR")):
             return self.add(request[1], 1 if is_word(name, b"INCR") else -1)
         if length == 3 and (is_word(name, b"INCRBY") or is_word(name, b"DECRBY")):
@@ -135,21 +151,31 @@ cdef class Shortcuts:
 
     # -- rows
 
-    cdef list small_rows(self, bytes prefix, limit):
-        """Return the first rows under a prefix, with tombstones; or None if their key is large."""
-        return self.scan(self.bucket, prefix, b"", limit) if self.txn is None else self.scan(prefix, b"", limit)
+    cdef list small_rows(self, bytes head, bytes prefix, limit):
+        """Return the first rows of a key under a prefix, with tombstones; or None if the key is large."""
+        cdef bytes rowkey
+        if self.txn is not None:
+            while self.seen < PyList_GET_SIZE(self.keys):
+                rowkey = self.keys[self.seen]
+                self.written.add(rowkey[: strlen(PyBytes_AS_STRING(rowkey)) + 1])
+                self.seen += 1
+            if head in self.written:
+                return self.txn._draft.scan(prefix, b"", limit)
+        return self.scan_stored(self.bucket, prefix, b"", limit)
 
     cdef bytes row(self, bytes rowkey):
-        """Like `Txn.get`."""
-        cdef PyObject* found = PyDict_GetItemWithError(self.rows, rowkey)
+        """Like `Txn.get`, for a row that is about to be written. So it does not enter the cache."""
+        cdef PyObject* found = entry_in(self.rows, rowkey)
         if found == NULL:
-            found = PyDict_GetItemWithError(self.before, rowkey)
-        if found != NULL:
-            return <object>found
-        active = self.bucket.active.rows_for(rowkey)
-        found = PyDict_GetItemWithError(<dict?>active, rowkey)
-        image = self.before[rowkey] = self.bucket.below(rowkey) if found == NULL else <object>found
-        return image
+            found = entry_in(self.bucket.active.rows_for(rowkey), rowkey)
+        if found == NULL and self.bucket.frozen is not None:
+            found = entry_in(self.bucket.frozen.rows_for(rowkey), rowkey)
+        if found != NULL or not self.bucket.table_dirty:
+            return None if found == NULL else <object>found
+        for generation in <tuple?>self.bucket.cache.generations:
+            if (found := entry_in(generation, rowkey)) != NULL:
+                return <object>found
+        return self.bucket.in_table(rowkey)
 
     cdef object next_seq(self):
         return self.first + PyList_GET_SIZE(self.keys)
@@ -176,9 +202,9 @@ cdef class Shortcuts:
 
     cdef bytes get(self, bytes key, bytes null):
         cdef bytes head = self.head_of(key), payload
-        cdef list rows = None if head is None or self.deadlines_in(head) == UNUSUAL else self.small_rows(head, 2)
+        cdef list rows = None if head is None else self.small_rows(head, head, 2)
         cdef Py_ssize_t start
-        if not is_only_register(rows, head):
+        if not is_only_register(rows, head) or self.deadlines_in(head) == UNUSUAL:
             return None
         if not rows or (payload := row_latest(rows[0][1])[3]) is None:
             return null
@@ -188,7 +214,7 @@ cdef class Shortcuts:
     cdef bytes set_string(self, bytes key, bytes data, int64_t at_us):
         """`at_us` is a result of `deadline`, or 0 for none."""
         cdef bytes head = self.head_of(key), payload = value_pack(untyped(data), self.value_max), image
-        cdef list rows = None if head is None else self.small_rows(head, 2)
+        cdef list rows = None if head is None else self.small_rows(head, head, 2)
         cdef bint is_timed
         if not is_only_register(rows, head) or payload is None or at_us < 0 or (at_us and self.is_hubs(head)):
             return None
@@ -196,27 +222,51 @@ cdef class Shortcuts:
         if at_us and image is not None and row_latest(image)[0] >= STAMP_MAX:
             return None
         stamp = self.put_register(head + b"l", image, payload, is_timed)
-        if at_us:
-            self.put_deadline(head, packed_list((stamp, at_us, self.txn.node, _crc32(payload))))
-            self.timed.add(head)
-        elif is_timed:
-            self.put_deadline(head, None)
+        if at_us or is_timed:
+            self.put_deadline(head, at_us, stamp, payload)
         return OK
 
-    cdef int put_deadline(self, bytes head, bytes payload) except -1:
-        """Like `expiry.put_deadline`, or with None like removing the deadline."""
-        cdef bytes rowkey = DEADLINES + head, image = self.row(rowkey)
-        if payload is not None or is_live(image):
+    cdef bytes set_strings(self, list request):
+        cdef Py_ssize_t at
+        for at in range(1, len(request), 2):
+            if self.set_string(request[at], request[at + 1], 0) is None:
+                return None  # its handler sets the earlier keys again, or fails the transaction
+        return OK
+
+    cdef bytes expire(self, bytes key, int64_t at_us):
+        cdef bytes head = self.head_of(key), rowkey, image, payload = None
+        cdef list rows = None if head is None else self.small_rows(head, head, FEW_ROWS + 1)
+        cdef bint exists = False
+        cdef uint64_t stamp = 0
+        if rows is None or len(rows) > FEW_ROWS or at_us < 0 or self.deadlines_in(head) == UNUSUAL:
+            return None
+        for rowkey, image in rows:
+            if is_live(image) and memchr(text_of(rowkey), MARK_START, len(rowkey)) == NULL:  # and so no name row
+                exists = True
+                if code_in(rowkey, head) == REGISTER:
+                    stamp, _, _, payload, _ = row_latest(image)
+        if not exists or stamp >= STAMP_MAX or self.is_hubs(head):
+            return None
+        self.put_deadline(head, at_us, stamp, payload)
+        return ONE
+
+    cdef int put_deadline(self, bytes head, int64_t at_us, uint64_t stamp, bytes register) except -1:
+        """Like `Transaction.set_deadline`, given the stamp and payload of the key's register. 0 removes a deadline."""
+        cdef bytes rowkey = DEADLINES + head, image = self.row(rowkey), payload = None
+        if at_us:
+            payload = packed_list((stamp, at_us, self.txn.node, -1 if register is None else _crc32(register)))
+            self.timed.add(head)
+        if at_us or is_live(image):
             self.put(rowkey, image, values_set(image, self.actor, self.next_seq(), payload))
         return 0
 
     cdef bytes add(self, bytes key, int64_t step):
         cdef bytes head = self.head_of(key), own, before = None, image, rowkey, payload
-        cdef list rows = None if head is None else self.small_rows(head, COUNTER_ROWS_MAX + 1)
+        cdef list rows = None if head is None else self.small_rows(head, head, FEW_ROWS + 1)
         cdef object total = step
         cdef bint exists = False
         cdef int64_t number
-        if rows is None or len(rows) > COUNTER_ROWS_MAX:
+        if rows is None or len(rows) > FEW_ROWS:
             return None
         own = head + self.own_cell
         for rowkey, image in rows:
@@ -249,7 +299,7 @@ cdef class Shortcuts:
         cdef unsigned char code = code_in(prefix, head)
         if deadlines == UNUSUAL or (code == HASH and self.is_hubs(head)):
             return False
-        cdef list rows = self.small_rows(head, 1)
+        cdef list rows = self.small_rows(head, head, 1)
         if rows is not None and (not rows or (code_in(rows[0][0], head) == code and is_live(rows[0][1]))):
             return takes_writes(deadlines, bool(rows))
         try:
@@ -275,7 +325,7 @@ cdef class Shortcuts:
             rowkey = b"".join((prefix, request[at], b"\0l"))
             if prefix in self.checked:
                 image = self.row(rowkey)
-            elif is_only_register(rows := self.small_rows(scope := rowkey[: len(rowkey) - 1], 2), scope):
+            elif is_only_register(rows := self.small_rows(head, scope := rowkey[: len(rowkey) - 1], 2), scope):
                 image = rows[0][1] if rows else None
             else:
                 return None
@@ -304,11 +354,15 @@ cdef class Shortcuts:
             may_be_integer = text_of(member)[0] == c"-" or c"0" <= text_of(member)[0] <= c"9"
             rowkeys.append((may_be_integer and self.space.integer_member(head, member)) or prefix + element)
         for rowkey in rowkeys:
-            rows = None if prefix in self.checked else self.small_rows(rowkey, 1)  # no element begins with another
+            rows = None if prefix in self.checked else self.small_rows(head, rowkey, 1)  # no element starts another
             image = self.row(rowkey) if rows is None else rows[0][1] if rows else None
             added += not is_live(image)
             self.put(rowkey, image, presence_add(image, self.actor, self.next_seq()))
         return line(c":", added, NULL)
+
+
+cdef inline PyObject* entry_in(dict rows, bytes rowkey) except? NULL:
+    return PyDict_GetItemWithError(rows, rowkey)
 
 
 cdef inline bint takes_writes(Deadlines deadlines, bint exists) noexcept:

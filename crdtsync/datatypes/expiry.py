@@ -57,7 +57,8 @@ class Deadline(NamedTuple):
 
 def deadline_of(image: bytes | None) -> Deadline | None:
     """Decode a deadline row. Returns None if it is absent or a tombstone."""
-    return max((Deadline(*payload) for payload in siblings(image)), default=None)
+    found = siblings(image)
+    return Deadline._make(max(found)) if found else None
 
 
 def _register_in(get: Get, scope: bytes) -> tuple[int, int]:

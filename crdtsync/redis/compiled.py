@@ -24,6 +24,9 @@ class _NoShortcuts:
     def answer(self, request: list[bytes], null: bytes) -> None:
         return None
 
+    def run(self, requests: deque[list[bytes]], count: int, answered: list[bytes], null: bytes, room: int) -> int:
+        return room
+
 
 def _native_loads() -> bool:
     """Raises ImportError if the compiled routines are forced but missing."""

@@ -42,11 +42,15 @@ class Database:
 
     def write(self, work: Callable[[Transaction], T]) -> T:
         """Run work atomically. Raises NotDurable if it has taken effect, and any other error only if it has not."""
-        committed: list[Txn] = []
+        is_committed = False
+
+        def note_commit(txn: Txn) -> None:
+            nonlocal is_committed
+            is_committed = True
 
         def run(txn: Txn) -> T:
             self._local.check_membership()
-            txn.on_commit = committed.append
+            txn.on_commit = note_commit
             transaction = Transaction(self, self._store.buckets.get(self.name), txn)
             result = work(transaction)
             transaction.finish()
@@ -55,7 +59,7 @@ class Database:
         try:
             return self._local.change(self.name, run)
         except Exception as error:
-            if not committed:
+            if not is_committed:
                 raise
             message = error.message if isinstance(error, CrdtsyncError) else f"The write ended with {error!r}."
             raise NotDurable(message, hint="Check the disk and restart the node.") from error

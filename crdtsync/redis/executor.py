@@ -11,7 +11,7 @@ compiled `Shortcuts`.
 from __future__ import annotations
 
 import logging
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain, islice, takewhile
@@ -135,23 +135,19 @@ class Executor:
     def _run_all(self, runs: list[Run], space: Keyspace) -> list[list[bytes]]:
         """Return the replies of each run. They end early when there is no room for more, and after a slow command."""
         answers, room, shortcuts = [], self._room, space.shortcuts(entity_of)
-        usual = shortcuts.answer
         for session, commands in runs:
             answered: list[bytes] = []
             answers.append(answered)
-            null, count, pending = session.protocol.null, len(commands), iter(session.requests)
-            for request in pending:
-                if (reply := usual(request, null)) is None:
-                    space.session = session
-                    reply = _run_next(space, shortcuts, commands, answered, request, pending)
-                    if space.has_read_much:
-                        space.has_read_much, count = False, 0
-                answered.append(reply)
-                room -= len(reply)
-                if room < 0:
-                    return answers
-                if len(answered) >= count:
+            requests, count, null = session.requests, len(commands), session.protocol.null
+            while (room := shortcuts.run(requests, count, answered, null, room)) >= 0 and len(answered) < count:
+                space.session = session
+                answered += _run_next(space, shortcuts, commands, requests, len(answered))
+                room -= len(answered[-1])
+                if space.has_read_much:
+                    space.has_read_much = False
                     break
+            if room < 0:
+                break
         return answers
 
     def _deliver(self, runs: list[Run], answers: list[list[bytes]]) -> None:
@@ -249,23 +245,19 @@ def _whole_transactions(session: Session, commands: list[Command]) -> int:
 
 
 def _run_next(
-    space: Keyspace, shortcuts: Shortcuts, commands: list[Command], answered: list[bytes], request: Request,
-    following: Iterator[Request],
-) -> bytes:  # fmt: skip
-    """Return the reply to the next request of a run. For MULTI, take and answer the others up to EXEC's reply."""
-    at = len(answered)
-    command = commands[at]
+    space: Keyspace, shortcuts: Shortcuts, commands: list[Command], requests: deque[Request], at: int
+) -> list[bytes]:
+    """Return the reply to one request of a run, or for a MULTI the replies up to that of its EXEC."""
+    command, request = commands[at], requests[at]
     if command is MULTI:
-        queued = commands[at + 1 : commands.index(EXEC, at)]
-        answered += [OK, *[QUEUED] * len(queued)]
-        return run_queued(space, shortcuts, zip(queued, list(islice(following, len(queued) + 1)), strict=False))
+        queued = [(commands[each], requests[each]) for each in range(at + 1, commands.index(EXEC, at))]
+        return [OK, *[QUEUED] * len(queued), run_queued(space, shortcuts, queued)]
     try:
         if len(request) not in command.lengths:
             raise wrong_arity(request[0])
-        reply: bytes = command.run(space, request)
+        return [command.run(space, request)]
     except ErrorReply as error:
-        return error.reply
-    return reply
+        return [error.reply]
 
 
 def _run_in(session: Session, command: Command, request: Request, space: Keyspace) -> bytes:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import groupby
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -56,15 +57,25 @@ def wrong_type() -> ErrorReply:
     return ErrorReply("Operation against a key holding the wrong kind of value", "WRONGTYPE")
 
 
+def _scan_bucket(bucket: Bucket | None, prefix: bytes, after: bytes, limit: int) -> list[Row]:
+    if bucket is None:
+        return []
+    rows = bucket.objects.scan(bucket, prefix, after, limit)
+    return bucket.scan(prefix, after, limit) if rows is None else rows
+
+
 class Keyspace:
-    """Reads a bucket, which is None if it has never been written. `get` and `scan` are as in `Txn`."""
+    """Reads a bucket, which is None if it has never been written. `get` and `scan` are as in `Txn`.
+
+    Each round makes one. Keep it out of reference cycles, which would hold its rows until the next garbage collection.
+    """
 
     session: Session  # whose command is running
 
     def __init__(self, database: Database, bucket: Bucket | None) -> None:
         self.database, self._bucket = database, bucket
         self.get: Callable[[bytes], bytes | None] = (lambda rowkey: None) if bucket is None else bucket.get
-        self.scan: Callable[[bytes, bytes, int], list[Row]] = self._scan_bucket
+        self.scan: Callable[[bytes, bytes, int], list[Row]] = partial(_scan_bucket, bucket)
         self.now_ms = database.now_ms()  # time stands still, so that no key expires in the middle of a command
         self.has_read_much = False  # so that the store's lock should be released soon
         self._name_max = database.name_max
@@ -76,13 +87,6 @@ class Keyspace:
     def shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
         """Return the compiled versions of the usual commands. `entity_of` is that of `hub_records`."""
         return Shortcuts(self, self._bucket, None, entity_of)
-
-    def _scan_bucket(self, prefix: bytes, after: bytes, limit: int) -> list[Row]:
-        bucket = self._bucket
-        if bucket is None:
-            return []
-        rows = bucket.objects.scan(bucket, prefix, after, limit)
-        return bucket.scan(prefix, after, limit) if rows is None else rows
 
     # -- names
 
