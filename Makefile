@@ -84,7 +84,7 @@ mypy: $(VENV)/.packages
 types: mypy stubs
 
 stubs: $(VENV)/.kernels $(VENV)/.packages
-	$(BIN)/python -m mypy.stubtest --mypy-config-file native/stubtest.ini crdtsync._native crdtsync.hub._native
+	$(BIN)/python -m mypy.stubtest --mypy-config-file native/stubtest.ini crdtsync._native crdtsync.hub._native crdtsync.redis._native
 
 $(VENV)/.docs: $(VENV)/.packages
 	CRDTSYNC_PURE=1 $(PIP) install --no-build-isolation --no-compile -e '.[docs]'
@@ -190,16 +190,17 @@ SANITIZED := .sanitized
 PRELOAD = $(shell $(CC) -print-file-name=libasan.so) $(shell $(CC) -print-file-name=libubsan.so)
 HUB_ROUTINES := $(foreach name,codec compiled_stages packed settled,tests/hub/test_$(name).py) \
 	$(foreach name,pgoutput postgres_arrays redis_packing,tests/hub/connectors/test_$(name).py)
+REDIS_ROUTINES := tests/redis/test_bad_input.py tests/redis/test_shortcuts.py
 test-sanitized: long-sanitized
 long-sanitized: env
 	ALL_CASES=1 $(PYTEST) -m 'long or not long' $(ALONE)
 	rm -rf $(SANITIZED) && mkdir -p $(SANITIZED)
 	cp -r crdtsync native tests setup.py pyproject.toml README.md LICENSE $(SANITIZED)
-	rm -f $(SANITIZED)/crdtsync/_native*.so $(SANITIZED)/crdtsync/hub/*.so $(SANITIZED)/native/*.c
+	rm -f $(SANITIZED)/crdtsync/_native*.so $(SANITIZED)/crdtsync/*/_native*.so $(SANITIZED)/native/*.c
 	cd $(SANITIZED) && CRDTSYNC_SANITIZE=1 $(CURDIR)/$(BIN)/python setup.py -q build_ext --inplace
 	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc CRDTSYNC_KERNELS=native \
 		$(CURDIR)/$(BIN)/python -m pytest -q $(STORE) -n 2 --dist worksteal tests/kernels tests/rows tests/datatypes \
-		tests/system/fuzz tests/system/hostile $(HUB_ROUTINES) --timeout 3600
+		tests/system/fuzz tests/system/hostile $(HUB_ROUTINES) $(REDIS_ROUTINES) --timeout 3600
 
 # Run tests and store their durations, on an otherwise idle machine.  OF chooses, as in OF='quick-hub long-hub'.
 OF = $(AREAS:%=quick-%) $(AREAS:%=long-%) long-pure long-sanitized
@@ -240,5 +241,5 @@ bench-micro: env
 	$(BIN)/python -m benchmarks.micro.instructions
 
 clean:
-	rm -rf $(VENV) .proto-venv $(SANITIZED) build dist site *.egg-info crdtsync/_native*.so crdtsync/hub/*.so native/*.c native/*.html .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf $(VENV) .proto-venv $(SANITIZED) build dist site *.egg-info crdtsync/_native*.so crdtsync/*/_native*.so native/*.c native/*.html .pytest_cache .mypy_cache .ruff_cache .hypothesis
 	rm -rf $(addprefix $(CLIENT)/,node_modules build dist)

@@ -2,12 +2,14 @@
 
 The path of a request:
 
-    server, connection   one thread with an event loop, and a client's socket on it
-    rounds               takes the requests of all connections that are ready
+    server, rounds       one thread, which serves all connections that are ready together
+    poller, acceptor     waits for sockets and timers; takes new connections
+    connection, tls      a client's socket, and its encryption
     parser, replies      the wire format, RESP2 and RESP3
     session, access      a connection's state, and what its user may do
     executor             runs the requests of a round as one transaction of the store
-    commands/            one module for each group of commands, and the table of all; `columns` has the fast paths
+    commands/            one module for each group of commands, and the table of all
+    compiled             the compiled versions of the parser's and the commands' usual cases
 
 The data model:
 

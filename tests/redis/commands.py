@@ -31,7 +31,7 @@ PING [T]; ECHO T; NOSUCH [T]; CLIENT GETNAME; CLIENT SETNAME x|y
 """
 RARE = "FLUSHDB [SYNC|NOW]; UNWATCH; EXEC; DISCARD"
 OUTSIDE_MULTI = "SELECT 0|0|1|16|x; HELLO 2|3|4; FLUSHALL"
-ALIKE = "GET K; SET K V; INCR K; DECR K; INCRBY K N; HSET K F V; SADD K T"  # which a node runs in columns
+ALIKE = "GET K; SET K V; INCR K; DECR K; INCRBY K N; HSET K F V; SADD K T"  # which have compiled shortcuts
 
 
 @cache
@@ -55,6 +55,14 @@ class Commands:
         if chance < 0.2:
             return [self._from(self.random.choice(parsed(OUTSIDE_MULTI)))]
         return self._alike() if chance < 0.3 else self._some(self.random.randrange(1, 12))
+
+    def on_keys(self):
+        """A short pipeline, sometimes a transaction, of which half the commands are for hashes."""
+        templates = parsed(TEMPLATES)
+        for_hashes = [template for template in templates if template[0].startswith("H")]
+        chosen = (self.random.choice(self.random.choice([templates, for_hashes])) for _ in range(4))
+        commands = [self._from(template) for template in chosen if template[0] != "CLIENT"]
+        return [[b"MULTI"], *commands, [b"EXEC"]] if self.random.random() < 0.2 else commands
 
     def _watching(self):
         """Adding a member that is there is a change only for a node, as the reference says."""

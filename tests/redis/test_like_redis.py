@@ -4,6 +4,9 @@ import time
 
 import pytest
 
+import crdtsync
+from crdtsync import kernels
+from crdtsync.redis import serve_redis
 from crdtsync.redis.commands.refused import REASONS
 from crdtsync.redis.commands.table import COMMANDS
 from tests.hub.servers.redis import RedisServer
@@ -92,6 +95,41 @@ def test_random_commands(wire, redis, seed):
             assert sorted(wire.scan("SCAN", options=options)) == sorted(set(redis.scan("SCAN", options=options)))
         for key in wire("KEYS *"):
             comparison.check(*([name, key] for name in (b"GET", b"HGETALL", b"SMEMBERS", b"TTL")))
+
+
+@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 1000))])
+def test_random_commands_on_packed_hashes(tmp_path, redis, seed):
+    """Each stage has new hashes: packed records in the memtable, or packed entries in the table, also reopened."""
+    commands, fields = drawn.Commands(seed), {"f": "7", "g": "x", "n": "-3", "": "é"}
+    pairs = [each for pair in fields.items() for each in pair]
+
+    def compare(wire, stage):
+        comparison = Comparison(wire, redis)
+        for first in range(0, 12, 3):
+            commands.keys = [f"{stage}:{number}".encode() for number in range(first, first + 3)]
+            for _ in range(6):
+                comparison.check(*commands.on_keys())
+            comparison.check(*(["HGETALL", key] for key in commands.keys))
+        comparison.check("KEYS *")
+
+    def load(node, stage):
+        node.update_many({f"{stage}:{number}": fields for number in range(70)})
+        assert node.local.store.buckets.get("default").active.records or kernels.IMPLEMENTATION == "pure"
+        redis.pipeline(*(["HSET", f"{stage}:{number}", *pairs] for number in range(70)))
+
+    settings = {"checkpoint_interval": 1000}
+    with crdtsync.open(tmp_path, **settings) as node, Wire(serve_redis(node, "127.0.0.1:0").address) as wire:
+        load(node, "memtable")
+        compare(wire, "memtable")
+        load(node, "table")
+        load(node, "reopened")
+        Comparison(wire, redis).check(*(["HSET", f"hset:{number}", *pairs] for number in range(12)))
+        node.local.store.checkpoint()
+        compare(wire, "table")
+    with crdtsync.open(tmp_path, **settings) as node, Wire(serve_redis(node, "127.0.0.1:0").address) as wire:
+        compare(wire, "reopened")
+        compare(wire, "hset")
+        Comparison(wire, redis).check(*(["HGETALL", key] for key in redis("KEYS *")))
 
 
 def test_keys_that_have_expired(wire, redis):

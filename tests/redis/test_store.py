@@ -128,6 +128,15 @@ def test_a_transaction_is_one_batch_and_an_error_of_the_store_discards_it(node, 
     assert node.digest() == before
 
 
+def test_transactions_in_a_pipeline_fail_one_by_one(node, wire):
+    node.map("r")["n"] = 1
+    sound, faulty = ["MULTI", "INCR a", "GET a", "EXEC"], ["MULTI", "INCR a", "HSET r n x", "EXEC"]
+    replies = wire.pipeline("INCR a", *sound, *faulty, *sound, "MULTI", "INCR a")
+    assert replies[:8] == [1, OK, QUEUED, QUEUED, [2, b"2"], OK, QUEUED, QUEUED] and refused(replies[8], "EXECABORT")
+    assert replies[9:] == [OK, QUEUED, QUEUED, [3, b"3"], OK, QUEUED] and node.get("a") == 3
+    assert wire.pipeline("EXEC", *sound) == [[4], OK, QUEUED, QUEUED, [5, b"5"]]
+
+
 def test_in_a_pipeline_only_the_faulty_command_fails(node, wire):
     node.map("r")["n"] = 1
     first, second, third = wire.pipeline("INCR a", "HSET r m 1 n x", "INCR a")

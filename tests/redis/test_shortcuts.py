@@ -1,0 +1,143 @@
+"""The compiled versions of the usual commands give the replies and rows that their handlers give."""
+
+import gc
+import random
+import time
+from collections import Counter
+
+import pytest
+
+from crdtsync import kernels
+from crdtsync.datatypes import expiry
+from crdtsync.redis import compiled, keyspace, transaction
+from crdtsync.storage.txn import Txn
+from tests.lengths import long_seeds
+from tests.redis.wire import Error
+
+TURNS = 120  # of a long seed
+FORMS = """
+GET s; GET n; SET s V; SET n V; SET s V EX T; set n V px T; SETEX s T V; MSET s V s V; EXPIRE s|n|h|z T
+INCR n; DECR n; INCRBY n N; DECRBY n N; HSET h F V; HSET h F V F V; SADD z V; SADD z V V
+"""
+OTHERS = "DEL s|n|h|z; HDEL h F; SREM z V; HINCRBY h F N; PERSIST s|n|h|z; PEXPIRE s|n|h|z 1; SCARD z; APPEND s V"
+KEYS = {"s": ["s1", "s:2", "é"], "n": ["n1", "n:2"], "h": ["h1", "h:2", "packed", "large"], "z": ["z1", "many"]}
+ODD_KEYS = [b"", b"\xff", b"a\0", "␛", "~x", "k" * 256, "typed", "record", "numbers", "brief", "item:1", "s1", "h1"]
+VALUES = [b"1", b"-5", b"0", b"-0", b"07", b"x", b"\xfe", b"\x80.", b"", "é", b"v" * 40, b"\x80" * 300, 2**63 - 1]
+POOLS = {
+    "V": VALUES,
+    "F": ["f", "g", "", "é", b"\xff", "field1"],
+    "N": [0, 1, 3, -7, 10**15, 2**63, "x"],
+    "T": [10**8, 10**9, 10**9, 0, -1, "x", 2 * 10**11, 10**17],
+}
+
+
+def filled(node):
+    """Make the unusual keys, or restore them."""
+    for key in "packed", "typed", "record", "numbers", "brief", "large", "many":
+        node.delete(key)
+    node.update_many({"packed": {"f": "1", "g": b"2"}, **{f"r{number}": {"f": "1"} for number in range(70)}})
+    node.lwwregister("typed").set(5)
+    node.map("record").update({"f": 1, "g": None})
+    node.orset("numbers").update([1, -5])
+    node.map("brief").lwwregister("f").set("1", ttl=10**7)
+    node.map("large").update({f"field{number}": "1" for number in range(600)})
+    node.orset("many").update([*range(-5, 300), *map(str, range(300, 600))])
+    node.lwwregister("~hub/links/item").set({})
+    return node
+
+
+def draw(chance, forms):
+    name, *words = chance.choice(forms.replace("\n", ";").strip(";").split(";")).split()
+    pools = {**POOLS, **KEYS, **(dict.fromkeys(KEYS, ODD_KEYS) if chance.random() < 0.15 else {})}
+    return [name, *(chance.choice(pools.get(chance.choice(word.split("|")), [word])) for word in words)]
+
+
+def deadlines(node):
+    """Return each deadline, to some days, and whether it has the stamp and the checksum of its register."""
+    bucket, found = node.local.store.buckets.get("default"), {}
+    with node.local.store.lock:
+        for scope, deadline in (item for scopes in bucket.expiring.values() for item in scopes.items()):
+            if (left := deadline.at / 1e6 - time.time()) > 1:
+                is_current = expiry._register_in(bucket.get, scope) == (deadline.stamp, deadline.checksum)
+                found[scope] = round(left, -5), deadline.node == node.name, is_current
+    return found
+
+
+class Noting:
+    """Counts the commands that the shortcuts answer."""
+
+    def __init__(self, shortcuts, taken):
+        self.answer, self._run, self._taken = shortcuts.answer, shortcuts.run, taken
+
+    def run(self, requests, count, answered, null, room):
+        first, room = len(answered), self._run(requests, count, answered, null, room)
+        self._taken.update(requests[at][0].upper().decode() for at in range(first, len(answered)))
+        return room
+
+
+@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="there are only the handlers")
+@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 500))])
+def test_shortcuts_equal_handlers(crdtsync_cluster, node, wire_to, monkeypatch, seed):
+    chance, cluster, taken = random.Random(seed), crdtsync_cluster(2), Counter()
+
+    def shortcuts(space, *arguments):
+        if space.database._local is node.local:
+            return compiled._NoShortcuts()
+        return Noting(compiled.Shortcuts(space, *arguments), taken)
+
+    for module in keyspace, transaction:
+        monkeypatch.setattr(module, "Shortcuts", shortcuts)
+    fast, slow = wire_to(filled(cluster[0])), wire_to(filled(node))
+    for turn in range(TURNS if seed else TURNS // 3):
+        commands = [draw(chance, FORMS if chance.random() < 0.8 else OTHERS) for _ in range(chance.randrange(1, 20))]
+        for part in parts_of(commands):
+            part = ["MULTI", *part, "EXEC"] if turn % 5 == 4 else part
+            assert fast.pipeline(*part) == slow.pipeline(*part), part
+            time.sleep(0.002 * any(command[0] == "PEXPIRE" for command in part))
+        if turn % 17 == 16:
+            cluster[0].local.store.checkpoint()
+            assert deadlines(cluster[0]) == deadlines(node) and list(cluster[0].items()) == list(node.items())
+        if turn % 40 == 29:
+            filled(cluster[0])
+            filled(node)
+    cluster.wait_converged(60)
+    assert list(cluster[0].items()) == list(cluster[1].items()) == list(node.items())
+    assert taken.keys() == {form.split()[0].upper() for form in FORMS.replace("\n", ";").split(";") if form}
+
+
+def parts_of(commands):
+    """End a pipeline at each deadline that is about to pass, so that no later command races with it."""
+    ends = [at + 1 for at, command in enumerate(commands) if command[0] == "PEXPIRE"]
+    return filter(None, (commands[start:end] for start, end in zip([0, *ends], [*ends, None], strict=True)))
+
+
+@pytest.mark.parametrize("write", ["SET k new", "SET k new EX 1000", "MSET k new", "HSET h f new"])
+def test_a_write_to_a_key_with_a_deadline_skips_the_stamp_of_its_expiry(node, wire, monkeypatch, write):
+    """Another node may remove the old value at the same time, with the next stamp, and must not win."""
+    monkeypatch.setattr(node.local.store.core.hybrid, "now", lambda: 1 << 50)
+    wire("SET other 1")
+    wire.pipeline("SET k old EX 1000", "HSET h f old", "EXPIRE h 1000")
+    bucket, rowkey = node.local.store.buckets.get("default"), b"h\0mf\0l" if write.startswith("H") else b"k\0l"
+    before = kernels.row_latest(bucket.get(rowkey))[0]
+    assert not isinstance(wire(write), Error)
+    assert kernels.row_latest(bucket.get(rowkey))[0] == before + 2
+
+
+def test_a_large_hash_notices_a_counter_from_another_writer(node, wire):
+    node.map("h").update({f"f{number}": "1" for number in range(600)})
+    for _ in range(5):  # until all its rows are known to be registers
+        assert wire("HGET h n").spelling == b"$-1"
+    node.map("h").pncounter("n").increment(3)
+    assert wire.pipeline("HGET h n", "HSET h n 7", "HINCRBY h f1 1", "HGET h f1") == [b"3", 0, 2, b"2"]
+    assert node.map("h")["n"] == "7"
+
+
+def test_transactions_are_freed_without_the_garbage_collector(wire):
+    gc.collect()
+    gc.disable()
+    try:
+        for command in ["SET a 1", "SET b 1 EX 1000", "GET a", "HGETALL c", "DEL b", "PING"]:
+            wire(command)
+        assert {keyspace.Keyspace, transaction.Transaction, Txn}.isdisjoint(map(type, gc.get_objects()))
+    finally:
+        gc.enable()
