@@ -19,14 +19,15 @@ cdef list request_at(const unsigned char** start, const unsigned char* end, Py_s
     """Return a request and move `start` past it, or return None."""
     cdef const unsigned char* at = start[0]
     cdef int64_t length, count = header_at(&at, end, c"*")
-    cdef list request = []
+    cdef Py_ssize_t number
     if not 0 < count <= ARGUMENTS_MAX:
         return None
-    while PyList_GET_SIZE(request) < count:
+    cdef list request = [None] * count
+    for number in range(count):
         length = header_at(&at, end, c"$")
         if not 0 <= length <= min(argument_max, end - at - 2) or not is_line_end(at + length):
             return None
-        request.append(PyBytes_FromStringAndSize(<const char*>at, length))
+        request[number] = PyBytes_FromStringAndSize(<const char*>at, length)
         at += length + 2
     start[0] = at
     return request

@@ -6,7 +6,7 @@ from crdtsync.redis.keyspace import Keyspace
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.txn import Txn
 
-__test__: dict[str, Any]  # Cython makes one in every module
+__all__ = ["Shortcuts", "requests_parse"]
 
 def requests_parse(data: bytes, requests: deque[list[bytes]], argument_max: int) -> bytes: ...
 

@@ -1,0 +1,107 @@
+# Reads and writes the rows of a bucket for `Shortcuts`. Reference: `Txn` of crdtsync/storage/txn.py.
+
+
+@cython.final
+cdef class _Rows:
+    """It writes into the containers of `txn`, if there is one. Call `publish` before Python code uses that."""
+
+    cdef object bucket, txn, scan_stored, cache
+    cdef dict rows, before
+    cdef list keys
+    cdef list layers  # the memtables, the active one first
+    cdef list loose  # their rows; None for one that has packed records
+    cdef bint has_table
+    cdef set written  # the heads of the first `seen` of `keys`
+    cdef Py_ssize_t seen
+    cdef Py_ssize_t unpublished  # the last of `keys`, of which `txn` knows nothing
+    cdef uint64_t actor, first
+
+    def __init__(self, bucket, txn):
+        self.bucket, self.txn, self.scan_stored = bucket, txn, bucket.objects.scan
+        if txn is not None:
+            self.rows, self.before, self.keys, self.written = txn.rows, txn.before, txn.keys, set()
+            self.actor, self.first = txn.actor, txn.first
+
+    cdef list small(self, bytes head, bytes prefix, limit):
+        """Return the first rows of a key under a prefix, with tombstones; or None if the key is large."""
+        cdef bytes rowkey
+        if self.txn is not None:
+            while self.seen < PyList_GET_SIZE(self.keys):
+                rowkey = self.keys[self.seen]
+                self.written.add(rowkey[: strlen(PyBytes_AS_STRING(rowkey)) + 1])
+                self.seen += 1
+            if head in self.written:
+                return self.txn._draft.scan(prefix, b"", limit)
+        return self.scan_stored(self.bucket, prefix, b"", limit)
+
+    cdef bytes get(self, bytes rowkey):
+        """Return a row that is about to be written, and so does not enter the cache."""
+        cdef PyObject* found = entry_in(self.rows, rowkey)
+        cdef Py_ssize_t at
+        if found != NULL:
+            return <object>found
+        if self.layers is None:
+            self.layers = [layer for layer in (self.bucket.active, self.bucket.frozen) if layer is not None]
+            self.loose = [None if layer.records else layer.loose for layer in self.layers]
+            self.cache, self.has_table = self.bucket.cache, self.bucket.table_dirty
+        for at in range(len(self.layers)):
+            rows = self.loose[at]
+            if (found := entry_in(self.layers[at].rows_for(rowkey) if rows is None else rows, rowkey)) != NULL:
+                return <object>found
+        if not self.has_table:
+            return None
+        for rows in <tuple?>self.cache.generations:
+            if (found := entry_in(rows, rowkey)) != NULL:
+                return <object>found
+        return self.bucket.in_table(rowkey)
+
+    cdef inline uint64_t next_seq(self) noexcept:
+        return self.first + PyList_GET_SIZE(self.keys)
+
+    cdef int put(self, bytes head, bytes rowkey, bytes before, bytes image) except -1:
+        """Write a row of the key with this head, as the effect of the event `next_seq`."""
+        PyDict_SetDefault(self.before, rowkey, before)
+        self.rows[rowkey] = image
+        if self.seen == PyList_GET_SIZE(self.keys):
+            self.written.add(head)
+            self.seen += 1
+        self.keys.append(rowkey)
+        self.unpublished += 1
+        return 0
+
+    cdef int publish(self) except -1:
+        if self.unpublished:
+            self.txn.next, order = self.next_seq(), self.txn._order
+            if order is not None:
+                order.update({key for key in self.keys[len(self.keys) - self.unpublished :] if key not in order})
+            self.unpublished = 0
+        return 0
+
+
+cdef inline PyObject* entry_in(dict rows, bytes rowkey) except? NULL:
+    return PyDict_GetItemWithError(rows, rowkey)
+
+
+cdef inline unsigned char code_in(bytes rowkey, bytes scope) noexcept:
+    """Return the type byte of a row under a scope."""
+    return text_of(rowkey)[PyBytes_GET_SIZE(scope)]
+
+
+cdef inline bytes first_image(list rows):
+    return (<tuple?>rows[0])[1] if rows else None
+
+
+cdef inline bint is_live(bytes image) except -1:
+    cdef Image row
+    if image is None:
+        return False
+    parse(image, &row)
+    return not dead(&row)
+
+
+cdef int parse_or_empty(bytes image, Image* row) except -1:
+    """Parse the row of a register. An absent one reads as deleted, with the stamp 0."""
+    if image is not None:
+        return parse_kind_of(image, LATEST, row)
+    row.latest.deleted, row.latest.stamp, row.latest.length = True, 0, 0
+    return 0
