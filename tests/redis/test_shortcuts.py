@@ -75,7 +75,7 @@ class Noting:
         return room
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="there are only the handlers")
+@pytest.mark.skipif(not compiled.AVAILABLE, reason="there are only the handlers")
 @pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 500))])
 def test_shortcuts_equal_handlers(crdtsync_cluster, node, wire_to, monkeypatch, seed):
     chance, cluster, taken = random.Random(seed), crdtsync_cluster(2), Counter()

@@ -51,6 +51,8 @@ def check(pipeline: Pipeline) -> None:
             raise ConfigError(
                 f"{place}: {name} has data, which the query would replace. Derive an entity with a new name."
             )
+        if name not in before["entities"] and not pipeline.state.has_had(name):
+            _check_deadlines(pipeline, name)
         old_fields = before["entities"].get(name, {"fields": {}})["fields"]
         old = {field: (each["merge"], each["pii"]) for field, each in old_fields.items()}
         for field, refusal in forbidden_changes(config, name, old):
@@ -60,6 +62,19 @@ def check(pipeline: Pipeline) -> None:
     for flow in (each.as_first_named() for each in config.flows):
         if keys.get(flow.name, flow.key) != flow.key and not flow.is_keyless:
             log.warning("%s has a new `key`. Records under keys that it no longer has stay until deleted.", flow.name)
+
+
+def _check_deadlines(pipeline: Pipeline, entity: str) -> None:
+    """A key's deadline covers all that the key will hold, so it would delete a new entity's record in every system."""
+    bucket = pipeline.state.bucket
+    keys = bucket.keys(f"{entity}:") if bucket.uses_expiry else ()
+    if any(bucket.ttl(key) is not None for key in keys):  # the error names none, since it may be a session's secret
+        raise ConfigError(
+            f"{pipeline.config.where('entities', entity)}: keys that begin with '{entity}:' have deadlines, as those "
+            f"of a cache do. Records of {entity} would expire with them, and be deleted in every system.",
+            hint="Move the cache to another bucket, such as database 1 for Redis clients, and delete these keys or "
+            "let them expire. Or give the entity another name.",
+        )
 
 
 def _check_partitions(pipeline: Pipeline) -> None:

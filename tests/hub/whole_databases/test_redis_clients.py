@@ -6,6 +6,7 @@ from decimal import Decimal
 
 import pytest
 
+from crdtsync.errors import ConfigError
 from crdtsync.redis import serve_redis
 from tests.hub.helpers import flow, ready, settle, system, until
 from tests.hub.whole_databases.databases import has
@@ -58,6 +59,22 @@ def test_hset_changes_a_row_and_nothing_deletes_one_as_a_side_effect(database, c
 
     assert wire("DEL product:3") == 1
     has(erp, "SELECT name, price, stock FROM product ORDER BY id", rows[:2])
+
+
+@pytest.mark.parametrize("cached", ["SET item:1 page EX 1000", "HSET item:1 user ada; EXPIRE item:1 1000"])
+def test_a_new_entity_is_refused_while_keys_of_its_name_have_deadlines(hub, systems, wire_to, cached):
+    with_item = "[entities.item]\n" + system("shop", "Shop") + flow("shop", "both")
+    running = ready(hub(with_item.replace("item", "other")))
+    wire = wire_to(running.node)
+    wire.pipeline("SET items:1 x EX 1000", *cached.split(";"))
+    running.stop()
+    systems["shop"].put("1", name="Lamp")
+    with pytest.raises(ConfigError, match="keys that begin with 'item:' have deadlines"):
+        hub(with_item)
+    assert wire("DEL item:1") == 1
+    ready(hub(with_item))
+    until(lambda: wire("HGET item:1 name") == b"Lamp")
+    assert wire("TTL item:1") == -1
 
 
 def test_personal_fields_are_encrypted_as_for_other_clients(hub, systems, wire_to):
