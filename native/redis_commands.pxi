@@ -280,7 +280,9 @@ cdef class Shortcuts:
                 exists = self.space.holds(head, tail)
             except _replies.ErrorReply:
                 return None
-        if not takes_writes(deadlines, exists) or (rows is None and code == HASH and not self.space._is_plain_hash(head)):
+        if not takes_writes(deadlines, exists):
+            return None
+        if rows is None and code == HASH and not self.space._is_plain_hash(head):
             return None
         found = _Collection.__new__(_Collection)
         found.head, found.prefix, found.code = head, joined(head, tail), code
