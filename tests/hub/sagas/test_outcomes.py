@@ -11,6 +11,8 @@ from tests.hub.sagas.services import IGNORE, LOSE
 from tests.hub.sagas.site import CHECKOUT, COMPENSATED, COMPLETED
 from tests.hub.whole_databases.databases import SQLite, has
 
+pytestmark = pytest.mark.long
+
 STATES_TABLE = """
 [[flows]]
 system = "copy"
@@ -45,7 +47,6 @@ def test_one_order_completes_and_another_is_compensated_after_a_refusal(site, se
     assert registry.get_sample_value("crdtsync_hub_sagas", {"saga": "checkout", "state": "compensated"}) == 1
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("fault", [LOSE, IGNORE, 404, 409, 500, 503, 504, 401])
 def test_a_call_without_a_clear_answer_is_repeated_with_its_key(site, services, fault):
     services.payments.behave = lambda body: fault
@@ -62,7 +63,6 @@ def test_a_call_without_a_clear_answer_is_repeated_with_its_key(site, services, 
     assert (site.letters(), site.status()["state"]) == ([], "healthy")
 
 
-@pytest.mark.long
 def test_a_step_that_times_out_is_compensated_and_holds_up_no_other(site, services):
     services.payments.behave = lambda body: LOSE if body["key"] == "1" and is_step(body) else None
     site.start()
@@ -73,7 +73,6 @@ def test_a_step_that_times_out_is_compensated_and_holds_up_no_other(site, servic
     assert (services.effects(1), site.letters()) == (COMPENSATED, [])
 
 
-@pytest.mark.long
 def test_a_step_without_a_compensation_is_repeated_past_its_timeout_even_without_its_letter(site, services):
     services.shipping.behave = lambda body: LOSE
     site.start()
@@ -102,7 +101,6 @@ def test_a_refused_compensation_is_a_dead_letter_that_a_replay_sends(site, servi
     assert (services.effects(1), site.letters()) == (COMPENSATED, [])
 
 
-@pytest.mark.long
 def test_the_other_steps_are_compensated_while_a_service_stays_down(site, services):
     services.payments.behave = lambda body: LOSE if len(services.payments.requests) == 1 else 503
     site.start()
@@ -120,7 +118,6 @@ def test_the_other_steps_are_compensated_while_a_service_stays_down(site, servic
     assert services.effects(1) == COMPENSATED
 
 
-@pytest.mark.long
 def test_the_time_without_a_hub_is_no_timeout(site, services):
     services.payments.behave = lambda body: 503
     site.start()
