@@ -177,13 +177,14 @@ def lose_only_the_hubs_write(site, erp, branch, statement):
     """The hub is killed before the echo, and the database goes back to just the hub's position in its log."""
     site.wait(30)
     backup, erp.log_delay = erp.back_up(), 40
+    site.time.may_step = lambda task: task.name != "identity/erp"  # a new mark would give the restore away
     execute(branch, statement)
     site.until(lambda: rows(erp) == rows(branch))
     site.wait(0.05)
     site.store.node.sync()
     site.kill("a")
     erp.restore(backup)
-    erp.log_delay = 0
+    erp.log_delay, site.time.may_step = 0, lambda task: True
     site.cluster.start("a")
     site.start(flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0"))
     site.wait(10)
