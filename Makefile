@@ -172,7 +172,7 @@ else
 LONG_MARKS := long or fault_matrix
 # The direct callers of the kernels.
 ON_PURE := $(addprefix tests/,clocks datatypes handles membership released rows service storage transport) \
-	tests/node/test_batches.py tests/node/test_fast_paths.py
+	tests/node/test_batches.py tests/node/test_fast_paths.py tests/redis/test_bad_input.py tests/redis/test_store.py
 endif
 
 # tests/hub/conftest.py groups the tests that share a server.  Reordered groups would start the slow tests last.

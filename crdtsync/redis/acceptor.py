@@ -9,7 +9,8 @@ from collections.abc import Callable
 from functools import partial
 
 from crdtsync.listener.sockets import join_address
-from crdtsync.redis.poller import READABLE, Poller
+from crdtsync.redis.poller import Poller
+from crdtsync.support.epoll import READABLE
 
 log = logging.getLogger("crdtsync.redis")
 

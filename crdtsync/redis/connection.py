@@ -13,10 +13,11 @@ from crdtsync.errors import BadRequest, CrdtsyncError, ServerBusy
 from crdtsync.redis import replies
 from crdtsync.redis.limits import ANONYMOUS_BYTES_MAX, HANDSHAKE_SECONDS, READ_BYTES, STALL_SECONDS, UNREAD_BYTES_MAX
 from crdtsync.redis.parser import Parser, ProtocolError
-from crdtsync.redis.poller import READABLE, WRITABLE, Poller
+from crdtsync.redis.poller import Poller
 from crdtsync.redis.session import Session, Shared
 from crdtsync.redis.tls import Tls
 from crdtsync.security.identity import identity_in
+from crdtsync.support.epoll import READABLE, WRITABLE
 
 log = logging.getLogger("crdtsync.redis")
 LINGER_SECONDS = 2.0  # for which a client may go on sending after its last reply

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import logging
 import math
-import select
 import time
 from collections.abc import Callable
 from socket import socket
 from typing import Protocol
 
+from crdtsync.support.epoll import READABLE, open_epoll
+
 log = logging.getLogger("crdtsync.redis")
 
-READABLE, WRITABLE = select.EPOLLIN, select.EPOLLOUT
 TICK_SECONDS = 0.05  # timers are looked at no more often, so that many of them cost little
 
 
@@ -31,7 +31,7 @@ class Poller:
     """Only the server's thread uses it. A handler has one socket, and at most one timer."""
 
     def __init__(self) -> None:
-        self._epoll = select.epoll()
+        self._epoll = open_epoll()
         self._handlers: dict[int, Handler] = {}  # by file descriptor
         self._timers: dict[Handler, tuple[float, Callable[[], None]]] = {}
         self._next_tick = math.inf
@@ -42,7 +42,7 @@ class Poller:
         self._handlers[watched.fileno()] = handler
 
     def watch(self, watched: socket, events: int) -> None:
-        """Choose the events of a socket that are reported. Its failure always is."""
+        """Choose the events of a socket that are reported. With any, its failure is reported too."""
         self._epoll.modify(watched, events)
 
     def remove(self, watched: socket) -> None:
@@ -60,7 +60,7 @@ class Poller:
 
     def poll(self, waits: bool) -> None:
         """Call the handlers of the sockets that are ready, and the timers that are due."""
-        timeout = 0 if not waits else max(self._next_tick - time.monotonic(), 0) if self._timers else -1
+        timeout = self._seconds_to_tick() if waits else 0
         handlers = self._handlers
         for descriptor, events in self._epoll.poll(timeout):
             if descriptor in handlers:  # else an earlier handler has closed it
@@ -71,6 +71,10 @@ class Poller:
                     _report_bug(handler)
         if self._timers and (now := time.monotonic()) >= self._next_tick:
             self._tick(now)
+
+    def _seconds_to_tick(self) -> float:
+        """Return how long `poll` may wait, or -1 if there is no timer."""
+        return max(self._next_tick - time.monotonic(), 0) if self._timers else -1
 
     def _tick(self, now: float) -> None:
         for handler, timer in list(self._timers.items()):

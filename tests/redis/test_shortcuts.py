@@ -1,7 +1,10 @@
 """The compiled versions of the usual commands give the replies and rows that their handlers give."""
 
 import gc
+import os
 import random
+import subprocess
+import sys
 import time
 from collections import Counter
 
@@ -130,6 +133,23 @@ def test_a_large_hash_notices_a_counter_from_another_writer(node, wire):
     node.map("h").pncounter("n").increment(3)
     assert wire.pipeline("HGET h n", "HSET h n 7", "HINCRBY h f1 1", "HGET h f1") == [b"3", 0, 2, b"2"]
     assert node.map("h")["n"] == "7"
+
+
+@pytest.mark.long
+def test_a_system_without_the_extension_and_without_epoll_is_served():
+    script = """if True:
+        import select, sys
+        sys.modules["crdtsync.redis._native"] = None
+        for name in [name for name in dir(select) if name.lower().startswith("epoll")]:
+            delattr(select, name)
+        import crdtsync, crdtsync.redis, redis
+        with crdtsync.open(None) as node:
+            with redis.Redis.from_url(crdtsync.redis.serve_redis(node, "127.0.0.1:0").url) as client:
+                print(client.pipeline().set("n", 4).incr("n").execute())
+    """
+    environment = os.environ | {"CRDTSYNC_KERNELS": ""}
+    done = subprocess.run([sys.executable, "-c", script], env=environment, capture_output=True, text=True, timeout=120)
+    assert (done.stdout, done.stderr) == ("[True, 5]\n", "")
 
 
 def test_transactions_are_freed_without_the_garbage_collector(wire):
