@@ -64,10 +64,10 @@ class Executor:
         """Move some of each session's requests, usually all, to its replies. Call it again for the rest."""
         self._room, self._is_open, self._stall = REPLY_BYTES_AT_ONCE, self._access.is_open, None
         runs: defaultdict[Database, list[Run]] = defaultdict(list)
-        is_open = self._is_open
         for session in sessions:
             requests = session.requests
-            is_single = len(requests) == 1 and is_open and session.steps is None and session.queue is None
+            # Most clients wait for each reply. Their one request is a run without the search of `_advance`.
+            is_single = len(requests) == 1 and self._is_open and session.steps is None and session.queue is None
             if commands := (is_single and ALONE.get(requests[0][0])) or self._advance(session):
                 runs[session.database].append((session, commands))
         for database, some in runs.items():

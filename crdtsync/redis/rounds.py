@@ -57,6 +57,8 @@ class Rounds:
             self._executor.serve([connection.session for connection in group])
             for connection in group:
                 connection.flush()
+            if (first := group[0]) in self.ready:  # its replies may have taken all room, so it goes last next time
+                self.ready[first] = self.ready.pop(first)
         except Exception:
             log.exception("%s: the Redis server failed to serve %d clients", self.shared.node.name, len(group))
             for connection in group:

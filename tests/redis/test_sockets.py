@@ -2,6 +2,7 @@
 
 import errno
 import logging
+import select
 import socket
 import ssl
 import struct
@@ -23,10 +24,12 @@ def connections(node):
     return node.status()["service"][0]["connections"]
 
 
-@pytest.fixture(params=["plaintext", "tls"])
-def served(request, stack, tmp_path):
+@pytest.fixture(params=["plaintext", "tls", "without epoll"])
+def served(request, stack, tmp_path, monkeypatch):
     """A node, and a function that connects to it."""
     settings, context = {}, None
+    if request.param == "without epoll":
+        monkeypatch.delattr(select, "epoll", raising=False)
     if request.param == "tls":
         paths = support.write(tmp_path / "node", support.node_pair("a"))
         settings, context = support.settings(paths), ssl.create_default_context(cafile=paths.tls_ca)
@@ -65,9 +68,38 @@ def test_a_client_that_stays_after_its_last_reply_is_closed(served, monkeypatch)
     until(lambda: node.get("done") and connections(node) == 0, 60)
 
 
-def test_replies_go_on_after_the_client_has_closed_its_side(node, wire):
+def test_commands_wait_for_a_slow_reader_and_then_go_on(served, monkeypatch):
+    monkeypatch.setattr(connection, "UNREAD_BYTES_MAX", len(LARGE))
+    node, connect = served
+    slow, other = connect(), connect()
+    assert slow("SET", "k", LARGE) == OK
+    slow.socket.sendall(b"INCR begun\r\n" + encode("GET k") * REPLIES + b"INCR done\r\n")
+    until(lambda: node.get("begun"), 60)
+    assert [other("EXISTS done") for _ in range(REPLIES)] == [0] * REPLIES  # each takes a round
+    assert [slow.read() for _ in range(REPLIES + 2)] == [1, *[LARGE] * REPLIES, 1]
+
+
+def test_a_pipeline_that_fills_each_round_takes_turns_with_other_clients(node, connect, monkeypatch):
+    monkeypatch.setattr(executor, "REPLY_BYTES_AT_ONCE", 1)
+    busy, other = connect(), connect()
+    serve, unsent = executor.Executor.serve, [encode("GET n")]
+
+    def serve_and_interrupt(*arguments):
+        serve(*arguments)
+        if unsent:
+            other.socket.sendall(unsent.pop())
+
+    monkeypatch.setattr(executor.Executor, "serve", serve_and_interrupt)
+    busy.socket.sendall(encode("INCR n") * 100)
+    assert int(other.read()) < 100
+    assert [busy.read() for _ in range(100)] == list(range(1, 101))
+
+
+def test_replies_go_on_after_the_client_has_closed_its_side(served):
+    _, connect = served
+    wire = connect()
     wire.socket.sendall(encode(["SET", "k", LARGE]) + encode("GET k") * REPLIES)
-    wire.socket.shutdown(socket.SHUT_WR)
+    socket.socket.shutdown(wire.socket, socket.SHUT_WR)  # that of an SSLSocket would also stop decrypting
     assert [wire.read() for _ in range(REPLIES + 1)] == [OK, *[LARGE] * REPLIES]
     assert wire.is_closed()
 
