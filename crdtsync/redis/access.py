@@ -84,6 +84,8 @@ class Access:
         readable, writable = (self.guard.scope(session.who, database.name, action) for action in (READ, WRITE))
         if readable.allows("") and writable.allows(""):
             return commands
+        if not (readable.prefixes or writable.prefixes):  # as before AUTH. MULTI and EXEC have no key to refuse
+            return iter(())
 
         def allows(scope: Scope, keys: list[bytes]) -> bool:
             try:

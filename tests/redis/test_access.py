@@ -41,6 +41,7 @@ def test_nothing_works_before_auth(secured, node, wire):
     for command in "GET a", "SET a 1", "PING", "KEYS *", "FLUSHALL", "INFO", "MULTI", "WATCH a", "HELLO 3", "SELECT 1":
         assert refused(wire(command), "NOAUTH"), command
     assert all(refused(reply, "NOAUTH") for reply in wire.pipeline(*["SET a 1"] * 20))
+    assert all(refused(reply, "Authentication required") for reply in wire.pipeline("MULTI", "EXEC"))
     for command in ["AUTH", "guess"], ["AUTH", b"\xff"], ["AUTH", ""], ["AUTH", "bob", token]:
         assert refused(wire(command), "WRONGPASS")
     assert "a" not in node
