@@ -11,6 +11,7 @@ from crdtsync.daemon.settings.service import ServiceSettings
 from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding
 from crdtsync.version import __version__
 
+OTHER_EXTENSIONS = ("crdtsync.hub._native", "crdtsync.redis._native")  # that setup.py builds with the kernels
 HTTP_MODULES = ("prometheus_client", "starlette", "uvicorn")
 EXTRAS = {  # extra: (its modules, what it adds)
     "server": ((*HTTP_MODULES, "grpc_health", "grpc_reflection"), "HTTP, metrics and gRPC health checks"),
@@ -20,12 +21,7 @@ EXTRAS = {  # extra: (its modules, what it adds)
 
 def check_installation(service: ServiceSettings | None) -> Iterator[Finding]:
     """Yield findings about this installation. `service` is None if there are no settings to check it against."""
-    installed = f"crdtsync {__version__} on Python {platform.python_version()}"
-    if kernels.IMPLEMENTATION == "native":
-        yield Finding(OK, "kernels", f"{installed}, with compiled kernels.")
-    else:
-        fix = "Unset CRDTSYNC_KERNELS, or install a C compiler and Python's headers and reinstall crdtsync."
-        yield Finding(WARNING, "kernels", f"{installed} uses the pure Python kernels, which are much slower.", fix)
+    yield _check_kernels()
     needs_http = [name for name in ("http", "metrics") if service is not None and getattr(service, name)]
     if needs_http and (missing := _missing(HTTP_MODULES)):
         message = f"The setting {needs_http[0]} needs {', '.join(missing)}, which cannot be imported."
@@ -34,6 +30,17 @@ def check_installation(service: ServiceSettings | None) -> Iterator[Finding]:
         yield Finding(OK, "extras", f"Optional, and not installed: {'; '.join(absent)}.")
     else:
         yield Finding(OK, "extras", f"The extras {', '.join(EXTRAS)} are installed.")
+
+
+def _check_kernels() -> Finding:
+    installed = f"crdtsync {__version__} on Python {platform.python_version()}"
+    if kernels.IMPLEMENTATION != "native":
+        fix = "Unset CRDTSYNC_KERNELS, or install a C compiler and Python's headers and reinstall crdtsync."
+        return Finding(WARNING, "kernels", f"{installed} uses the pure Python kernels, which are much slower.", fix)
+    if missing := _missing(OTHER_EXTENSIONS):
+        message = f"{installed} lacks the compiled {' and '.join(missing)}, and uses much slower Python code instead."
+        return Finding(WARNING, "kernels", message, "Reinstall crdtsync, or in a checkout run `make env`.")
+    return Finding(OK, "kernels", f"{installed}, with compiled kernels.")
 
 
 def _missing(modules: tuple[str, ...]) -> list[str]:

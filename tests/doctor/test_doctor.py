@@ -22,7 +22,7 @@ import pytest
 import crdtsync
 from crdtsync import kernels
 from crdtsync.config import MIB, Config
-from crdtsync.doctor import cluster, disk
+from crdtsync.doctor import cluster, disk, installation
 from crdtsync.security.issue import Pair
 from crdtsync.security.keypair import Paths
 from tests.cli.running import call
@@ -38,6 +38,7 @@ def folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     monkeypatch.setattr(disk, "file_system", lambda path: "ext4")
     monkeypatch.setattr(disk, "LOW_SPACE", 0)
     monkeypatch.setattr(kernels, "IMPLEMENTATION", "native")
+    monkeypatch.setattr(installation, "OTHER_EXTENSIONS", ())
     with tempfile.TemporaryDirectory() as path:
         yield Path(path)
 
@@ -107,6 +108,14 @@ def test_pure_kernels_and_missing_extras(folder: Path, monkeypatch: pytest.Monke
     expect(problems(folder, *ANY_PORTS, "--http", "127.0.0.1:0"), "error extras", "crdtsync[server]")
     monkeypatch.setattr(kernels, "IMPLEMENTATION", "pure")
     expect(problems(folder, *ANY_PORTS), "warning kernels", "C compiler")
+
+
+@pytest.mark.parametrize("module", ["crdtsync.hub._native", "crdtsync.redis._native"])
+def test_a_missing_extension(monkeypatch: pytest.MonkeyPatch, module: str) -> None:
+    monkeypatch.setattr(kernels, "IMPLEMENTATION", "native")
+    monkeypatch.setitem(sys.modules, module, None)
+    finding = next(installation.check_installation(None))
+    assert finding.level == "warning" and module in finding.message
 
 
 def test_unusable_directories(folder: Path) -> None:
