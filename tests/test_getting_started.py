@@ -150,7 +150,7 @@ def test_the_whole_page(reader):
     reader.see()  # the orders
     reader.run()  # changes a price
     wait_for(lambda: reader.run(in_text("echo list >> till")) + shop.output(), lambda text: "Teapot  price 26" in text)
-    assert re.search(r"^product +products$", reader.run("crdtsync sql 'show tables'"), re.MULTILINE)
+    assert re.search(r"^product +products$", reader.run("crdtsync sql 'show full tables'"), re.MULTILINE)
     assert in_text("erp.product.products") in reader.run("crdtsync hub why products:POT")
     assert reader.run("crdtsync sql 'select price from products order by 1'").split()[1:4] == ["4.50", "9.00", "26.00"]
 

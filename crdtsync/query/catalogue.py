@@ -184,9 +184,11 @@ class Catalogue:
 
     # -- listings
 
-    def tables(self, request: Request) -> Rows:
-        """Return the result of `show tables`."""
+    def tables(self, request: Request, *, is_full: bool) -> Rows:
+        """Return the result of `show tables`, whose one column programs rely on, or of `show full tables`."""
         found = [each for each in self._all_tables(request.bucket) if self._is_shown(request, request.bucket, each)]
+        if not is_full:
+            return Rows.of(["name"], [[name] for name in found])
         names = self._names(request.bucket)
         return Rows.of(["name", "own_name"], [[name, names.own_name(name)] for name in found])
 

@@ -15,6 +15,8 @@ from uuid import UUID
 
 import msgspec
 
+from crdtsync.query.decimals import with_places
+
 DESCRIPTIONS = "~hub/sql/tables/"  # + table: its `Description`
 NAMES = "~hub/sql/names"  # the table that each name stands for: its own, and those that it has in its database
 FORMER = "~hub/sql/former"  # a list of the tables that the hub no longer keeps in step
@@ -36,6 +38,7 @@ class Description(msgspec.Struct, frozen=True):
     key: tuple[Column, ...]  # one for each part of a record's key. A part that is no column has an empty name
     copies: str = ""  # of a table without a key: the field that counts the equal rows which a record stands for
     has_bare_keys: bool = False  # a record may have no field, as in a link table, and then it has no map
+    padded: tuple[Column, ...] = ()  # decimals to which their database adds more zeros than their `scale` has
 
     @property
     def key_names(self) -> tuple[str, ...]:
@@ -44,6 +47,9 @@ class Description(msgspec.Struct, frozen=True):
 
     def row(self, key: str, fields: dict[str, Any]) -> dict[str, Any]:
         """Return a record's fields, with the columns that are in its key."""
+        for column in self.padded:
+            if isinstance(number := fields.get(column.name), Decimal):
+                fields = fields | {column.name: with_places(number, column.scale)}
         if len(self.key) == 1:
             parts = ["" if key == EMPTY_KEY else key]
         else:

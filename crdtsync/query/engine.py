@@ -166,7 +166,7 @@ class Engine:
             parsed.written if parsed.is_literal else self._meant(parsed, request.bucket),
         )
         if isinstance(statement, Listing):
-            return self._listed(request, whole), b""
+            return self._listed(request, statement, whole), b""
         cells, types = bind(statement, request.parameters)
         # A live query goes on when the last record with one of its fields is deleted.
         prepared = self._prepare(statement, self._visible(request, whole), types, bool(seen and seen.digest))
@@ -215,11 +215,11 @@ class Engine:
             parsed.former, parsed.former_until = self._catalogue.former_tables(whole), now + FORMER_SECONDS
         return () if len(plan.empty) == len(whole) else parsed.former
 
-    def _listed(self, request: Request, whole: tuple[Selection, ...]) -> Rows:
+    def _listed(self, request: Request, listing: Listing, whole: tuple[Selection, ...]) -> Rows:
         """Return the result of `describe` for one table, or else of `show tables`."""
         if whole:
             return self._catalogue.columns(request, self._visible(request, whole)[0])
-        return self._catalogue.tables(request)
+        return self._catalogue.tables(request, is_full=listing.is_full)
 
     def _plan(self, prepared: _Prepared, wide: bool, deadline: float, timeout: float) -> Plan:
         """Bring a query's tables up to date, and return a plan that fits their columns. Needs the lock."""

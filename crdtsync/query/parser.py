@@ -36,7 +36,7 @@ def parse(text: str) -> Statement:
 
 
 def parse_listing(text: str) -> Listing | None:
-    """Parse `show tables` or `describe TABLE`. Returns None for any other statement. Raises QueryError."""
+    """Parse `show [full] tables` or `describe TABLE`. Returns None for any other statement. Raises QueryError."""
     return _Parser(text).listing()
 
 
@@ -56,14 +56,14 @@ class _Parser(ExpressionParser):
         return Statement(self.text, select, explain, self._tables, self.parameters, frozenset(self.names))
 
     def listing(self) -> Listing | None:
-        if not (words := self.accept("show tables", "describe")):
+        if not (words := self.accept("show tables", "show full tables", "describe")):
             return None
         table = self._named_table() if words == "describe" else None
         assert not isinstance(table, CommonTable)
         self.accept(";")
         if self.token.kind is not TokenKind.END:
             raise self.error("Unexpected text")
-        return Listing(table)
+        return Listing(table, is_full=words == "show full tables")
 
     def select(self, defining: CommonTable | None = None) -> Select:
         """Parse a query. If it defines a common table, the parts after its first may read that table."""

@@ -180,9 +180,10 @@ class Statement:
 
 
 class Listing(NamedTuple):
-    """`describe` with its table, or `show tables`."""
+    """`describe` with its table, or `show [full] tables`."""
 
     table: TableName | None
+    is_full: bool = False
 
 
 def conjuncts(condition: Expression | None) -> list[Expression]:

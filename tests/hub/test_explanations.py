@@ -4,6 +4,7 @@ import pytest
 
 from crdtsync.hub.connector import Result
 from crdtsync.hub.operations import verify
+from crdtsync.cli.commands.hub.records import _why_lines
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.why import why
 from tests.hub.clock import clock
@@ -12,13 +13,15 @@ from tests.hub.test_operations import FILE, running, store  # noqa: F401
 from tests.hub.whole_databases.databases import SQLite, has, init
 
 
-def test_an_earlier_value_is_replaced_and_not_lost(store, systems):  # noqa: F811
+def test_an_earlier_value_is_shown_as_replaced_and_keeps_its_released_outcome(store, systems):  # noqa: F811
     fields = {"shop": "title", "erp": "name"}
     for system, other, title in [("shop", "erp", "Kettle"), ("erp", "shop", "Teapot")]:
         systems[system].put("A", **{fields[system]: title})
         until(lambda: systems[other].get("A", fields[other]) == title)  # noqa: B023
         found = why(store, "A")["fields"][0]
-        assert (found["source"], [each["outcome"] for each in found["others"]]) == (system, ["replaced"])
+        (earlier,) = found["others"]
+        assert (found["source"], earlier["outcome"], earlier["replaced"]) == (system, "lost", True)
+    assert [line for line in _why_lines(why(store, "A")) if line.startswith("  replaced") and "Kettle" in line]
 
 
 @pytest.mark.long

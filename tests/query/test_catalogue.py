@@ -18,10 +18,6 @@ from tests.web.serving import ok, served
 TYPO = "No table 'prodcut' has any records. Did you mean 'product'?"
 
 
-def names(rows):
-    return [row["name"] for row in rows]
-
-
 def test_an_unknown_table_has_no_rows_and_a_warning(store):  # noqa: F811
     rows = store.sql("select name from prodcut")
     assert (rows, rows.warnings) == ([], (TYPO,))
@@ -39,8 +35,8 @@ def test_the_command_line_and_http_pass_the_warning_on(shop):
         assert (done.code, done.out.split(), done.err) == (0, ["n", "0"], f"Warning: {TYPO}\n")
         assert ok(http.post("sql", json={"query": "select 1 from prodcut"}))["warnings"] == [TYPO]
         assert ok(http.post("sql", json={"query": "show tables"})) == {
-            "columns": ["name", "own_name"],
-            "rows": [{"name": "product", "own_name": "product"}],
+            "columns": ["name"],
+            "rows": [{"name": "product"}],
         }
 
 
@@ -54,7 +50,8 @@ def test_a_natural_join_of_records_says_that_it_compares_their_keys(shop):
 def test_tables_and_columns_are_listed(store):  # noqa: F811
     store.update_many({"sale:1": {"total": 5}, "sale:2": {"total": Decimal("1.250"), "note": None}, "loose": {"a": 1}})
     store.lwwregister("~hub/e/sale:x").set(b"")
-    assert names(store.sql("-- all of them\nSHOW TABLES;")) == ["product", "sale"]
+    assert column(store.sql("-- all of them\nSHOW TABLES;")) == ["product", "sale"]
+    assert store.sql("show full tables")[0] == {"name": "product", "own_name": "product"}
     assert [tuple(row.values()) for row in store.sql("describe sale")] == [
         ("_key", "text", 0, True, False),
         ("note", "any", 0, False, False),
@@ -68,7 +65,7 @@ def test_tables_and_columns_are_listed(store):  # noqa: F811
 def test_a_caller_learns_only_of_what_it_may_read(secured):  # noqa: F811
     rules = (Rule("read", "default", prefix) for prefix in ("product:A", "salary:bo", "salaries:"))
     client = secured.client("kitchen", *rules)
-    assert names(client.sql("show tables")) == ["product"]
+    assert column(client.sql("show tables")) == ["product"]
     assert "margin" not in [row["name"] for row in client.sql("describe product")]
     assert "'salary'" in secured.client("root", "admin").sql("select 1 from salaries").warnings[0]
     assert "'salary'" not in client.sql("select 1 from salaries").warnings[0]
@@ -89,13 +86,22 @@ def test_a_link_table_needs_no_right_to_the_hubs_rows(secured):  # noqa: F811
     store_row(DESCRIPTIONS + "link", Description(key, key, has_bare_keys=True))
     add_links("2/1", "2/2", "10/1")
     client = secured.client("analyst", Rule("read", "default", "link:2/"))
-    assert names(client.sql("show tables")) == ["link"]
+    assert column(client.sql("show tables")) == ["link"]
     with client.live("select b from Link order by b") as live:
         assert column(next(live)) == [1, 2]
         add_links("10/4", "2/3")
         assert column(live.next(60)) == [1, 2, 3]
     with pytest.raises(Denied):
         client.sql("select count(*) from Salary")
+
+
+def test_an_amount_does_not_show_the_zeros_that_its_database_has_added(shop):
+    key, price = Column("sku", "text"), Column("price", "decimal", 2)
+    description = Description((key, price), (key,), padded=(price,))
+    shop.lwwregister(NAMES).set(msgspec.msgpack.encode({"offer": "offer"}))
+    shop.lwwregister(DESCRIPTIONS + "offer").set(msgspec.msgpack.encode(description))
+    shop.update_many({"offer:A": {"price": Decimal("26.000000")}, "offer:B": {"price": Decimal(9)}})
+    assert list(map(str, column(shop.sql("select price from offer order by sku")))) == ["26.00", "9.00"]
 
 
 def test_a_compound_query_with_a_star_is_told_of_the_key(shop):

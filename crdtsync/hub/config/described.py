@@ -77,7 +77,8 @@ def describe(config: HubConfig, flow: Flow, table: TableDefinition, before: Desc
     ordered = sorted(sources, key=lambda name: places.get(sources[name].lower(), len(places)))
     columns = tuple(described(name, sources[name]) for name in ordered)
     key = tuple(described(part, flow.column_for(part)) for part in parts)
-    return Description(columns, key, COPIES if flow.is_keyless else "", has_bare_keys)
+    padded = tuple(column for column in columns if is_preset and column.kind == "decimal")
+    return Description(columns, key, COPIES if flow.is_keyless else "", has_bare_keys, padded)
 
 
 def sources_of(config: HubConfig, flow: Flow, table: TableDefinition) -> dict[str, str]:

@@ -37,9 +37,9 @@ KEYS_SHOWN = 20
 def why(store: State, name: str) -> Row:
     """`name` is `entity:key`, or a key that only one entity has.
 
-    A field's `others` are the last edits of the other systems.  Their `outcome` is `replaced` (by a later edit), `lost`
-    (in a conflict), `agrees`, `waits` (for a person) or `part` (of a sum or a union).  A `time` of None stands for a
-    value that a backfill found.  A derived record also has `derived_from`.
+    A field's `others` are the last edits of the other systems.  Their `outcome` is `lost`, `agrees`, `waits` (for a
+    person) or `part` (of a sum or a union).  One that has lost only to a later edit, and not in a conflict, also has
+    `replaced`.  A `time` of None stands for a value that a backfill found.  A derived record also has `derived_from`.
     """
     hub = describe(store)
     if (number := partition_of_record(hub, name)) is not None:
@@ -194,6 +194,7 @@ def _field(store: State, merged: Merged, name: str, spec: Field, candidates: lis
     value, (source, time) = merged.values.get(name), _source(merged, name)
     others, waiting, contested = [], _waiting(store, merged, name), _contested(store, merged, name)
     for one in reversed(candidates):
+        is_earlier = time is not None and one.time < time
         system, theirs = RESOLUTION if one.link == RESOLUTION else one.system, one.value
         if spec.merge in ACCUMULATING:
             outcome = "part"
@@ -201,15 +202,13 @@ def _field(store: State, merged: Merged, name: str, spec: Field, candidates: lis
                 theirs = [f"{'+' if present else '-'}{element}" for element, (_, present) in theirs.items()]
         elif system == source and (one.time == time or spec.merge == "ledger"):
             continue
+        elif theirs == value:
+            outcome = "agrees"
         else:
-            is_earlier = time is not None and one.time < time
-            if theirs == value:
-                outcome = "agrees"
-            elif one.system in waiting and not is_earlier:
-                outcome = "waits"
-            else:
-                outcome = "replaced" if is_earlier and (one.system, one.time) not in contested else "lost"
+            outcome = "waits" if one.system in waiting and not is_earlier else "lost"
         row = {"source": system, "value": shown(theirs, personal=spec.pii), "time": instant(one.time)}
+        if outcome == "lost" and is_earlier and (one.system, one.time) not in contested:
+            row["replaced"] = True
         others.append(row | {"outcome": outcome})
     return {
         "field": name, "value": shown(value, personal=spec.pii), "source": source, "time": instant(time),

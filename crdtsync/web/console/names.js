@@ -63,10 +63,10 @@ export function withFlowTitles(message) {
   return named.replace(/([\w.-]*[\w-])(?: \((in|out)\))?/g, titled) + (command ?? "");
 }
 
-/** A field's value with its column's decimal places. The hub stores 3.60 as 3.6 if its source has sent that. */
+/** A field's value with its column's decimal places. The hub stores 3.60 as 3.6 or 3.600 if its source has sent that. */
 export function withPlaces(entity, field, content) {
   const places = entityNamed(entity)?.places[field];
   if (!(places <= PLACES_MAX) || !["string", "number"].includes(typeof content) || !DECIMAL.test(content)) return content;
   const [whole, fraction = ""] = String(content).split(".");
-  return `${whole}.${fraction.padEnd(places, "0")}`;
+  return `${whole}.${fraction.replace(/0+$/, "").padEnd(places, "0")}`.replace(/\.$/, "");
 }

@@ -145,7 +145,7 @@ def test_answers_are_those_of_the_database(database, connect, kind):
     assert running.node.sql('select * from "stock level"').columns == ("quantity", "place", "product_id", "_key")
     assert running.node.sql("select * from unused").columns == ("id", "note", "_key")
     assert "INDEX (product_id)" in str(answer(running, "explain select name from product where product_id = 2"))
-    assert ("unused", "unused") in answer(running, "show tables")
+    assert ("unused",) in answer(running, "show tables")
     assert answer(running, "describe Product") == [
         ("product_id", "integer", 0, True, False),
         ("name", "text", 0, False, False),

@@ -58,7 +58,9 @@ def _why_lines(found: Row) -> Iterator[str]:
     rows = []
     for field in found["fields"]:
         rows.append(_edit(field) | {"field": field["field"], "policy": field["policy"]})
-        rows += [_edit(other) | {"field": f"  {other['outcome']}", "policy": " "} for other in field["others"]]
+        for other in field["others"]:
+            outcome = "replaced" if other.get("replaced") else other["outcome"]
+            rows.append(_edit(other) | {"field": f"  {outcome}", "policy": " "})
     if rows:
         yield ""
         yield from (line.rstrip() for line in lines_of(rows, ("field", "value", "source", "edited", "policy")))

@@ -53,7 +53,7 @@ function explanation(entity, row, bucket) {
     h("div.edit", { class: outcome }, badge(outcome), h("strong", source), shown(content), h("span.muted", ago(time, term("backfill"))));
   return h("div.why", { "data-key": row.field },
     h("div", h("span.label", row.field), h("span.result", shown(row.value)), h("p.muted", term("Policy"), " ", policy(row.policy))),
-    h("div", row.source && edit({ ...row, outcome: "current" }), row.others.map(edit),
+    h("div", row.source && edit({ ...row, outcome: "current" }), row.others.map((other) => edit(other.replaced ? { ...other, outcome: "replaced" } : other)),
       row.note && h("p.muted", row.note, row.conflict && [" ", h("a", { href: href("conflicts", row.conflict, { bucket }) }, "Resolve it")])));
 }
 
