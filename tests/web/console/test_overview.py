@@ -75,6 +75,18 @@ def test_a_system_is_paused_and_resumed_as_a_whole(tab, url):
     assert not tab.page.locator(".findings").count()
 
 
+def test_a_systems_page_is_short_on_a_phone_until_all_flows_are_asked_for(tab, url):
+    tab.page.goto(url)
+    tab.click("branch", within=".system-rows")
+    tab.see("table_19", within="[data-key=Flows]")
+    rows = tab.page.locator("[data-key=Flows] tbody tr:visible")
+    assert rows.count() == len(TABLES) and not tab.page.locator(".more:visible").count()
+    tab.page.set_viewport_size(PHONE)
+    assert rows.count() == 3 and tab.page.locator("html").evaluate("page => page.scrollHeight") < 6 * PHONE["height"]
+    tab.click("Show all 20", "button", within="[data-key=Flows]")
+    rows.nth(len(TABLES) - 1).wait_for()
+
+
 def test_a_failure_is_on_a_phones_first_screen_once(tab, world, url):
     world.systems["branch"].path.unlink()
     world.systems["erp"].run(*(f"UPDATE {table} SET name = 'Desk'" for table in TABLES))

@@ -29,7 +29,8 @@ export function findingsOf(status, hub) {
 
 function ofHub(hub) {
   const counted = [...paused(hub), ...deadLetters(hub)], causes = new Map();
-  for (const { level, condition, system, text, remedy } of hub.alerts) {
+  for (const { level, condition, system, text, remedy: advice } of hub.alerts) {
+    const remedy = text.endsWith(advice) ? "" : advice;
     if (counted.some((finding) => finding.condition === condition)) continue;
     const [, flow, direction, reason] = text.match(OF_FLOW) ?? [];
     const cause = { tone: level === "problem" ? "bad" : "warn", condition, system, text: flowNamed(flow) ? reason : text, remedy };

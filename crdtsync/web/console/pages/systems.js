@@ -17,7 +17,9 @@ import { verificationTable } from "./verification.js";
 const LEVELS = { ok: "good", warning: "warn", error: "bad" };
 const DIRECTIONS = { in: "read from the system", out: "written to the system", both: "read and written" };
 const OPEN_MAPPINGS_MAX = 3;
+const FOLDED_ROWS = 3; // as in pages.css
 const RUNNING = {};
+const unfolded = new Set();
 const checks = new Map(); // the last check of each system in this tab: {time, findings}, or RUNNING
 
 export async function systems({ id, hub: { bucket }, may }) {
@@ -64,7 +66,7 @@ function detail(system, bucket, mayOperate) {
     attentionCard(system.findings, bucket),
     checkCard(system.name, bucket, mayOperate),
     trendsCard(bucket, system.name),
-    card("Flows", table([
+    card("Flows", foldable(`flows/${system.name}`, system.running.length, table([
       ...FLOW_COLUMNS,
       ["State", flowStatus],
       ["Rate", (flow) => perSecond(flow.rate), "number"],
@@ -73,12 +75,22 @@ function detail(system, bucket, mayOperate) {
       ["Lag", (flow) => number(flow.lag), "number"],
       ["Dead letters", (flow) => lettersLink(flow, bucket), "number"],
       ...(mayOperate ? [["Actions", (flow) => flowControls(flow, bucket), "actions"]] : []),
-    ], system.running, (flow) => flow.id), h("span.muted", "Each table on its way from the system to the hub, or back.")),
+    ], system.running, (flow) => flow.id)), h("span.muted", "Each table on its way from the system to the hub, or back.")),
     schedulesCard(system.running),
-    card("Verification", verificationTable(system.running, bucket, mayOperate),
+    card("Verification", foldable(`verification/${system.name}`, system.running.length, verificationTable(system.running, bucket, mayOperate)),
       h("span.muted", "The hub compares the system with its own records, and repairs what differs.")),
     card("Mappings", system.flows.map((flow) => mapping(flow, bucket, system.flows.length <= OPEN_MAPPINGS_MAX))),
   ];
+}
+
+/** On a phone, where each row is a block, only the first rows of the table show at first. Those are the worst. */
+function foldable(key, rows, content) {
+  const isFolded = rows > FOLDED_ROWS && !unfolded.has(key);
+  const onclick = () => {
+    unfolded.add(key);
+    refresh();
+  };
+  return h("div", { class: isFolded && "folded" }, content, isFolded && h("div.more", h("button.small", { onclick }, `Show all ${rows}`)));
 }
 
 function checkCard(name, bucket, mayOperate) {
