@@ -145,7 +145,7 @@ class Settings(Table):
     coordination: Literal["majority", "etcd", "kubernetes"] = "majority"
     leases: Leases = msgspec.field(default_factory=Leases)
     notify: list[Notify] = []
-    unusual: Unusual = msgspec.field(default_factory=Unusual)
+    unusual: Unusual | None = None
 
 
 class Field(Table):

@@ -7,7 +7,7 @@ from datetime import date
 
 from crdtsync.hub.connectors.messengers import Messenger
 from crdtsync.hub.kit.cron import zone_named
-from crdtsync.hub.spec import Findings, HubConfig
+from crdtsync.hub.spec import Findings, HubConfig, Unusual
 
 NAME = re.compile(r"[\w-]{1,40}", re.ASCII)
 LEAP_YEAR = "2000-"
@@ -37,7 +37,7 @@ def _receivers(config: HubConfig) -> Findings:
 
 
 def _unusual(config: HubConfig) -> Findings:
-    settings, keys = config.hub.unusual, ("hub", "unusual")
+    settings, keys = config.hub.unusual or Unusual(), ("hub", "unusual")
     try:
         zone_named(settings.time_zone)
     except ValueError as error:

@@ -21,6 +21,7 @@ LOGGERS = (
     "apprise", "urllib3.connectionpool", "urllib3.connection", "urllib3.poolmanager", "urllib3.util.retry",
     "requests_oauthlib.oauth1_auth", "oauthlib.oauth1.rfc5849",
 )  # fmt: skip
+ANSWER_SECONDS = 30.0  # unless the URL has `rto`.  A receiver that answers too late gets the message again and again
 LENGTH_MAX = 3000  # of a body, or less if the service says so
 USABLE_SHARE = 0.8  # of that, since escapes take room
 # The places within a tag, a mention, a Markdown link or a URL.  Not all services escape these in plain text.
@@ -56,6 +57,8 @@ class Messenger:
                 "mailtos://USER:PASSWORD@HOST?to=ADDRESS; see https://appriseit.com/services/"
             )
         self._service.redirects = False  # a redirected POST would count as delivered without its body
+        if not re.search(r"[?&]rto=", url):
+            self._service.socket_read_timeout = ANSWER_SECONDS
         self._scheme = url.partition("://")[0].lower()
 
     @property

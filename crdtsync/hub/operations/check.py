@@ -198,7 +198,8 @@ def _file(config: HubConfig) -> Iterator[Row]:
         except ValueError as error:
             yield finding("error", where, "", str(error))
     known = {*config.systems, *(flow.name for flow in config.flows)}
-    for name in (name for name in config.hub.unusual.ignore if name not in known):
+    ignored = config.hub.unusual.ignore if config.hub.unusual else []
+    for name in (name for name in ignored if name not in known):
         yield finding("warning", config.where("hub", "unusual", "ignore"), "", f"No system or flow is named {name!r}.")
     for key in ("tls_cert", "tls_key"):
         if (name := getattr(config.hub, key)) and not os.access(config.folder / name, os.R_OK):

@@ -30,7 +30,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import retirement, usage
 from crdtsync.hub.store.inventory.leftovers import leftovers
 from crdtsync.hub.store.logs import cursors, queues
-from crdtsync.hub.store.logs.alerts import load_early_warnings
+from crdtsync.hub.store.logs.alerts import EarlyWarning, load_early_warnings
 from crdtsync.hub.store.logs.cursors import Lag
 from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.logs.runs import RUNS
@@ -119,7 +119,7 @@ def status(store: State) -> Row:
     """Nodes, systems, flows (one row for each direction), derived entities, first copies, conflicts and dead letters.
 
     `problems` are why data does not move, and make `healthy` false.  `warnings` stop nothing else, but some need a
-    person.  `notes` say what is left out by design.  `state` is `failing` with a problem, `degraded` with a warning,
+    person.  `notes` need no action.  `state` is `failing` with a problem, `degraded` with a warning,
     and otherwise `healthy`.  A hub that has partitions also lists `partitions`, and everything else includes them.
     `alerts` has each problem and warning again, with its condition and its remedy.
     """
@@ -175,14 +175,22 @@ def status(store: State) -> Row:
     wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows)]
     wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles, reported), *health.alerts_of_flows(flows)]
     wrong += [*_outdated(store, hub), *(_setup(text) for text in hub.risks), *_undecided(disputed, undated)]
-    wrong += [each.alert for each in load_early_warnings(store).values() if each.alert.system in ("", *hub.systems)]
-    notes = [text for _, text in _from_workers(beats, "notes")]
+    early = _early_warnings(store, hub, beats)
+    wrong += [each.alert for each in early if not each.is_note]
+    notes = [text for _, text in _from_workers(beats, "notes")] + [each.alert.text for each in early if each.is_note]
     found = {"alerts": [alert.as_row() for alert in wrong], "notes": notes, **found}
     if hub.partitions:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])
         _add_shared_streams(found, hub, beats, now)
     _add_inventory(store, hub, found)
     return _with_verdict(found)
+
+
+def _early_warnings(store: State, hub: Description, beats: dict[str, Row]) -> list[EarlyWarning]:
+    """Nothing ends the stored ones while a node of release 0.4 merges, which lacks the task for that."""
+    if "history" not in beats.get(runner_of(beats, MERGE), {}).get("workers", {}):
+        return []
+    return [each for each in load_early_warnings(store).values() if each.alert.system in ("", *hub.systems)]
 
 
 def _with_verdict(found: Row) -> Row:

@@ -80,6 +80,35 @@ def test_an_outage_is_one_message_whatever_follows_from_it(watch):
     assert watch.titles(DOWN, 100) == [FAILS]
 
 
+@pytest.mark.parametrize("prefix", ["", "Partition 0: "])
+def test_an_old_failure_does_not_hide_that_of_another_flow(watch, prefix):
+    def failure(name, error):
+        return alerts.FAILING.alert(f"{prefix}erp.{name} (in): {error}", "erp")
+
+    old, outage = failure("a", "no such column"), [failure(name, "refused") for name in "abc"]
+    assert watch.titles([old], 1000) + watch.titles(outage, 30) + watch.titles([old], 100) == [FAILS]
+    (message,) = watch.look([old, outage[1]], 100)
+    assert message.details == [outage[1].text, old.text] and "More fails than at first." in message.closing
+    watch.causes = Causes(watch.store)
+    assert watch.titles(outage, 1000) + watch.titles([failure("a", "timeout")], 1000) == []
+    assert watch.titles([], 200) == [ENDED]
+
+
+def test_a_message_that_was_under_way_does_not_count_for_a_further_failure(watch):
+    watch.look(DOWN, 1000)
+    under_way = watch.causes.due("down")
+    watch.look([*DOWN, alerts.FAILING.alert("erp.z (out): read-only", "erp")], 100)
+    watch.causes.note_told("down", under_way, 0)
+    assert [message.details[0] for message in watch.messages("down")] == ["erp.z (out): read-only"]
+
+
+def test_a_cause_that_keeps_returning_ends_only_after_a_calm_hour(watch):
+    titles = [title for _ in range(10) for present in (DOWN, []) for title in watch.titles(present, 120)]
+    assert titles == [FAILS, ENDED, FAILS]
+    assert [message.title for message in watch.look([], 8000, every=200)] == [ENDED]
+    assert watch.titles(DOWN, 100) + watch.titles([], 100) == [FAILS, ENDED]
+
+
 def test_a_new_run_neither_repeats_nor_ends_what_its_tasks_have_yet_to_find(watch):
     slot = alerts.SLOT.alert("It is nearly full.", "erp", "main")
     assert len(watch.titles([slot, *DOWN], 100)) == 2

@@ -47,6 +47,12 @@ def test_other_growth_is_not(used):
     assert warning("slot", 10 * GIB, used) is None
 
 
+def test_a_level_that_wavers_around_nearly_full_is_one_warning():
+    assert warning("slot", 100 * GIB, lambda ago: 74 * GIB) is None
+    assert warning("slot", 100 * GIB, lambda ago: 74 * GIB, has_begun=True)
+    assert warning("slot", 100 * GIB, lambda ago: 69 * GIB, has_begun=True) is None
+
+
 def test_a_warning_lasts_while_the_pace_wavers_and_needs_a_remedy():
     def used(ago):
         return (60 - ago / 24) * GIB

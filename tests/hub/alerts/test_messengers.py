@@ -2,6 +2,7 @@
 
 import json
 import logging
+import threading
 
 import pytest
 import requests
@@ -63,6 +64,16 @@ def test_a_mail_gets_no_header_and_no_tag(mailbox, options):
     assert (mailbox.recipients, mail["Bcc"]) == (["ops@example.com"], None)
     assert mail.get_body(("html", "plain")).get_content_subtype() == ("html" if options else "plain")
     assert_inert(mail.get_body(("html", "plain")).get_content().replace("&nbsp;", " "))
+
+
+def test_a_receiver_may_take_longer_than_apprise_would_wait(webhooks):
+    webhook = webhooks()
+    webhook.may_answer.clear()
+    with pytest.raises(Unavailable):
+        Messenger(f"{webhook.url}?rto=0.1").send(MESSAGE)
+    threading.Timer(5, webhook.may_answer.set).start()
+    Messenger(webhook.url).send(MESSAGE)
+    assert webhook.attempts == 2
 
 
 def test_a_long_message_keeps_its_remedy(webhooks):

@@ -2,13 +2,17 @@
 
 import pytest
 
+from crdtsync.hub.config import described
 from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.operations import NotFound, Rejected, actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.trends import trends
 from crdtsync.hub.runtime.alerts import gauges, watcher
 from crdtsync.hub.runtime.alerts.sampler import Sampler
+from crdtsync.hub.runtime.alerts.unusual import unusual_flows
 from crdtsync.hub.runtime.alerts.volumes import STEPS_NEEDED
+from crdtsync.hub.runtime.roles import MERGE
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import trends as stored
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, system, until
@@ -88,7 +92,7 @@ def test_postgres_reports_its_slot_and_its_ranges(database, connect):
     until(lambda: kinds() == ["disk", "ids", "ids", "slot", "slot"], 60)
 
 
-def test_a_source_that_has_fallen_silent_degrades_the_hub_until_the_file_ignores_it(hub, systems):
+def test_a_source_that_has_fallen_silent_degrades_only_a_hub_whose_file_asks_for_that(hub, systems):
     text = ENTITY.format("") + FILE
     running = ready(hub(text))
     running.stop()
@@ -98,13 +102,41 @@ def test_a_source_that_has_fallen_silent_degrades_the_hub_until_the_file_ignores
         busy = [stored.FlowStep("erp.item", "in", changes=50, busy_minutes=10)]
         stored.save_flows(store, now - age * stored.STEP, busy if age > 4 else [])
     running = hub(text)
+    until(lambda: status(store)["notes"] and status(store)["state"] == "healthy")
+    assert "erp has had 0 changes" in status(store)["notes"][0]
+    running.stop()
+    running = hub("[hub.unusual]\n" + text)
     until(lambda: status(store)["state"] == "degraded")
     (alert,) = status(store)["alerts"]
     assert (alert["condition"], alert["system"]) == ("low_volume", "erp")
     assert alert["text"] == "erp has had 0 changes in an hour. At that time it usually has at least 200."
     running.stop()
+    beats = dict(store.rows.items(state.HEARTBEATS))
+    for node, beat in beats.items():  # as that of release 0.4, which cannot end the warning
+        store.rows.put(state.HEARTBEATS + node, beat | {"stopped": False, "roles": [MERGE], "workers": {}})
+    assert status(store)["warnings"] == []
     hub('[hub.unusual]\nignore = ["erp"]\n' + text)
     until(lambda: status(store)["state"] == "healthy")
+
+
+@pytest.mark.long
+def test_a_column_that_a_migration_has_dropped_is_not_reported_as_empty(database, connect):
+    source, target = database("sqlite"), database("sqlite")
+    source.run(
+        "CREATE TABLE item (code text PRIMARY KEY, name text, note text)", "INSERT INTO item VALUES ('A', '', '')"
+    )
+    running = connect(source, target)
+    store, now = running.pipeline.state, stored.step_of(clock.time())
+    until(lambda: described.load(store, "item"))
+    source.run("ALTER TABLE item DROP COLUMN note")
+    until(lambda: [column.name for column in described.load(store, "item").columns] == ["code", "name"], 60)
+    running.stop()
+    (reader,) = (each.name for each in running.config.flows if each.inbound)
+    for age in range(1, STEPS_NEEDED + 2):
+        filled = {"name": 50, "note": 50} if age > 8 else {"name": 0}
+        stored.save_levels(store, stored.Levels(now - age * stored.STEP, {}))
+        stored.save_flows(store, now - age * stored.STEP, [stored.FlowStep(reader, "in", sampled=50, filled=filled)])
+    assert list(unusual_flows(running.config, store, {})) == [f"empty_values/{reader}/name"]
 
 
 def test_a_graph_shows_the_peak_of_a_level(hub, systems):

@@ -3,31 +3,38 @@
 There is no queue of messages.  A cause is stored when its alert has lasted, and stays until all receivers know that it
 has ended.  So a restart, a reload or another node goes on from the same rows.  A message is sent before it is noted: a
 crash between the two repeats it.
+
+All failures of a system are one cause, since its flows notice an outage one by one.  Receivers hear of that cause again
+only if a further flow fails with a further error.
 """
 
 from __future__ import annotations
 
 import logging
+import re
 import threading
 from collections.abc import Sequence, Set
 
 from msgspec.structs import replace
 
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.runtime.alerts.messages import outward_lines
+from crdtsync.hub.runtime.alerts.messages import Failure, outward_lines
 from crdtsync.hub.runtime.lifecycle import alerts
 from crdtsync.hub.runtime.lifecycle.alerts import Alert
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.logs.alerts import CAUSES, GIVEN_UP, Cause, load_causes, save_cause
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import State, short_digest
 
 log = logging.getLogger("crdtsync.hub")
 
 CLEAR_SECONDS = 60.0  # for which an alert has to be gone before its cause has ended
-START_SECONDS = 120.0  # the same after a start, when the tasks have yet to find what is wrong
+FLAPPING_SECONDS = 3600.0  # the same for a cause that has come back within this time
+WIDEN_SECONDS = 900.0  # at least, between two messages about the failures of one system
+START_SECONDS = 120.0  # and after a start, when the tasks have yet to find what is wrong
 BREAK_SECONDS = 15.0  # for which an alert may be gone while its delay runs
 GIVE_UP_SECONDS = 86_400.0  # after the end of a cause
 CAUSES_MAX = 200  # further warnings wait until there is room
+FURTHER = "further/"  # + cause: stands for its further failures while their delay runs
 FOUND_BY_TASKS = (alerts.FAILING, alerts.SETUP, alerts.SLOT, alerts.IDS)
 
 
@@ -38,6 +45,7 @@ class Causes:
         self._store, self._lock = store, threading.Lock()
         self._first_seen: dict[str, float] = {}  # by cause and by `clock.monotonic`, like the next
         self._last_seen: dict[str, float] = {}
+        self._ended: dict[str, float] = {}  # the same, of those that have ended lately
         self._started = store.clock.monotonic()
 
     def start(self) -> None:
@@ -54,7 +62,10 @@ class Causes:
             seen = {key for key, some in by_cause.items() if key in lasting or not _follows(some[0], down)}
             is_blind = any(alert.kind is alerts.NOT_RUN and not alert.system for alert in present)
             hidden = {key for key, cause in lasting.items() if _is_hidden(cause.alert, down, is_blind=is_blind)}
-            self._note_seen(seen | hidden, lasting.keys())
+            further = {key: _further_failures(lasting[key], by_cause[key]) for key in lasting.keys() & seen}
+            self._note_seen(seen | hidden | {FURTHER + key for key, some in further.items() if some}, lasting.keys())
+            for key in (key for key, some in further.items() if some):
+                self._widen_if_due(config, lasting[key], further[key], by_cause[key])
             for key in lasting.keys() - seen - hidden:
                 self._end_if_clear(lasting[key])
             room = CAUSES_MAX - len(lasting)
@@ -79,8 +90,9 @@ class Causes:
         sent = {cause.id: cause for cause in causes}
         with self._lock:
             for cause in (cause for cause in load_causes(self._store) if cause.id in sent):
-                cause.told[receiver] = "begin" if sent[cause.id].ended is None else "end"
-                save_cause(self._store, cause)
+                if cause.widened == sent[cause.id].widened:  # or else the message is outdated
+                    cause.told[receiver] = "begin" if sent[cause.id].ended is None else "end"
+                    save_cause(self._store, cause)
             if given_up:
                 self._store.rows.put(GIVEN_UP + receiver, self.given_up(receiver) - given_up)
 
@@ -93,6 +105,7 @@ class Causes:
         for key in self._last_seen.keys() - seen - lasting:
             if now - self._last_seen[key] > BREAK_SECONDS:
                 self._forget(key)
+        self._ended = {key: time for key, time in self._ended.items() if now - time < FLAPPING_SECONDS}
         for key in seen:
             self._last_seen[key] = now
             self._first_seen.setdefault(key, now)
@@ -104,13 +117,24 @@ class Causes:
     def _begin(self, config: HubConfig, some: list[Alert], age: float) -> None:
         """The text of the alert is not stored, since it may have personal data."""
         clock, alert = self._store.clock, replace(some[0], text="")
-        save_cause(self._store, Cause(clock.unique_id(), alert, outward_lines(config, some), clock.time() - age))
+        cause = Cause(clock.unique_id(), alert, outward_lines(config, some), clock.time() - age)
+        save_cause(self._store, _with_failures(replace(cause, is_back=alert.cause in self._ended), some))
+
+    def _widen_if_due(self, config: HubConfig, cause: Cause, further: list[Alert], present: list[Alert]) -> None:
+        clock, key = self._store.clock, FURTHER + cause.alert.cause
+        has_lasted = clock.monotonic() - self._first_seen[key] >= cause.alert.kind.delay
+        if has_lasted and clock.time() - (cause.widened or cause.began) >= WIDEN_SECONDS:
+            lines = outward_lines(config, list(dict.fromkeys([*further, *present])))
+            save_cause(self._store, _with_failures(replace(cause, lines=lines, told={}, widened=clock.time()), present))
+            self._forget(key)
 
     def _end_if_clear(self, cause: Cause) -> None:
         clock, last_seen = self._store.clock, self._last_seen.get(cause.alert.cause, self._started)
-        if clock.monotonic() >= max(last_seen + CLEAR_SECONDS, self._started + START_SECONDS):
+        calm_seconds = FLAPPING_SECONDS if cause.is_back else CLEAR_SECONDS
+        if clock.monotonic() >= max(last_seen + calm_seconds, self._started + START_SECONDS):
             save_cause(self._store, replace(cause, ended=clock.time() - (clock.monotonic() - last_seen)))
             self._forget(cause.alert.cause)
+            self._ended[cause.alert.cause] = clock.monotonic()
 
     def _trim(self, receivers: list[str]) -> None:
         """Remove the ended causes that all receivers know of, and the oldest that some still do not."""
@@ -124,6 +148,25 @@ class Causes:
                     self._store.rows.put(GIVEN_UP + receiver, self.given_up(receiver) + 1)
                 self._store.rows.delete(CAUSES + cause.id)
                 excess -= 1
+
+
+def _failure(alert: Alert) -> tuple[str, str]:
+    """Return digests of the name of the flow or the task that fails, and of its error without the figures."""
+    name, error = Failure.of(alert.text)
+    return short_digest(name), short_digest(re.sub(r"\d+", "", error))
+
+
+def _with_failures(cause: Cause, some: list[Alert]) -> Cause:
+    if cause.alert.condition != alerts.FAILING.name:
+        return cause
+    names, errors = zip(*map(_failure, some), strict=True)
+    return replace(cause, failing=sorted({*cause.failing, *names}), errors=sorted({*cause.errors, *errors}))
+
+
+def _further_failures(cause: Cause, some: list[Alert]) -> list[Alert]:
+    """Return those of whose flow and error no message has told."""
+    failures = ((alert, *_failure(alert)) for alert in some if cause.failing)
+    return [alert for alert, name, error in failures if name not in cause.failing and error not in cause.errors]
 
 
 def _follows(alert: Alert, down: set[str]) -> bool:

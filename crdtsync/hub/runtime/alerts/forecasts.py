@@ -20,6 +20,7 @@ HORIZONS = {STEP: 2 * HOUR, HOUR: 12 * HOUR, 12 * HOUR: 3 * DAY, 3 * DAY: 30 * D
 NEARLY_FULL = {"slot": 0.75, "disk": 0.9, "ids": 1.0}  # which needs no growth.  A range has an earlier warning too
 LOG_BYTES_ASSUMED = 10 << 30  # as the limit of a slot that has none; `hub check` recommends this one
 LASTING_FACTOR = 2  # a warning that has begun ends only at so many times the horizon
+LASTING_MARGIN = 0.05  # and only so far below NEARLY_FULL
 
 History = Callable[[float], Levels | None]  # returns those of the step that has a time
 
@@ -30,7 +31,8 @@ def forecast(gauge: Gauge, now: float, history: History, *, has_begun: bool) -> 
         return None
     level = Level(gauge.used, gauge.limit)
     seconds = _seconds_left(gauge.key, level, now, history, LASTING_FACTOR if has_begun else 1)
-    if seconds is None and gauge.used < NEARLY_FULL[gauge.kind] * _limit(level):
+    nearly_full = NEARLY_FULL[gauge.kind] - (LASTING_MARGIN if has_begun else 0)
+    if seconds is None and gauge.used < nearly_full * _limit(level):
         return None
     outlook = "" if seconds is None or _room(level) <= 0 else f" At its pace it {_ending(gauge)} in {_about(seconds)}."
     kind, system = alerts.KINDS[gauge.kind], "" if gauge.kind == "disk" else gauge.owner

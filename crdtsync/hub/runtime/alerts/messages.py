@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from crdtsync.hub.connectors.messengers import Message
 from crdtsync.hub.kit.batching import grouped
@@ -16,6 +18,19 @@ LINES_MAX = 5
 NAMES_MAX = 3
 LINE_LENGTH_MAX = 600
 WITHHELD = "The details may have personal data, so only `crdtsync hub status` shows them."
+FAILURE = re.compile(r"((?:Partition \d+: )?.*?)(?:: (.*))?", re.DOTALL)
+
+
+class Failure(NamedTuple):
+    name: str  # of a flow or a task
+    error: str
+
+    @classmethod
+    def of(cls, text: str) -> Failure:
+        """Split the text of a `failing` alert."""
+        match = FAILURE.fullmatch(text)
+        assert match is not None
+        return cls(match[1], match[2] or "")
 
 
 def outward_lines(config: HubConfig, alerts: Sequence[Alert]) -> list[str]:
@@ -30,8 +45,9 @@ def outward_lines(config: HubConfig, alerts: Sequence[Alert]) -> list[str]:
 
 def _by_error(texts: list[str]) -> list[str]:
     """Name the flows and tasks that have the same error before that error."""
-    parts = grouped((text.partition(": ") for text in texts), lambda part: part[2])
-    return [listed([name for name, _, _ in some], NAMES_MAX) + some[0][1] + error for error, some in parts.items()]
+    by_error = grouped(map(Failure.of, texts), lambda failure: failure.error)
+    names = {error: listed([failure.name for failure in some], NAMES_MAX) for error, some in by_error.items()}
+    return [f"{name}: {error}" if error else name for error, name in names.items()]
 
 
 def message_about(causes: Sequence[Cause], receiver: str, node: str, given_up: int) -> Message:
@@ -42,6 +58,7 @@ def message_about(causes: Sequence[Cause], receiver: str, node: str, given_up: i
     lines = _shortened([line for cause in causes for line in cause.lines])
     began, closing = _shown(min(cause.began for cause in causes)), []
     if first.ended is None:
+        closing += ["More fails than at first."] if first.widened else []
         closing += [*dict.fromkeys(cause.alert.remedy for cause in causes), f"Since {began}."][-LINES_MAX:]
     else:
         closing.append(f"It lasted from {began} to {_shown(max(cause.ended or 0 for cause in causes))}.")

@@ -2,6 +2,9 @@
 
 A warning lasts until the flow is seen to be as before, since the earlier days soon have the fault too.
 After a week the change counts as normal.
+
+These are guesses about a business, and a holiday or an import sets them off.  So they are only notes unless the file
+asks for them, with a receiver or with `[hub.unusual]`.
 """
 
 from __future__ import annotations
@@ -9,6 +12,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 
+from msgspec.structs import replace
+
+from crdtsync.hub.config import described
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.cron import zone_named
 from crdtsync.hub.runtime.alerts.emptiness import Emptiness
@@ -42,9 +48,10 @@ def is_holiday(settings: Unusual, time: float) -> bool:
 
 def unusual_flows(config: HubConfig, store: State, before: Warnings) -> Warnings:
     """Judge the steps before the present one.  `config` is the whole file, and `before` has the last result."""
-    now, ignored = store.clock.time(), set(config.hub.unusual.ignore)
+    settings = config.hub.unusual or Unusual()
+    now, ignored = store.clock.time(), set(settings.ignore)
     flows = [flow for flow in config.flows if flow.inbound and ignored.isdisjoint((flow.name, flow.system))]
-    weeks = _read_weeks(config.hub.unusual, store, flows)
+    weeks = _read_weeks(settings, store, flows)
     judge = _Judge(now, {key: each for key, each in before.items() if now - each.since < NORMAL_SECONDS})
     found: Warnings = {}
     for system, some in grouped(flows, lambda flow: flow.system).items():
@@ -53,8 +60,19 @@ def unusual_flows(config: HubConfig, store: State, before: Warnings) -> Warnings
         for flow in some:
             if len(some) > 1 and not of_system:
                 found.update(judge.volume(flow.name, system, _volumes([weeks[flow.name]])))
-            found.update(judge.empty_values(flow, weeks[flow.name].emptiness))
-    return found
+            found.update(judge.empty_values(flow, weeks[flow.name].emptiness, _columns(config, store, flow)))
+    is_note = config.hub.unusual is None and not config.hub.notify
+    return {key: replace(each, is_note=is_note) for key, each in found.items()}
+
+
+def _columns(config: HubConfig, store: State, flow: Flow) -> set[str] | None:
+    """Return the fields that a flow reads from a database's table, since one that a migration has removed is no fault.
+
+    None stands for any field.
+    """
+    is_described = described.model_flow(config, flow.entity) == flow and not flow.transform
+    description = described.load(store, flow.entity) if is_described else None
+    return None if description is None else {column.name for column in description.columns}
 
 
 def _read_weeks(settings: Unusual, store: State, flows: list[Flow]) -> dict[str, Week]:
@@ -97,7 +115,9 @@ class _Judge:
         elif found := volumes.too_many():
             yield high, self._warning(high, alerts.HIGH_VOLUME.alert(_told(name, found, "at most"), system))
 
-    def empty_values(self, flow: Flow, emptiness: Emptiness) -> list[tuple[str, EarlyWarning]]:
+    def empty_values(
+        self, flow: Flow, emptiness: Emptiness, columns: set[str] | None
+    ) -> list[tuple[str, EarlyWarning]]:
         prefix = f"{alerts.EMPTY_VALUES.name}/{flow.name}/"
         found = {
             key: each
@@ -110,7 +130,8 @@ class _Judge:
             )
             alert = alerts.EMPTY_VALUES.alert(text, flow.system, flow.name)
             found.setdefault(prefix + name, EarlyWarning(alert, self._now, usual))
-        return list(found.items())[:FIELDS_NAMED_MAX]
+        keys = [key for key in found if columns is None or key.removeprefix(prefix) in columns]
+        return [(key, found[key]) for key in keys[:FIELDS_NAMED_MAX]]
 
     def _warning(self, key: str, alert: alerts.Alert) -> EarlyWarning:
         return EarlyWarning(alert, self._before[key].since if key in self._before else self._now)

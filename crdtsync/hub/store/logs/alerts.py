@@ -25,6 +25,7 @@ class EarlyWarning(Struct, frozen=True):
     alert: Alert
     since: float
     usual: float = 0  # the share of empty values before it began
+    is_note: bool = False  # the status shows it, and stays healthy
 
 
 class Cause(Struct):
@@ -36,6 +37,10 @@ class Cause(Struct):
     began: float
     ended: float | None = None
     told: dict[str, Literal["begin", "end"]] = {}  # by receiver
+    is_back: bool = False  # it has begun soon after the same cause had ended
+    failing: list[str] = []  # digests of the flows and tasks that `lines` have been about
+    errors: list[str] = []  # and of their errors
+    widened: float | None = None  # when `lines` were last replaced, since more had failed
 
     def is_due(self, receiver: str) -> bool:
         """A receiver needs no message about its own outage."""
