@@ -2,9 +2,9 @@
 
 import pytest
 
+from crdtsync.cli.commands.hub.records import _why_lines
 from crdtsync.hub.connector import Result
 from crdtsync.hub.operations import verify
-from crdtsync.cli.commands.hub.records import _why_lines
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.why import why
 from tests.hub.clock import clock
