@@ -57,6 +57,9 @@ class ShopCopy(Adapter, Generic[Source, Target]):
         """Make the first copy, and return when it has ended."""
         raise NotImplementedError
 
+    def restart(self) -> None:
+        """Start the reader again after its first copy, if it would otherwise have the rows in its memory."""
+
     def wait_for(self, done: Callable[[], object]) -> None:
         """Wait until `done` is true. Raises EnvironmentFault if the system ends or the wait times out."""
         raise NotImplementedError
@@ -173,12 +176,21 @@ class HubShopOneWay(ShopCopy[Shop, Shop]):
 
     def copy(self) -> None:
         """The copy ends when the target has all rows and indexes, and a change that was made after that."""
-        self.hub = self._resources.enter_context(closing(HubProcess(self.directory, self._hub_file)))
-        self.reader_pid = self.hub.process.pid
+        self._start()
         self.start_cpu_seconds = cpu_seconds([self.reader_pid])
         self._poll(self.has_structure)
         self.await_rows()
         self.await_change()
+
+    def restart(self) -> None:
+        self.settle()
+        self._running.close()
+        self._start()
+
+    def _start(self) -> None:
+        self._running = self._resources.enter_context(ExitStack())
+        self.hub = self._running.enter_context(closing(HubProcess(self.directory, self._hub_file)))
+        self.reader_pid = self.hub.process.pid
 
     def wait_for(self, done: Callable[[], object]) -> None:
         self.hub.wait_for(done)

@@ -36,6 +36,7 @@ def measure(task: Task, params: Params) -> Sample:
     with closing(open_adapter(task.system, task.place)) as system:
         system.fill(params.rows)
         system.copy()
+        system.restart()
         warm = range(params.rows, params.rows + params.warm_up)
         if warm:
             system.source.check_out(warm, system.sizes.products)
