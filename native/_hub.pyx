@@ -3,12 +3,14 @@
 
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
+from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_GET_SIZE
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.datetime cimport (
     datetime_day, datetime_hour, datetime_microsecond, datetime_minute, datetime_month, datetime_second, datetime_year,
     import_datetime,
 )
 from cpython.float cimport PyFloat_AS_DOUBLE
+from cpython.list cimport PyList_GET_ITEM
 from cpython.long cimport PyLong_AsLongLongAndOverflow
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from cpython.object cimport PyObject, PyObject_GenericSetAttr, PyObject_TypeCheck, PyTypeObject
@@ -53,12 +55,14 @@ include "hub_spans.pxi"
 include "hub_postgres.pxi"
 include "hub_postgres_packed.pxi"
 include "hub_settled_row.pxi"
+include "hub_canonical.pxi"
 include "hub_shared_links.pxi"
 include "hub_settled_rows.pxi"
 include "hub_settled_edits.pxi"
 include "hub_mapping.pxi"
 include "hub_express.pxi"
 include "hub_items.pxi"
+include "hub_new_rows.pxi"
 include "hub_movements.pxi"
 include "hub_settled_writes.pxi"
 include "hub_postgres_arrays.pxi"

@@ -16,16 +16,18 @@ cdef class ItemBuilder:
     cdef object item_type, packed_item_type, sends
     cdef tuple key_columns
     cdef bytes undo_prefix  # of the correlation ids that the gate has to see
+    cdef bytes empty_key  # what stands for the empty key, which only the mapper can spell
     cdef dict columns
     cdef dict sent  # by name, whether the flow writes a field
 
     def __cinit__(
-        self, Codec codec not None, unpack, tuple key_columns not None, dict columns, sends, tuple types, str undo_prefix
+        self, Codec codec not None, unpack, tuple key_columns not None, dict columns, sends, tuple types, str undo_prefix,
+        str empty_key,
     ):
         write_type, self.item_type, packed_write_type, self.packed_item_type = types
         self.row, self.writes, self.packed_writes = Row(codec, unpack), maker_of(write_type), maker_of(packed_write_type)
         self.key_columns, self.columns, self.sends, self.sent = key_columns, columns, sends, {}
-        self.undo_prefix = undo_prefix.encode()
+        self.undo_prefix, self.empty_key = undo_prefix.encode(), empty_key.encode()
 
     def whole_records(self, keys, list rows not None, str flow_id not None, digest):
         """`OneWay._planned` for each record that is settled, and None for any other."""
@@ -55,19 +57,19 @@ cdef class ItemBuilder:
         With a `digest`, the write's id is made as for a one-way flow, whose own is `id`.
         """
         cdef StoredRecord record
-        if self.is_undo(row) or not self.can_spell(key):
+        if self.is_undo(row.correlation) or not self.can_spell(key):
             return None
         record = StoredRecord.__new__(StoredRecord)
         record.builder, record.key, record.packed, record.id, record.digest = self, key, packed, id, digest
         fields = key, None, record, None, False, False, None, None, "", row.version, row.decoded(row.time)
         return self.packed_writes.make(fields)
 
-    cdef bint is_undo(self, Row row) noexcept:
-        cdef Span prefix = span_of(self.undo_prefix), text
-        if not is_text(row.correlation):
+    cdef bint is_undo(self, Span correlation) noexcept:
+        cdef Span text
+        if not is_text(correlation):
             return False
-        text = text_in(row.correlation)
-        return text.size >= prefix.size and equal_bytes(Span(text.data, prefix.size), prefix)
+        text = text_in(correlation)
+        return take_bytes(&text, self.undo_prefix)
 
     cdef object for_intent(self, Row row, key, dict values, dict changed, intent, ref):
         """`items.item_for_intent`. `values` are all that the flow writes, and `changed` the intent's.
@@ -120,6 +122,16 @@ cdef class ItemBuilder:
             return None
         return name if self.columns is None else self.columns[name]
 
+    cdef object value_of(self, Row row, str key, column):
+        """What a record's write has in a column, or None."""
+        cdef Py_ssize_t index
+        if column in self.key_columns:
+            return self.key_parts(key)[self.key_columns.index(column)]
+        for index in range(row.field_count):
+            if self.column_of(row.name_of(index)) == column:
+                return row.decoded(row.fields[index].value)
+        return None
+
     cdef dict shaped(self, dict values):
         """`Mapper.shape`."""
         return values if self.columns is None else {self.columns[name]: value for name, value in values.items()}
@@ -157,23 +169,16 @@ cdef class StoredRecord:
         write.id, write.correlation = id, correlation
 
     cdef object value_of(self, column):
-        """None if it has no such column."""
-        cdef ItemBuilder builder = self.builder
-        cdef Py_ssize_t index
-        cdef Row row
-        for index in range(len(builder.key_columns)):
-            if builder.key_columns[index] == column:
-                return self.key if len(builder.key_columns) == 1 else builder.key_parts(self.key)[index]
-        row = self.read()
-        for index in range(row.field_count):
-            if builder.column_of(row.name_of(index)) == column:
-                return row.decoded(row.fields[index].value)
-        return None
+        if len(self.builder.key_columns) == 1 and self.builder.key_columns[0] == column:
+            return self.key
+        return self.builder.value_of(self.read(), self.key, column)
 
 
 def column_values(writes, str column not None):
     """`packed.reference_column_values`, which decodes nothing else of a packed write."""
     cdef list values = []
+    if is_unread(writes):
+        return (<NewRows>writes).values_of(column)
     for write in writes:
         data = slot_of(write, WRITE_DATA)
         if type(data) is StoredRecord:
@@ -185,6 +190,8 @@ def column_values(writes, str column not None):
 
 def plain_numbers(writes, str column not None):
     """`packed.reference_plain_numbers`."""
+    if is_unread(writes) and (<NewRows>writes).is_key(column):
+        return (<NewRows>writes).plain_keys()
     cdef list numbers = column_values(writes, column)
     cdef Py_ssize_t index
     cdef uint64_t number
@@ -198,18 +205,23 @@ def plain_numbers(writes, str column not None):
 
 cdef uint64_t plain_number(value) except? 0:
     """0 unless the value's text is that of a positive number of at most `BIGINT_DIGITS` digits."""
-    cdef Py_ssize_t size, index
-    cdef uint64_t number = 0
+    cdef Span digits
     text = value if type(value) is str else str(value)
     if not PyUnicode_IS_ASCII(text):
         return 0
-    cdef const char* digits = PyUnicode_AsUTF8AndSize(text, &size)
-    if size > BIGINT_DIGITS or digits[0] == c"0":
+    digits.data = <const unsigned char*>PyUnicode_AsUTF8AndSize(text, &digits.size)
+    return plain_digits(digits)
+
+
+cdef uint64_t plain_digits(Span digits) noexcept:
+    cdef Py_ssize_t index
+    cdef uint64_t number = 0
+    if not 0 < digits.size <= BIGINT_DIGITS or digits.data[0] == c"0":
         return 0
-    for index in range(size):
-        if not is_digit(digits[index]):
+    for index in range(digits.size):
+        if not is_digit(digits.data[index]):
             return 0
-        number = 10 * number + (digits[index] - c"0")
+        number = 10 * number + (digits.data[index] - c"0")
     return number
 
 

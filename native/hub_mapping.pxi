@@ -17,25 +17,34 @@ cdef dict FIELD_TYPES = {
 }
 
 
+cdef struct Choice:
+    Py_ssize_t column  # its index
+    FieldType type
+
+
 @cython.final
 @cython.internal
 cdef class Selection:
     """Picks a flow's fields from packed data that has certain columns. `fields` has the index of each one's column."""
 
     cdef list columns, fields  # their names, packed
-    cdef list names, places, types  # of each field: its name, its index in `columns`, and its `FieldType`
+    cdef list names  # of the fields
+    cdef Choice* choices  # for each field
     cdef Span* values  # of the columns, in the data that was last searched
 
     def __cinit__(self, Codec codec not None, columns, dict fields not None, dict types not None):
         self.columns, self.fields = [codec.pack(name) for name in columns], [codec.pack(name) for name in fields]
-        self.names, self.places = list(fields), list(fields.values())
-        self.types = [FIELD_TYPES.get(types[name], AS_OTHER) if name in types else UNTYPED for name in fields]
+        self.names = list(fields)
         self.values = <Span*>PyMem_Realloc(NULL, len(self.columns) * sizeof(Span))
-        if self.values == NULL:
+        self.choices = <Choice*>PyMem_Realloc(NULL, len(fields) * sizeof(Choice))
+        if self.values == NULL or self.choices == NULL:
             raise MemoryError
+        for index, (name, column) in enumerate(fields.items()):
+            self.choices[index] = Choice(column, FIELD_TYPES.get(types[name], AS_OTHER) if name in types else UNTYPED)
 
     def __dealloc__(self):
         PyMem_Free(self.values)
+        PyMem_Free(self.choices)
 
     cdef bint find_values(self, bytes packed) except -1:
         """Returns false if the data has other columns. Keep it alive while its values are used."""
@@ -46,12 +55,9 @@ cdef class Selection:
         for index in range(count):
             if not (take_value(&rest, &name) and take_value(&rest, &self.values[index])):
                 return False
-            if not equal_bytes(name, span_of(self.columns[index])):
+            if not equal_bytes(name, span_at(self.columns, index)):
                 return False
         return True
-
-    cdef inline Span value_of(self, Py_ssize_t field) except *:
-        return self.values[<Py_ssize_t>self.places[field]]
 
 
 @cython.final
@@ -130,7 +136,7 @@ cdef class ColumnReader:
             if code != self.uuid_code and code != self.date_code:
                 return None
         else:
-            return f"{number}" if take_integer(&value, &number) else None
+            return f"{<long long>number:d}" if take_integer(&value, &number) else None
         for index in range(text.size):
             if not c" " <= text.data[index] <= c"~":
                 return None
@@ -155,9 +161,9 @@ cdef class ColumnReader:
         try:
             put_container(&out, MAP, len(selection.fields))
             for index in range(len(selection.fields)):
-                put_span(&out, span_of(selection.fields[index]))
-                value = selection.value_of(index)
-                if self.is_final(value, <FieldType><int>selection.types[index]):
+                put_span(&out, span_at(selection.fields, index))
+                value = selection.values[selection.choices[index].column]
+                if self.is_final(value, selection.choices[index].type):
                     put_span(&out, value)
                 elif not self.put_converted(&out, selection.names[index], value):
                     return None

@@ -97,9 +97,10 @@ cdef Maker maker_of(kind):
 def has_value_of(records, kinds):
     """`commit.batches.reference_has_value_of`."""
     cdef tuple wanted = tuple(kinds)
-    cdef dict record
     for record in records:
-        for value in record.values():
+        if type(record) is bytes:
+            continue
+        for value in (<dict?>record).values():
             for kind in wanted:
                 if type(value) is kind:
                     return True

@@ -212,6 +212,8 @@ cdef struct CopyColumn:
     bint of_json
     bint of_integers
     bint of_time_stamps
+    bint is_generated
+    Py_ssize_t field  # its index in the rows of `CopyText.builder`
 
 
 cdef int append_copy_text(Buffer* out, const char* text, Py_ssize_t size) except -1:
@@ -254,8 +256,7 @@ cdef class CopyText:
     cdef tuple names
     cdef Py_ssize_t key_count  # the first names are the key's
     cdef object text_of, dumps
-    cdef ItemBuilder builder  # whose rows have had their fields at `places`
-    cdef list places  # for each name after the key's, the index of its field
+    cdef ItemBuilder builder  # of the last row
     cdef list fields  # the packed names of all fields of such a row
 
     def __cinit__(self, tuple names, Py_ssize_t key_count, list columns, json_parser, time_stamp_parser, text_of, dumps):
@@ -266,7 +267,9 @@ cdef class CopyText:
             raise MemoryError
         for index, column in enumerate(columns):
             parser = None if column is None else column.parser
-            self.traits[index] = CopyColumn(parser is json_parser, parser is int, parser == time_stamp_parser)
+            self.traits[index] = CopyColumn(
+                parser is json_parser, parser is int, parser == time_stamp_parser, column is None, 0
+            )
 
     def __dealloc__(self):
         close_buffer(&self.out)
@@ -320,7 +323,7 @@ cdef class CopyText:
         if builder is not self.builder or row.field_count != len(self.fields):
             return False
         for index in range(row.field_count):
-            if not equal_bytes(row.fields[index].name, span_of(self.fields[index])):
+            if not equal_bytes(row.fields[index].name, span_at(self.fields, index)):
                 return False
         return True
 
@@ -332,25 +335,28 @@ cdef class CopyText:
         found.pop(None, None)
         if builder.key_columns != self.names[: self.key_count] or set(found) != set(self.names[self.key_count :]):
             return False
-        self.builder, self.places, self.fields = builder, [found[each] for each in self.names[self.key_count :]], []
+        self.builder, self.fields = builder, []
+        for index in range(self.key_count, len(self.names)):
+            self.traits[index].field = found[self.names[index]]
         for index in range(row.field_count):
             name = row.fields[index].name
             self.fields.append(PyBytes_FromStringAndSize(<const char*>name.data, name.size))
         return True
 
-    cdef bint append_stored(self, StoredRecord record) except -1:
-        cdef Row row = record.read()
+    cdef bint append_stored(self, ItemBuilder builder, Row row, Span key) except -1:
         cdef Py_ssize_t place
-        cdef list parts = record.builder.key_parts(record.key)
-        if not (self.has_known_fields(record.builder, row) or self.find_fields(record.builder, row)):
+        cdef list parts = None if self.key_count == 1 and not self.traits[0].of_json else builder.key_parts(decoded_utf8(key))
+        if not (self.has_known_fields(builder, row) or self.find_fields(builder, row)):
             return False
         for place in range(len(self.names)):
-            if self.columns[place] is None:
+            if self.traits[place].is_generated:
                 continue
-            if place < self.key_count:
-                self.append_value(parts[place], place)
+            if place >= self.key_count:
+                self.append_packed(row, row.fields[self.traits[place].field].value, place)
+            elif parts is None:
+                append_copy_text(&self.out, <const char*>key.data, key.size)
             else:
-                self.append_packed(row, row.fields[<Py_ssize_t>self.places[place - self.key_count]].value, place)
+                self.append_value(parts[place], place)
             append_chars(&self.out, b"\t", 1)
         return True
 
@@ -367,13 +373,24 @@ cdef class CopyText:
                 append_chars(&self.out, b"\t", 1)
         return True
 
+    cdef bint append_write(self, write) except -1:
+        cdef StoredRecord record
+        cdef Span key
+        data = slot_of(write, WRITE_DATA)
+        if type(data) is not StoredRecord:
+            return self.append_decoded(write.key_data, write.data)
+        record = <StoredRecord>data
+        key.data = <const unsigned char*>PyUnicode_AsUTF8AndSize(record.key, &key.size)
+        return self.append_stored(record.builder, record.read(), key)
+
     def of(self, writes):
-        for write in writes:
-            data = slot_of(write, WRITE_DATA)
-            if type(data) is StoredRecord:
-                if not self.append_stored(data):
+        cdef NewRows new = writes if is_unread(writes) else None
+        cdef Py_ssize_t index
+        for index in range(len(writes)):
+            if new is None:
+                if not self.append_write(writes[index]):
                     return None
-            elif not self.append_decoded(write.key_data, write.data):
+            elif not self.append_stored(new.builder, new.read(index), new.rows[index].key):
                 return None
             self.out.data[self.out.size - 1] = c"\n"  # in place of the last tab: some column is always written
         return taken(&self.out)

@@ -40,17 +40,18 @@ cdef bytes packed_texts(Codec codec, list packed_names, list parsers, tuple text
     try:
         put_container(&out, MAP, len(parsers))
         for index in range(len(parsers)):
-            put_span(&out, span_of(packed_names[index]))
-            if texts[index] is None:
+            put_span(&out, span_at(packed_names, index))
+            given, parser = texts[index], parsers[index]
+            if given is None:
                 put_span(&out, NIL_SPAN)
                 continue
-            text.data = <const unsigned char*>PyUnicode_AsUTF8AndSize(texts[index], &text.size)
+            text.data = <const unsigned char*>PyUnicode_AsUTF8AndSize(given, &text.size)
             if out.size + text.size > PACKED_MESSAGE_MAX:
                 return None
-            if parsers[index] is None:
+            if parser is None:
                 put_utf8(&out, <const char*>text.data, text.size)
             else:
-                put_parsed(codec, &out, text, parsers[index])
+                put_parsed(codec, &out, text, parser)
         return taken(&out)
     except ValueError:  # as in `packed_tuple`
         return None
@@ -68,9 +69,9 @@ cdef bytes packed_tuple(Codec codec, bytes message, list columns):
     try:
         reserve(&out, 2 * rest.size)
         put_container(&out, MAP, len(columns))
-        for name, parser in columns:
-            put_text(&out, name)
-            if not put_cell(codec, &out, &rest, parser):
+        for column in columns:
+            put_text(&out, (<tuple?>column)[0])
+            if not put_cell(codec, &out, &rest, (<tuple>column)[1]):
                 return None
         return taken(&out)
     except ValueError:  # text that is not Unicode, or JSON that is nested too deeply
@@ -103,11 +104,14 @@ cdef bint put_cell(Codec codec, Buffer* out, Span* rest, parser) except -1:
 cdef int put_parsed(Codec codec, Buffer* out, Span text, parser) except -1:
     """Pack the value that a parser makes of the server's text."""
     cdef const char* data = <const char*>text.data
-    if parser is NUMERIC_PARSER:
+    if parser is int:
+        if 0 < text.size <= DIGITS_MAX and has_shape(text, b"9999999999999999999", text.size):
+            return put_whole(out, number_at(text.data, text.size))
+    elif parser is NUMERIC_PARSER:
         if is_plain_decimal(text):
             return put_extension(out, codec.decimal_code, data, text.size)
     elif parser is UUID_PARSER:
-        if has_shape(text, b"xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx", UUID_LENGTH) and text.size == UUID_LENGTH:
+        if is_uuid(text):
             return put_extension(out, codec.codes[UUID], data, text.size)
     elif type(parser) is type(DATE_PARSER) and is_common_date(text):  # each use of such a method is another object
         if text.size == DATE_LENGTH and parser == DATE_PARSER:
@@ -135,6 +139,10 @@ cdef bint has_shape(Span text, const char* shape, Py_ssize_t size) noexcept:
         elif character != shape[index]:
             return False
     return True
+
+
+cdef inline bint is_uuid(Span text) noexcept:
+    return text.size == UUID_LENGTH and has_shape(text, b"xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx", UUID_LENGTH)
 
 
 cdef bint is_plain_decimal(Span text) noexcept:

@@ -25,7 +25,7 @@ cdef class SettledReader:
 
     cdef SettledRows records
     cdef Row row
-    cdef object flow, finding_type, change_type, seal, is_valid, prefix, system
+    cdef object flow, finding_type, change_type, creation_type, seal, is_valid, prefix, system
     cdef bytes link_name, store_name
     cdef frozenset special, ranked
     cdef dict maps  # by key; None if no service has written to any
@@ -39,6 +39,7 @@ cdef class SettledReader:
         self.records, self.row, self.flow = records, records.row, flow
         self.maps, self.changes, self.is_valid, self.version_min = maps, changes, is_valid, version_min
         self.finding_type, self.change_type, self.seal = flow.finding_type, flow.change_type, flow.seal
+        self.creation_type = flow.creation_type
         self.prefix, self.system, self.special, self.ranked = flow.entity + ":", flow.system, flow.special, flow.ranked
         self.link_name, self.store_name = self.row.codec.pack(flow.link), self.row.codec.pack("store")
 
@@ -77,18 +78,19 @@ cdef class SettledReader:
     cdef str create(self, Snapshot snapshot):
         cdef Row row = self.row
         cdef Link* link
+        cdef Py_ssize_t index
         if (self.maps is not None and self.maps.get(snapshot.key) != {}) or not self.validates(snapshot):
             return None
         if (snapshot.own and self.flow.is_two_way) or not row.begin(snapshot.packed):
             return None
-        cdef dict values = row.values()
-        if self.special and not self.special.isdisjoint(values):
-            return None
+        for index in range(row.field_count if self.special else 0):
+            if row.name_of(index) in self.special:
+                return None
         link = &row.links[row.add_link(span_of(self.link_name))]
         link.has_created, link.created = True, INITIAL
         if not (snapshot.baseline or as_time(snapshot.time, &link.created)) or not self.note(link, snapshot):
             return None
-        return APPLIED if self.publish(snapshot, values, True) else None
+        return APPLIED if self.publish(snapshot, all_updates(row), True) else None
 
     cdef str update(self, Snapshot snapshot):
         cdef Row row = self.row
@@ -134,7 +136,8 @@ cdef class SettledReader:
 
     cdef Span shared_version(self, Snapshot snapshot) except *:
         """No reader sees a system between two changes of one transaction, so these can count as one."""
-        if not snapshot.transaction or snapshot.transaction != self.echoed_transaction:
+        transaction = snapshot.transaction
+        if not transaction or (transaction is not self.echoed_transaction and transaction != self.echoed_transaction):
             self.echoed_transaction, self.first_echo = snapshot.transaction, self.row.codec.pack(snapshot.version)
         return span_of(self.first_echo)
 
@@ -230,6 +233,7 @@ cdef class SettledReader:
         if row.same(before, field.given):
             return True
         field.value, field.replaced, new[name] = field.given, before, row.decoded(field.given)
+        row.all_values.size = 0
         for other in range(row.link_count):
             cell = &field.cells[other]
             is_store = equal_bytes(row.links[other].name, span_of(self.store_name))
@@ -248,8 +252,8 @@ cdef class SettledReader:
                     return False
         return True
 
-    cdef bint publish(self, Snapshot snapshot, dict new, bint created) except -1:
-        """`merge.publishing.publish`. Returns false if the row is too large."""
+    cdef bint publish(self, Snapshot snapshot, new, bint created) except -1:
+        """`merge.publishing.publish`, with the updates of the map. Returns false if the row is too large."""
         cdef Row row = self.row
         row.version = max(row.version + VERSION_STEP, self.version_min)
         row.time = row.packed(snapshot.received if snapshot.baseline else snapshot.time)
@@ -258,7 +262,8 @@ cdef class SettledReader:
             row.traces = row.packed(self.flow.extend_traces(row.decoded(row.traces), row.version, snapshot.trace))
         else:
             row.traces = span_of(EMPTY_LIST)
-        change = self.change_type(snapshot.key, self.packed_change(snapshot, len(new), created))
+        change_type = self.creation_type if created else self.change_type
+        change = change_type(snapshot.key, self.packed_change(snapshot, 0 if created else len(new), created))
         if not self.records.store(snapshot.key, new, None):
             return False
         self.changes.append(change)

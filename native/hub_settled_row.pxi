@@ -8,6 +8,7 @@ cdef enum:
     RECORD_FIELDS = 10  # of `Settled`
     LINK_FIELDS = 11  # of `SettledLink`
     VERSION_STEP = 1000
+    SCRATCH_BYTES_MAX = 1024  # less than a `Buffer` holds without moving
 
 cdef enum Creation:
     NOT_SENT, SENT, ANSWERED, ECHOED, DONE
@@ -29,6 +30,7 @@ cdef str EXISTS = ""  # as in `links.edit`
 cdef bytes MARK = b"\x81\x02"
 cdef bytes EXISTS_NOT_ERASED = b"\xc3\xc2"
 cdef bytes EMPTY_MAP = b"\x80", EMPTY_LIST = b"\x90"
+cdef bytes NO_PARTS = b"\x80\x80\x80\x90\x80"  # the containers of a link that has no state of any field
 cdef bytes NO_VERSION = b"\xcb\xff\xf0\0\0\0\0\0\0"  # minus infinity
 
 
@@ -67,9 +69,20 @@ cdef struct Link:
     Creation creation
 
 
+cdef inline bint take_bytes(Span* rest, bytes expected) noexcept:
+    cdef Span wanted = span_of(expected)
+    return rest.size >= wanted.size and equal_bytes(Span(rest.data, wanted.size), wanted) and skip_bytes(rest, wanted.size)
+
+
 cdef inline bint take_mark(Span* rest) noexcept:
     """Pass the start of a settled record's row."""
-    return rest.size >= 2 and equal_bytes(Span(rest.data, 2), span_of(MARK)) and skip_bytes(rest, 2)
+    return take_bytes(rest, MARK)
+
+
+cdef inline bint fits_64_bits(number) except -1:
+    cdef int overflow
+    PyLong_AsLongLongAndOverflow(number, &overflow)
+    return not overflow
 
 
 cdef inline bint under_way(Link* link) noexcept:
@@ -83,7 +96,9 @@ cdef class Row:
     cdef Codec codec
     cdef object unpack
     cdef list kept  # the bytes that the spans point into
-    cdef list names  # see `name_of`
+    cdef Buffer scratch  # the same for short values
+    cdef list packed_names, names  # see `name_of`
+    cdef Span all_values  # the fields as the packed dict that they were read from; it has no size once one has changed
     cdef int64_t version
     cdef Span time, correlation, conflicts, traces
     cdef Field* fields
@@ -92,7 +107,8 @@ cdef class Row:
     cdef int link_count
 
     def __cinit__(self, Codec codec not None, unpack):
-        self.codec, self.unpack, self.kept, self.names = codec, unpack, [], []
+        self.codec, self.unpack, self.kept, self.packed_names, self.names = codec, unpack, [], [], []
+        open_buffer(&self.scratch)
 
     def __dealloc__(self):
         PyMem_Free(self.fields)
@@ -101,6 +117,12 @@ cdef class Row:
 
     cdef Span packed(self, object value) except *:
         """Pack a value, and keep it until the next row."""
+        cdef Py_ssize_t start = self.scratch.size
+        kind = type(value)
+        cdef bint is_short = kind is float or (kind is str and len(<str>value) < 64) or (kind is int and fits_64_bits(value))
+        if is_short and start < SCRATCH_BYTES_MAX:
+            self.codec.put_value(&self.scratch, value, 0)
+            return Span(self.scratch.data + start, self.scratch.size - start)
         cdef bytes packed = self.codec.pack(value)
         self.kept.append(packed)
         return span_of(packed)
@@ -132,12 +154,12 @@ cdef class Row:
         """The name of a field. Records mostly have the same fields, so the last name in each place is kept."""
         cdef Span packed = self.fields[index].name
         while len(self.names) <= index:
-            self.names.append((b"", ""))
-        last_packed, name = self.names[index]
-        if not equal_bytes(span_of(last_packed), packed):
-            name = self.decoded(packed)
-            self.names[index] = PyBytes_FromStringAndSize(<const char*>packed.data, packed.size), name
-        return name
+            self.packed_names.append(b"")
+            self.names.append("")
+        if not equal_bytes(span_at(self.packed_names, index), packed):
+            self.names[index] = self.decoded(packed)
+            self.packed_names[index] = bytes_of(packed)
+        return self.names[index]
 
     cdef dict values(self):
         cdef dict values = {}
@@ -267,11 +289,18 @@ cdef class Row:
 
     # -- reading. A row that the table cannot hold is refused, and left to the Python code.
 
+    cdef inline int keep_only(self, bytes packed) except -1:
+        self.scratch.size = 0
+        if len(self.kept) == 1:
+            self.kept[0] = packed
+        else:
+            self.kept = [packed]
+        return 0
+
     cdef bint begin(self, bytes packed) except -1:
         """Start a record with the values of a packed dict, and with no link."""
         cdef Span rest = span_of(packed)
-        del self.kept[:]
-        self.kept.append(packed)
+        self.keep_only(packed)
         self.version, self.conflicts, self.traces = 0, span_of(EMPTY_MAP), span_of(EMPTY_LIST)
         return self.read_values(&rest)
 
@@ -282,8 +311,7 @@ cdef class Row:
 
     cdef bint read_start(self, bytes row, Span* rest, Py_ssize_t fields=RECORD_FIELDS) except -1:
         cdef Span exists, erased
-        del self.kept[:]
-        self.kept.append(row)
+        self.keep_only(row)
         return (
             (fields == EXPANDED_FIELDS or take_mark(rest))
             and take_struct(rest, fields)
@@ -315,6 +343,7 @@ cdef class Row:
         cdef Py_ssize_t count, index
         cdef Field* field
         self.field_count = self.link_count = 0
+        self.all_values = Span(rest.data, 0)
         if not take_count(rest, MAP, &count):
             return False
         if count > self.field_room:
@@ -327,7 +356,7 @@ cdef class Row:
             field.winner, field.given.size, field.replaced.size = ORIGINAL, 0, 0
             if not (take_value(rest, &field.name) and take_value(rest, &field.value)):
                 return False
-        self.field_count = count
+        self.field_count, self.all_values.size = count, rest.data - self.all_values.data
         return True
 
     cdef bint read_link(self, Span* rest) noexcept:
@@ -347,9 +376,10 @@ cdef class Row:
         ):
             return False
         link.creation, link.has_created = <Creation>creation, not is_nil(created)
-        return (
-            (not link.has_created or take_time(&created, &link.created))
-            and self.read_part(rest, index, EDIT)
+        if link.has_created and not take_time(&created, &link.created):
+            return False
+        return take_bytes(rest, NO_PARTS) or (
+            self.read_part(rest, index, EDIT)
             and self.read_part(rest, index, SEEN)
             and self.read_part(rest, index, DIFFERS)
             and self.read_part(rest, index, LACKS)
@@ -412,6 +442,8 @@ cdef class Row:
 
     cdef int put_values(self, Buffer* out) except -1:
         cdef Py_ssize_t index
+        if self.all_values.size:
+            return put_span(out, self.all_values)
         put_container(out, MAP, self.field_count)
         for index in range(self.field_count):
             put_span(out, self.fields[index].name)
@@ -430,6 +462,8 @@ cdef class Row:
         else:
             put_span(out, NIL_SPAN)
         put_whole(out, link.creation)
+        if not self.has_part(index, ANY_PART):
+            return put_span(out, span_of(NO_PARTS))
         self.put_parts(out, index, EDIT)
         self.put_parts(out, index, SEEN)
         self.put_parts(out, index, DIFFERS)

@@ -17,7 +17,8 @@ cdef class SettledRows:
     cdef bint may_share
     cdef bytes store_name
     cdef int stored_links  # of `row`, those that it has without the shared ones
-    cdef readonly dict changed  # by key, the updates for the map of each record whose row has changed
+    # By key, the updates for the map of each record whose row has changed. Bytes are all its values; see `all_updates`.
+    cdef readonly dict changed
     cdef readonly dict due  # by the name of a two-way flow's link, the keys that it may have to write
 
     def __cinit__(self, Codec codec not None, unpack, dict rows not None, dict link_rows not None,
@@ -55,7 +56,7 @@ cdef class SettledRows:
                 return True
         return self.store(key, None, planned_by)
 
-    cdef bint store(self, key, dict updates, planned_by) except -1:
+    cdef bint store(self, key, updates, planned_by) except -1:
         """Keep `row` as the record's row. Returns false, and has changed nothing, if it is too large.
 
         The link `planned_by` is being written to, so the record is not due there.
@@ -65,7 +66,10 @@ cdef class SettledRows:
             return False
         self.rows[key] = packed
         earlier = self.changed.get(key)
-        self.changed[key] = earlier | updates if earlier and updates else earlier or updates
+        if earlier and updates:
+            self.changed[key] = all_updates(self.row) if type(earlier) is bytes else earlier | updates
+        else:
+            self.changed[key] = earlier or updates
         for name, packed_name in self.writers:
             if name != planned_by and self.is_due(self.row.find_link(packed_name)):
                 (<list>self.due[name]).append(key)
@@ -79,3 +83,29 @@ cdef class SettledRows:
             if self.row.is_outdated(&self.row.fields[index], link):
                 return True
         return False
+
+
+cdef object all_updates(Row row):
+    """All values of a new record, for its map: in the store's encoding if that can be done here, or else as a dict."""
+    return canonical_values(row) or row.values()
+
+
+def settled_columns(list keys not None, dict rows not None, updates, str row_prefix not None, str map_prefix not None):
+    """`commit.rows.reference_settled_columns`."""
+    cdef dict named_rows = {}, named_updates = {}
+    cdef Py_ssize_t row_bytes = 0, fields = 0, count = 0
+    cdef Span encoded
+    cdef str key
+    for key in keys:
+        row, values = rows[key], updates[key]
+        named_rows[row_prefix + key] = row
+        row_bytes += 0 if row is None else len(<bytes?>row)
+        if type(values) is bytes:
+            encoded = span_of(values)
+            take_count(&encoded, MAP, &count)
+        else:
+            count = 0 if values is None else len(values)
+        if count:
+            named_updates[map_prefix + key] = values
+            fields += count
+    return named_rows, named_updates, row_bytes, fields

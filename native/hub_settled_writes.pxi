@@ -12,14 +12,15 @@ cdef class SettledWriter:
     cdef SettledRows records
     cdef Row row
     cdef object flow, link, intent_type
-    cdef object creations, digest  # for the plan under way
+    cdef object creations, batch_id, planned_rows, digest  # for the plan under way
     cdef ItemBuilder builder  # None unless the flow's key and fields are plain columns
     cdef bytes link_name
+    cdef list sent_names  # the first fields of the last record, as far as the flow sends them
 
     def __cinit__(self, SettledRows records not None, flow, ItemBuilder builder):
         self.records, self.row, self.flow, self.builder = records, records.row, flow, builder
         self.link, self.intent_type = flow.link, flow.intent_type
-        self.link_name = self.row.codec.pack(flow.link)
+        self.link_name, self.sent_names = self.row.codec.pack(flow.link), []
 
     # -- plan
 
@@ -28,7 +29,7 @@ cdef class SettledWriter:
 
         `creations` is an empty `intent.Creations`, whose id is that of the batch. `digest` shortens a key for an id.
         """
-        self.creations, self.digest = creations, digest
+        self.creations, self.batch_id, self.planned_rows, self.digest = creations, creations.id, creations.rows, digest
         return [key for key in keys if not self.plan_record(key, items)]
 
     cdef bint plan_record(self, key, list items) except -1:
@@ -42,12 +43,8 @@ cdef class SettledWriter:
 
     cdef bint plan_creation(self, key, int link, list items) except -1:
         cdef Row row = self.row
-        cdef Py_ssize_t index
-        if row.link_count == LINKS_MAX:
+        if row.link_count == LINKS_MAX or not self.sends_all():
             return False
-        for index in range(row.field_count):
-            if not self.sends(row.name_of(index)):
-                return False
         packed = self.records.rows[key]
         item = self.packed_creation(key, packed) or self.decoded_creation(key, len(items))
         if item is None:
@@ -58,7 +55,7 @@ cdef class SettledWriter:
             if not self.records.store_link(key, link, row.links[link].version, self.link):
                 return False
         if item.intent is self.creations:
-            self.creations.rows[key] = packed
+            self.planned_rows[key] = packed
         items.append(item)
         return True
 
@@ -67,7 +64,7 @@ cdef class SettledWriter:
         cdef ItemBuilder builder = self.builder
         if builder is None or builder.columns is not None:
             return None
-        write = builder.packed_write(self.row, key, packed, self.creations.id, self.digest)
+        write = builder.packed_write(self.row, key, packed, self.batch_id, self.digest)
         return None if write is None else builder.packed_item_type(write, None, "", "", self.creations)
 
     cdef object decoded_creation(self, key, Py_ssize_t number):
@@ -77,7 +74,7 @@ cdef class SettledWriter:
         cdef dict times = {row.name_of(index): time_object(row.time_of(&row.fields[index]))
                            for index in range(row.field_count)}
         with_exists[EXISTS], times[EXISTS] = True, time_object(row.links[0].created)
-        intent = self.intent_type(f"{self.creations.id}{number}", with_exists, times, {}, -INFINITY)
+        intent = self.intent_type(f"{self.batch_id}{number}", with_exists, times, {}, -INFINITY)
         if not self.can_build(key):
             return self.flow.item_for(key, self.records.rows[key], intent, None)
         return self.builder.for_intent(row, key, values, values, intent, None)
@@ -107,7 +104,7 @@ cdef class SettledWriter:
         if not values:
             return True
         since, ref = row.decoded(row.links[link].version), row.decoded(row.links[link].ref)
-        intent = self.intent_type(f"{self.creations.id}{len(items)}", values, times, known, since)
+        intent = self.intent_type(f"{self.batch_id}{len(items)}", values, times, known, since)
         if not self.can_build(key):
             item = self.flow.item_for(key, self.records.rows[key], intent, ref)
         else:
@@ -121,6 +118,17 @@ cdef class SettledWriter:
 
     cdef bint can_build(self, key) except -1:
         return self.builder is not None and self.builder.can_spell(key)
+
+    cdef bint sends_all(self) except -1:
+        cdef Py_ssize_t index
+        for index in range(self.row.field_count):
+            name = self.row.name_of(index)
+            if index < len(self.sent_names) and self.sent_names[index] is name:
+                continue
+            if not self.sends(name):
+                return False
+            self.sent_names[index:] = [name]
+        return True
 
     cdef bint sends(self, name) except -1:
         return self.flow.sends(name) if self.builder is None else self.builder.is_sent(name)

@@ -3,6 +3,7 @@
 
 cdef enum:
     NOT_SHARED, NO_LINK, FIRST_STATE  # choices
+    CHOICES = 64  # more than `shared_links.STATES_MAX` allows
     EVENT_DIGITS_MAX = 5  # as in `shared_links.CORRELATION`
 
 
@@ -15,18 +16,29 @@ cdef class SharedLink:
     cdef bytes name  # packed
     cdef bytearray choices
     cdef list states
-    cdef int last_choice
+    cdef int last_choice  # that `choice_for` has made
+    cdef Link known[CHOICES]  # the states that have been read, by choice; a version without a size marks the others
 
     def __cinit__(self, bytes name not None, stored):
         self.name, self.stored, self.choices, self.states = name, stored, stored.choices, stored.states
 
     cdef inline int choice_of(self, Py_ssize_t number) except -1:
-        return self.choices[number] if number < len(self.choices) else NOT_SHARED
+        if number >= PyByteArray_GET_SIZE(self.choices):
+            return NOT_SHARED
+        return <unsigned char>PyByteArray_AS_STRING(self.choices)[number]
 
     cdef bint read_state(self, int choice, Link* link) except -1:
-        cdef tuple state = <tuple>self.states[choice - FIRST_STATE]
-        link.creation, link.version = <Creation><int>state[0], span_of(state[1])
-        return as_time(state[2], &link.synced)
+        cdef tuple state
+        if choice >= CHOICES:
+            return False
+        cdef Link* known = &self.known[choice]
+        if not known.version.size:
+            state = <tuple>self.states[choice - FIRST_STATE]
+            if not as_time(state[2], &known.synced):
+                return False
+            known.creation, known.version = <Creation><int>state[0], span_of(state[1])
+        link.creation, link.version, link.synced = known.creation, known.version, known.synced
+        return True
 
     cdef int choice_for(self, Link* link, Span version) except -1:
         cdef Link last

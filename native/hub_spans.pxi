@@ -24,8 +24,21 @@ cdef inline Span span_of(bytes packed) noexcept:
     return Span(<const unsigned char*>PyBytes_AS_STRING(packed), PyBytes_GET_SIZE(packed))
 
 
+cdef inline Span span_at(list packed_items, Py_ssize_t index) noexcept:
+    """Of bytes in a list, at an index that it has."""
+    return span_of(<bytes>PyList_GET_ITEM(packed_items, index))
+
+
 cdef inline bint equal_bytes(Span one, Span other) noexcept:
-    return one.size == other.size and memcmp(one.data, other.data, one.size) == 0
+    """Most spans are short names, for which a call of `memcmp` would take longer than the comparison."""
+    cdef Py_ssize_t size = one.size
+    if size != other.size:
+        return False
+    if 8 <= size <= 16:
+        return memcmp(one.data, other.data, 8) == 0 and memcmp(one.data + size - 8, other.data + size - 8, 8) == 0
+    if 4 <= size < 8:
+        return memcmp(one.data, other.data, 4) == 0 and memcmp(one.data + size - 4, other.data + size - 4, 4) == 0
+    return memcmp(one.data, other.data, size) == 0
 
 
 cdef inline bint is_nil(Span value) noexcept:
@@ -42,9 +55,12 @@ cdef inline Span text_in(Span value) noexcept:
     return Span(value.data + head, value.size - head)
 
 
+cdef inline str decoded_utf8(Span utf8):
+    return PyUnicode_DecodeUTF8(<const char*>utf8.data, utf8.size, NULL)
+
+
 cdef inline str decoded_text(Span value):
-    cdef Span text = text_in(value)
-    return PyUnicode_DecodeUTF8(<const char*>text.data, text.size, NULL)
+    return decoded_utf8(text_in(value))
 
 
 cdef inline bint skip_bytes(Span* rest, uint64_t size) noexcept:
@@ -85,8 +101,35 @@ cdef inline bint take_struct(Span* rest, Py_ssize_t fields) noexcept:
     return take_count(rest, ARRAY, &count) and count == fields
 
 
-cdef bint take_value(Span* rest, Span* value) noexcept:
+cdef unsigned char SCALAR_SIZES[256]  # by its first byte, the size of a value that has no length after it; otherwise 0
+
+
+cdef void fill_scalar_sizes() noexcept:
+    cdef int kind
+    for kind in range(256):
+        if kind < 0x80 or kind >= 0xE0 or kind in (NIL, 0xC2, 0xC3, MAP, ARRAY):
+            SCALAR_SIZES[kind] = 1
+        elif 0xA0 <= kind < 0xC0:
+            SCALAR_SIZES[kind] = 1 + (kind & 0x1F)
+        elif 0xCA <= kind <= 0xD3:
+            SCALAR_SIZES[kind] = 1 + (4 << (kind - 0xCA) if kind <= 0xCB else 1 << ((kind - 0xCC) & 3))
+        elif 0xD4 <= kind <= 0xD8:
+            SCALAR_SIZES[kind] = 2 + (1 << (kind - 0xD4))
+
+
+fill_scalar_sizes()
+
+
+cdef inline bint take_value(Span* rest, Span* value) noexcept:
     """Pass over one value, with all that is nested in it."""
+    cdef Py_ssize_t size = SCALAR_SIZES[rest.data[0]] if rest.size else 0
+    if not size:
+        return take_long_value(rest, value)
+    value[0] = Span(rest.data, size)
+    return skip_bytes(rest, size)
+
+
+cdef bint take_long_value(Span* rest, Span* value) noexcept:
     cdef uint64_t kind, length, items = 1
     value.data = rest.data
     while items:
@@ -94,18 +137,12 @@ cdef bint take_value(Span* rest, Span* value) noexcept:
         length = 0
         if not take_number(rest, 1, &kind):
             return False
-        if kind < 0x80 or kind >= 0xE0 or kind == NIL or kind == 0xC2 or kind == 0xC3:  # small ints and constants
-            continue
-        if kind < 0x90:  # a short map
+        if SCALAR_SIZES[kind]:
+            length = SCALAR_SIZES[kind] - 1
+        elif kind < 0x90:  # a short map
             items += 2 * (kind & 0x0F)
         elif kind < 0xA0:  # a short array
             items += kind & 0x0F
-        elif kind < 0xC0:  # a short text
-            length = kind & 0x1F
-        elif 0xCA <= kind <= 0xD3:  # floats and ints
-            length = 4 << (kind - 0xCA) if kind <= 0xCB else 1 << ((kind - 0xCC) & 3)
-        elif 0xD4 <= kind <= 0xD8:  # extensions of a fixed length
-            length = 1 + (1 << (kind - 0xD4))
         elif 0xC4 <= kind <= 0xC9:  # bytes, and extensions, which have a code after the length
             if not take_number(rest, 1 << ((kind - 0xC4) % 3), &length):
                 return False

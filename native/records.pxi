@@ -140,13 +140,18 @@ cdef inline int read_limits(backend, Limits* limits, bint nested=True) except -1
 cdef bytes packed_fields(backend, const Limits* limits, PlaceState place, record, Py_ssize_t* weight, encode=None):
     """Return the argument of a record operation, or None. `weight` receives what its assignments count in a batch.
 
-    `encode`, if given, is that of FastRecords, for values of the rarer types.
+    `encode`, if given, is that of FastRecords, for values of the rarer types. Only `update_many` gives it, and only
+    that takes an encoded record.
     """
     cdef Buffer out
     cdef const char* name
     cdef Py_ssize_t size = 0, head, start
     cdef bytes payload
-    if type(record) is not dict or not <dict>record or len(place.fields) >= limits.depth:
+    if len(place.fields) >= limits.depth:
+        return None
+    if type(record) is bytes and encode is not None:
+        return encoded_fields(limits, record, weight)
+    if type(record) is not dict or not <dict>record:
         return None
     weight[0] = 0
     open_buffer(&out)

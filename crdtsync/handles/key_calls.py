@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable, Mapping
 from itertools import pairwise
 from typing import Any, NamedTuple
@@ -55,7 +56,8 @@ class KeyCalls:
         """Call `map(key).update(record, ttl=ttl)` for many records, in one batch.
 
         `records` is a mapping or an iterable of (key, record). With `nested=False`, a dict in a record is the value of
-        one register, which replaces the field, instead of a nested map. Raises the errors of `Map.update`, and
+        one register, which replaces the field, instead of a nested map. A record may also be the bytes of a dict in the
+        store's canonical MessagePack, which a node stores without decoding them. Raises the errors of `Map.update`, and
         BatchTooLarge; nothing is changed then.
         """
         backend = self._bulk
@@ -130,8 +132,19 @@ def updates_of(backend: Backend, records: Records, ttl: Duration | None, nested:
             continue
         place = row_keys.top(item[0], MAP, backend.key_bytes_max)
         try:
-            operations += record_operations(backend, place, item[1], nested)
+            operations += record_operations(backend, place, _decoded(backend, item[1]), nested)
         except InvalidValue as error:
             raise InvalidValue(f"Record {place.name!r}: {error.message}", hint=error.hint) from None
         operations += expiry_operations(place, ttl)
     return Updates(operations, starts)
+
+
+def _decoded(backend: Backend, record: Any) -> Any:
+    """Return a record that was given as bytes as a dict, and any other as it is. Raises InvalidValue."""
+    if type(record) is not bytes:
+        return record
+    try:
+        return values.decode(record, backend.depth_max + 1, sys.maxsize)
+    except ValueError as error:
+        hint = "Give a mapping, or the canonical encoding of a dict."
+        raise InvalidValue(f"Its bytes are {error}.", hint=hint) from None

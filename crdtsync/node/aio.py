@@ -295,7 +295,7 @@ class WakeEvent:
             except RuntimeError:  # the loop is closed, so there are no waiters
                 pass
 
-    def note(self, bucket: str, changed: list[bytes], local: bool) -> None:
+    def note(self, bucket: str, changed: Sequence[bytes], local: bool) -> None:
         self.set()
 
     def clear(self) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING
 
@@ -109,7 +109,7 @@ class FeedReader:
     def listening(self, wake: Callable[[], None]) -> Iterator[None]:
         """Inside the block, call `wake` under the store lock when `read` may have new data or the node closes."""
 
-        def note(bucket: str, changed: list[bytes], local: bool) -> None:
+        def note(bucket: str, changed: Sequence[bytes], local: bool) -> None:
             if bucket == self.options.bucket or not changed:
                 if self._quiet:
                     self._quiet, self._quiet_until = False, self._notifier.last_clocks.get(self.options.bucket, {})

@@ -7,17 +7,18 @@ keys.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from crdtsync.kernels import PrefixFilter
+from crdtsync.storage.memtable import PageEvents
 
 if TYPE_CHECKING:
     from crdtsync.clocks.vector import Clock
     from crdtsync.datatypes.cursor import Cursor
     from crdtsync.storage.store import Store
 
-Listener = Callable[[str, list[bytes], bool], None]  # bucket, changed row keys, whether the change is local
+Listener = Callable[[str, Sequence[bytes], bool], None]  # bucket, changed row keys, whether the change is local
 
 
 class OpenWatcher(Protocol):
@@ -89,14 +90,22 @@ class ChangeNotifier:
         if self._subscribers and not self._listeners:
             self._store.core.writer.interest = self._filter
 
-    def _notify(self, bucket: str, changed: list[bytes], local: bool) -> None:
+    def _notify(self, bucket: str, changed: Sequence[bytes], local: bool) -> None:
         for listener in tuple(self._listeners):  # copies, because a finalizer may end a watcher meanwhile
             listener(bucket, changed, local)
-        for prefix, rowkeys in self._filter.matches(changed).items():
+        for prefix, rowkeys in self._matches(changed).items():
             for listener in tuple(self._subscribers.get(prefix, ())):
                 listener(bucket, rowkeys, local)
         if len(self.followers) > 1 and (held := self._store.buckets.get(bucket)) and held.notified_clock is None:
             self.last_clocks[bucket] = self._store.buckets.clock(bucket)
+
+    def _matches(self, changed: Sequence[bytes]) -> Mapping[bytes, Sequence[bytes]]:
+        """Return the changed rows by prefix. Those of packed records stay packed, since few subscribers read them."""
+        if isinstance(changed, list):
+            return self._filter.matches(changed)
+        if isinstance(changed, PageEvents) and not any(b"\0" in prefix for prefix in self._subscribers):
+            return {prefix: changed.part(heads) for prefix, heads in self._filter.matches(changed.heads).items()}
+        return self._filter.matches(list(changed))  # a prefix may reach into a record
 
     def close(self) -> None:
         """Close all watchers and wake all subscribers. No watcher can start afterwards."""

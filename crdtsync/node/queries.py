@@ -122,7 +122,7 @@ class Queries:
         """Inside the block, call `wake` under the store's lock when such a key changes or the node closes."""
         notifier, buckets = self._local.notifier, {bucket for bucket, _ in prefixes}
 
-        def note(bucket: str, changed: list[bytes], local: bool) -> None:
+        def note(bucket: str, changed: Sequence[bytes], local: bool) -> None:
             if bucket in buckets or not changed:
                 wake()
 

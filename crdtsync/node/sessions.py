@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from crdtsync.clocks.tokens import Clocks, make_token, open_token, read_token
@@ -160,5 +160,5 @@ class Waiter:
         finally:
             self._notifier.forget(self._note)
 
-    def _note(self, bucket: str, changed: list[bytes], local: bool) -> None:
+    def _note(self, bucket: str, changed: Sequence[bytes], local: bool) -> None:
         self._changed.notify_all()

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 from crdtsync.clocks.tokens import Clocks
@@ -128,7 +128,7 @@ class Watcher:
             return [self.bucket]
         return [name for name in self._store.buckets.names() if name not in keys.RESERVED_BUCKETS]
 
-    def _note(self, bucket: str, changed: list[bytes], local: bool) -> None:
+    def _note(self, bucket: str, changed: Sequence[bytes], local: bool) -> None:
         if not self._watches(bucket) or self._rescan or self._behind or not changed:
             return
         store, pending = self._store, self._pending
@@ -138,7 +138,7 @@ class Watcher:
         def known(actor: int) -> int:  # a position omits retired actors
             return position.get(actor) or rows.retired.implied.get(store.core.actors.ids[actor], 0)
 
-        for head, at in PrefixFilter.new_objects(changed, b"", self._records, set()):
+        for head, at in PrefixFilter.new_objects(list(changed), b"", self._records, set()):
             # Take the origin now, because a tombstone may be garbage-collected before the change is read.
             image = rows.peek(changed[at])
             origin = Origin(-1, now, False) if image is None else origin_of(image, known, now)

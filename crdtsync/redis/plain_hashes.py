@@ -7,6 +7,7 @@ is.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -66,8 +67,8 @@ class PlainHashes:
             self._hashes.clear()
             self._store.core.on_change.remove(self._note)
 
-    def _note(self, bucket: str, rowkeys: list[bytes], is_local: bool) -> None:
-        for at in keys_named(rowkeys, self._hashes) if bucket == self._name else ():
+    def _note(self, bucket: str, rowkeys: Sequence[bytes], is_local: bool) -> None:
+        for at in keys_named(list(rowkeys), self._hashes) if bucket == self._name else ():
             if not is_field_register(rowkeys[at]) and (known := self._hashes.get(name_of(rowkeys[at]))):
                 known.is_plain = False
         self._unused_rows += len(rowkeys)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -64,7 +65,7 @@ class Watches:
                 self._store.core.on_change.remove(self._note)
             watch.existed, watch.starts, watch.is_broken = {}, [], False
 
-    def _note(self, bucket: str, rowkeys: list[bytes], is_local: bool) -> None:
+    def _note(self, bucket: str, rowkeys: Sequence[bytes], is_local: bool) -> None:
         for rowkey in rowkeys:
             end = rowkey.find(0, len(expiry.HEAD) if rowkey.startswith(expiry.HEAD) else 0) + 1
             for watch in self._watches.get((bucket, rowkey[:end]), ()):

@@ -22,7 +22,6 @@ from crdtsync.kernels import (
     BucketState,
     keys_named,
     layer_put,
-    layer_put_records,
     layer_rows,
     listings_merge,
     log_read,
@@ -520,7 +519,7 @@ class Bucket(BucketState):
         updated = self._index(keys, images, before)
         active.replaced += layer_put(active, keys, images, before, self.objects)
         if records:
-            layer_put_records(active, records, self.objects)
+            active.add_records(records, self.objects)
         self.summaries.attach(updated)
         active.note_events(actor, first, events)
         self.clock[actor] = self.unsynced[actor] = first + len(events) - 1
@@ -630,7 +629,7 @@ class Bucket(BucketState):
         """Return the assignments to make once the frozen memtable is in the table. `size` is its keys and rows in
         bytes.
         """
-        self.cache.replace(frozen.loose, frozen.records, size)  # safe early: the frozen memtable still shadows them
+        self.cache.replace(frozen.loose, size)  # safe early: the frozen memtable still shadows them
         digest = None if self._digest is None else self._digest + frozen.fold()
         return [(self, "_digest", digest), (self, "table_version", self.table_version + 1), (self, "frozen", None)]
 

@@ -6,7 +6,8 @@ share of the limit and grows to at most half of it.
 
 from __future__ import annotations
 
-from crdtsync.kernels import CacheState, ObjectCache, SetSize, records_keys
+from crdtsync.kernels import CacheState, ObjectCache, SetSize
+from crdtsync.rows.keys import MAP
 from crdtsync.storage.table.cursors import TableError, open_cursor
 
 ROW_OVERHEAD = 150  # approximate bytes that Python needs per row, beyond its key and encoding
@@ -78,6 +79,8 @@ class Cache(CacheState):
 
     def put(self, key: bytes, image: bytes | None) -> None:
         """Cache a row read from the table."""
+        if image is None and _is_in_map(key):
+            return
         if key not in self._young:
             self._make_room(len(key) + len(image or b"") + ROW_OVERHEAD)
         self._young[key] = image
@@ -95,21 +98,18 @@ class Cache(CacheState):
             self._set_generations({}, self._young)
         self._young_bytes += size
 
-    def replace(self, rows: dict[bytes, bytes | None], records: dict[bytes, bytes], size: int) -> None:
-        """Replace stale entries with rows that a checkpoint has just written. `size` is their total bytes.
-
-        The fields of its packed `records` are not cached, but must no longer be known to be absent.
-        """
+    def replace(self, rows: dict[bytes, bytes | None], size: int) -> None:
+        """Replace stale entries with rows that a checkpoint has just written. `size` is their total bytes."""
         size += ROW_OVERHEAD * len(rows)
         if not self._fits(size):
             self._clear_rows()
             return
         self._make_room(size)
-        if records and (self._young or self._old):
-            for key in records_keys(list(records), records):
-                self._young.pop(key, None)
-                self._old.pop(key, None)
         self._young.update(rows)
+        if not all(rows.values()):
+            for key in [key for key, image in rows.items() if image is None and _is_in_map(key)]:
+                self._old.pop(key, None)
+                del self._young[key]
 
     def clear(self) -> None:
         """Empty both caches."""
@@ -119,3 +119,8 @@ class Cache(CacheState):
     def _clear_rows(self) -> None:
         self._young_bytes = self._old_bytes = 0
         self._set_generations({}, {})
+
+
+def _is_in_map(rowkey: bytes) -> bool:
+    """The absence of such a row is never cached, since a packed record can create it without passing through here."""
+    return rowkey.startswith(MAP, rowkey.find(0) + 1)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Protocol
 
@@ -33,7 +33,7 @@ from crdtsync.storage.wal.disk import Disk
 from crdtsync.storage.wal.log import WriteAheadLog
 from crdtsync.storage.wal.record_types import payload
 
-Listener = Callable[[str, list[bytes], bool], None]  # called with the bucket, the row keys, and whether they are local
+Listener = Callable[[str, Sequence[bytes], bool], None]  # called with the bucket, the row keys, and whether they are local
 THROTTLE_FROM = 0.85  # share of dirty_bytes_max above which writers are slowed down
 YIELD_FOR = 0.0001  # seconds of sleep between two slices of long work
 YIELD_EVERY = 0.001  # seconds of long work between two such sleeps
@@ -188,7 +188,7 @@ class Core:
 
     # -- listeners
 
-    def notify(self, bucket: Bucket, keys: list[bytes], local: bool) -> None:
+    def notify(self, bucket: Bucket, keys: Sequence[bytes], local: bool) -> None:
         """Call the listeners with the changed row keys of a live bucket.
 
         A listener that raises is called again. If it fails again, the error is its own and is only logged. Otherwise

@@ -28,6 +28,7 @@ from crdtsync.kernels import (
     layer_last,
     layer_log,
     layer_put,
+    layer_put_records,
     records_keys,
     rows_digest,
 )
@@ -51,16 +52,23 @@ ROW_OVERHEAD = 300  # approximate bytes that Python needs per dirty row, beyond 
 class PageEvents(Sequence[bytes]):
     """The row key of each event of a page with packed records. The keys are made when one is first needed."""
 
-    def __init__(self, keys: list[bytes], records: dict[bytes, bytes], count: int) -> None:
-        """In `keys`, a record's prefix stands for its fields. `count` is the number of events."""
-        self._keys, self._records, self._count = keys, records, count
+    def __init__(self, heads: list[bytes], records: dict[bytes, bytes], count: int | None = None) -> None:
+        """In `heads`, a record's prefix stands for its fields. `count` is the number of events, if it is known."""
+        self.heads, self._records, self._count = heads, records, count
+
+    def part(self, heads: list[bytes]) -> PageEvents:
+        """Return the events of some of its `heads`."""
+        return PageEvents(heads, self._records)
 
     @cached_property
     def _unpacked(self) -> list[bytes]:
-        return records_keys(self._keys, self._records)
+        return records_keys(self.heads, self._records)
+
+    def __bool__(self) -> bool:
+        return bool(self.heads)
 
     def __len__(self) -> int:
-        return self._count
+        return len(self._unpacked) if self._count is None else self._count
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._unpacked)
@@ -76,12 +84,13 @@ class PageEvents(Sequence[bytes]):
 class Memtable(LayerState):
     """Dirty rows by row key. A value of None marks a garbage-collected row."""
 
-    __slots__ = ("_arrived_last", "_arrived_seen", "_is_sealed", "_ranges", "_searched", "_zones", "replaced")
+    __slots__ = ("_arrived_last", "_arrived_seen", "_is_sealed", "_packed", "_ranges", "_searched", "_zones", "replaced")
 
     def __init__(self) -> None:
         self.loose: dict[bytes, bytes | None] = {}  # the rows that are not in a packed record
         self.records: dict[bytes, bytes] = {}  # packed records by prefix; `loose` has no row with such a prefix
         self.packed_rows = 0  # their number of fields
+        self._packed: tuple[bytes, bytes] | None = None  # their row keys are at least the first, and below the second
         self.origin: dict[bytes, bytes | None] = {}  # each row's encoding below this memtable, if it had one
         # Rows changed since the last `fold`, with the encoding that it counted. None before the first: all rows.
         self.pending: dict[bytes, bytes | None] | None = None
@@ -119,6 +128,13 @@ class Memtable(LayerState):
         """Add rows that no local event produced. Their events are added to the event log lazily."""
         self.replaced += layer_put(self, keys, images, before, objects)
         self.arrived.append((keys, images, before))
+
+    def add_records(self, records: dict[bytes, bytes], objects: ObjectCache) -> None:
+        """Add at least one packed record of a new key."""
+        ((least, greatest),) = keys_bounds(list(records), 0, len(records))
+        start, stop = self._packed or (least, b"")
+        self._packed = min(start, least), max(stop, greatest + b"\xff")  # no field name has that byte
+        layer_put_records(self, records, objects)
 
     def note_events(self, actor: int, first: int, keys: Sequence[bytes]) -> None:
         """Record consecutive local events starting at seq `first`. They are added to the event log lazily."""
@@ -203,7 +219,7 @@ class Memtable(LayerState):
 
     def keys(self, start: bytes, stop: bytes | None) -> Iterable[bytes]:
         """Return the row keys with start <= key < stop, in order. Their rows are then in `loose`."""
-        if self.records:
+        if self.records and self._packed and start < self._packed[1] and (stop is None or stop > self._packed[0]):
             self._unpack_range(start, stop)
         if stop is not None and len(self._fresh) - self._sorted > MANY:
             few = self._few_keys(start, stop)

@@ -84,7 +84,7 @@ class LocalWrites:
             if txn.actor != core.writer.own:
                 self._identity.claim_writer(txn.actor)
             rows_before = bucket.active.row_count()
-            notification = (bucket, list(events) if txn.records else keys, True) if core.on_change else None
+            notification = (bucket, events if txn.records else keys, True) if core.on_change else None
             record = core.wal.record(data, apply, notification)
         except CrdtsyncError as error:
             core.errors.count(error)

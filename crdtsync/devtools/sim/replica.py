@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from crdtsync.clocks.vector import covers, join
 from crdtsync.datatypes import bounded, gcounter, pncounter
@@ -261,7 +261,7 @@ class SimReplica:
                 self._last_seen = {name: clock for name, clock in self._last_seen.items() if name in named}
         return moved
 
-    def _touch(self, bucket: str, keys: list[bytes], local: bool) -> None:
+    def _touch(self, bucket: str, keys: Sequence[bytes], local: bool) -> None:
         self.touched.setdefault(bucket, set()).update(keys)
 
     # -- rows

@@ -8,7 +8,7 @@ decodes itself and becomes an ordinary `Event` or `Write`.  Until then its slot 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import fields
 from operator import attrgetter
 from typing import Any, ClassVar, SupportsIndex
@@ -92,6 +92,12 @@ def reference_plain_numbers(writes: Iterable[Write], column: str) -> list[int] |
     """The `column_values` as numbers.  None unless each is spelled as a database would spell a generated id."""
     texts = list(map(str, reference_column_values(writes, column)))
     return list(map(int, texts)) if all(map(PLAIN_NUMBER.fullmatch, texts)) else None
+
+
+def first_of_new_rows(writes: Sequence[Write]) -> Write | None:
+    """The first write, if the others are known to be packed creations with `only_new` too.  It makes none of them."""
+    is_page = compiled.AVAILABLE and isinstance(writes, compiled.native.NewRows) and compiled.native.is_unread(writes)
+    return writes.first if is_page else None
 
 
 plain_numbers = compiled.native.plain_numbers if compiled.AVAILABLE else reference_plain_numbers

@@ -263,7 +263,7 @@ class SnapshotInstaller:
         core = self._core
         touched: dict[bytes, None] = {}
 
-        def track(name: str, keys: list[bytes], local: bool) -> None:
+        def track(name: str, keys: Sequence[bytes], local: bool) -> None:
             if name == bucket:
                 touched.update(dict.fromkeys(keys))
 

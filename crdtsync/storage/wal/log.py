@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from crdtsync.clocks.vector import Clock, join
@@ -23,7 +23,7 @@ from crdtsync.storage.util.timing import Timing
 from crdtsync.storage.wal.disk import is_from_signal
 from crdtsync.storage.wal.journal import Journal
 
-Notification = tuple[Bucket, list[bytes], bool]  # the bucket, its changed row keys, and whether the write is local
+Notification = tuple[Bucket, Sequence[bytes], bool]  # the bucket, its changed row keys, and whether the write is local
 Unsynced = list[tuple[Bucket, Clock]]  # for each bucket, the version vector entries that a sync will make durable
 FRAMES = 12  # the most stack frames that applying a record needs
 
@@ -41,7 +41,7 @@ class WriteAheadLog:
         appended: Signal,
         buckets: dict[int, Bucket],
         errors: ErrorCounter,
-        notify: Callable[[Bucket, list[bytes], bool], None],
+        notify: Callable[[Bucket, Sequence[bytes], bool], None],
     ) -> None:
         self._config, self._writer, self._changed, self._buckets = config, writer, changed, buckets
         self._errors, self._notify = errors, notify

@@ -92,6 +92,7 @@ from crdtsync.hub.connectors.sql.table_sources import columns_read_as_text, colu
 from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
+from crdtsync.hub.kit.packed import first_of_new_rows
 from crdtsync.hub.spec import Flow, System
 
 
@@ -190,9 +191,8 @@ class Postgres(
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         with unavailable_on_error():
             slot = self.publication.slot if self.publication.flows else ""
-            kind = (
-                Renamer if writes and writes[0].previous is not None else MultisetWriter if flow.is_keyless else Writer
-            )
+            is_move = bool(writes) and (first_of_new_rows(writes) or writes[0]).previous is not None
+            kind = Renamer if is_move else MultisetWriter if flow.is_keyless else Writer
             offset = self._offset_for(flow) or 0
             return kind(self.db, flow, self.flows, slot, offset, RowOwners(self, flow)).write(writes)
 

@@ -15,6 +15,7 @@ from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Column, Relation
 from crdtsync.hub.connectors.sql import quoted
 from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.packed import first_of_new_rows
 from crdtsync.hub.store import compiled
 
 ESCAPES = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
@@ -33,7 +34,7 @@ class _NeedsJson(Exception):
 
 def copy_of(table: Relation, keys: list[str], writes: Sequence[Write]) -> Copy | None:
     """None unless all rows have the same columns, which the table has too, and a text for each value."""
-    names = (*keys, *writes[0].data)
+    names = (*keys, *(first_of_new_rows(writes) or writes[0]).data)
     if len(set(names)) < len(names) or not table.columns.keys() >= set(names):
         return None
     columns: Columns = [None if table.columns[name].generated else table.columns[name] for name in names]

@@ -13,10 +13,11 @@ a row that exists.  If the server refuses anything, that attempt is undone and t
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 import psycopg2
@@ -38,7 +39,7 @@ from crdtsync.hub.connectors.postgres.violations import Violations
 from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.connectors.sql.refusals import OK, Refused, Results, misfits, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
-from crdtsync.hub.kit.packed import column_values
+from crdtsync.hub.kit.packed import column_values, first_of_new_rows
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import compiled
 
@@ -91,14 +92,19 @@ class Writer:
         writes = self.writes
         if not (self.table.takes_copy and self.flow.creates) or self.history or self.similar_keys.needs_lookup:
             return None
+        if first_of_new_rows(writes) and self.refuses_duplicates and not self.slot:
+            return self._attempt_copy(self._copy_all)
         new = [index for index, write in enumerate(writes) if write.is_new and not write.deleted]
         if self.reads_back:  # RETURNING is cheaper than reading the rows afterwards
             new = [index for index in new if not writes[index].wants_event] if self.simple else []
         if len(new) < COPY_MIN or self.flow.is_keyless:
             return None
+        return self._attempt_copy(partial(self._upsert_and_copy, new=new))
+
+    def _attempt_copy(self, write: Callable[[Transaction], Results | None]) -> Results | None:
         try:
             with Transaction(self.db) as transaction:
-                return self._upsert_and_copy(transaction, new)
+                return write(transaction)
         except psycopg2.Error as error:
             self._refusal(error)
             if isinstance(error, errors.UniqueViolation):
@@ -106,6 +112,16 @@ class Writer:
             return None
         except UnicodeError:
             return None
+
+    def _copy_all(self, transaction: Transaction) -> Results | None:
+        """`_upsert_and_copy` for a batch of only new rows, without a look at each write."""
+        if (copy := copy_of(self.table, self.keys, self.writes)) is None:
+            return None
+        if self.by_index:
+            transaction.add(BY_INDEX)
+        advance_sequences(self.db, self.flow, self.writes, is_two_way=self.reads_back)
+        transaction.copy(*copy)
+        return {}
 
     def _upsert_and_copy(self, transaction: Transaction, new: list[int]) -> Results | None:
         writes, count = self.writes, len(new)

@@ -77,8 +77,7 @@ class Gate:
 
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
         """One result for each item; `WITHHELD` itself for one that is withheld.  Raises Unavailable."""
-        if reason := why_writes_wait(self._pipeline, self._witnesses, self._flow):
-            raise conditions.MustWait(reason)  # the connection that was just made has shown it
+        self._require_no_wait()
         if not holds_records(self._flow):
             return send(items)
         survey = self._claims.survey() or Survey(is_done=True)
@@ -92,10 +91,24 @@ class Gate:
         results = iter(self._send(connector, passing, send, survey) if passing else ())
         return [decisions.results.get(item.write.key) or next(results) for item in items]
 
+    def passes_creations(self) -> bool:
+        """Whether all of a source's creations with `only_new` would pass without a look.  Raises Unavailable."""
+        self._require_no_wait()
+        survey = self._claims.survey() or Survey(is_done=True)
+        return survey.is_done and not (self._is_changing(survey) or self._claims.any)
+
     # -- before the write
 
+    def _require_no_wait(self) -> None:
+        if reason := why_writes_wait(self._pipeline, self._witnesses, self._flow):
+            raise conditions.MustWait(reason)  # the connection that was just made has shown it
+
+    def _is_changing(self, survey: Survey) -> bool:
+        """Whether a one-way flow is delivering all records again, because the file has changed."""
+        return not self._route.two_way and survey.fingerprint not in ("", self._route.fingerprint)
+
     def _decide(self, connector: Connector, items: list[Item], decisions: _Decisions) -> None:
-        is_changing = not self._route.two_way and decisions.survey.fingerprint not in ("", self._route.fingerprint)
+        is_changing = self._is_changing(decisions.survey)
         claims = self._claims.of([self._row_key(item.write) for item in items]) if self._claims.any else {}
         if claims and not is_changing:
             items = [item for item in items if self._row_key(item.write) in claims or self._stands_out(item)]

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from itertools import chain
-from typing import TYPE_CHECKING, Any, TypeVar
+from itertools import chain, repeat
+from typing import TYPE_CHECKING, TypeVar
 
 from crdtsync import errors
 from crdtsync.hub.kit.json_null import EXACT_FORMS, as_none
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower
-from crdtsync.hub.stages.commit.rows import SETTLED_AT_ONCE, PackedRows, Part, parts_of
+from crdtsync.hub.stages.commit.rows import SETTLED_AT_ONCE, PackedRows, Part, Updates, parts_of
 from crdtsync.hub.stages.merge.ledgers import add_entries
 from crdtsync.hub.stages.merge.posts import write_posts
 from crdtsync.hub.store import compiled, state
 from crdtsync.hub.store.logs.boundaries import Boundaries
-from crdtsync.hub.store.logs.change_log import ChangeLog
+from crdtsync.hub.store.logs.change_log import Change, ChangeLog, PackedChange
 from crdtsync.hub.store.logs.copies import Copies
 from crdtsync.hub.store.pieces import ids_in
 from crdtsync.hub.store.records.recent_rows import RecentRows
@@ -35,6 +35,7 @@ BYSTANDER_RECORDS = 100
 REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.FieldTypeError, errors.BatchTooLarge)
 
 T = TypeVar("T")
+Changes = dict[str, list[Change | PackedChange]]  # by entity
 
 
 class Committer:
@@ -98,14 +99,15 @@ class Committer:
         is_copied = any(records.layout.copies for records in work.entities.values())
         try:
             parts = parts_of(work, owns_records=owns_records)
-            batches = _batches(parts, COPIED_BATCH_BYTES if is_copied else BATCH_BYTES)
-            for batch in [list(parts)] if work.atomic else batches:
+            bytes_max = COPIED_BATCH_BYTES if is_copied else BATCH_BYTES
+            batches = [list(parts)] if work.atomic else list(_batches(parts, bytes_max))
+            for batch, changes in zip(batches, _changes_by_batch(work, batches), strict=True):
                 ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)] + merged_for
                 copied = [self._copied(work, batch)] if is_copied else []
                 bystanders = self._bystanders(work, batch)
                 for part in batch:
                     self.recent_rows.discard(part.entity, part.keys)
-                self._write([*batch, self._logged_changes(work, batch, step), *copied], ignored_by + bystanders)
+                self._write([*batch, self._logged(changes, step), *copied], ignored_by + bystanders)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
             self._keep_created_rows(work)
         finally:
@@ -129,13 +131,11 @@ class Committer:
                 former_keys = {span.key for key in keys for span in self._change_log.spans(entity, key)}
                 self.copies.erase(entity, keys | former_keys)
 
-    def _logged_changes(self, work: Work, parts: list[Part], step: float) -> Part:
-        """The change log's rows for the records of a batch."""
+    def _logged(self, changes: Changes, step: float) -> Part:
+        """The change log's rows for a batch."""
         rows: PackedRows = {}
-        for entity, records in work.entities.items():
-            keys = {key for part in parts if part.entity == entity for key in part.keys} if records.changes else ()
-            if changes := [change for change in records.changes if change.key in keys]:
-                rows.update(self._change_log.rows_to_append(entity, changes, self._boundaries.stamp(entity, step)))
+        for entity, some in changes.items():
+            rows.update(self._change_log.rows_to_append(entity, some, self._boundaries.stamp(entity, step)))
         return Part(rows)
 
     def _copied(self, work: Work, parts: list[Part]) -> Part:
@@ -178,11 +178,11 @@ class Committer:
 
     def _update_maps(self, parts: list[Part]) -> None:
         """A dict is stored as one value.  As a nested map it would merge with the old one, and vanish when empty."""
-        updates: dict[str, dict[str, Any]] = {}
+        updates: dict[str, Updates] = {}
         for part in parts:
-            updates.update(zip(map(f"{part.entity}:".__add__, part.updates), part.updates.values(), strict=True))
+            updates |= part.updates
         if has_value_of(updates.values(), EXACT_FORMS):
-            updates = {name: as_none(values) for name, values in updates.items()}
+            updates = {name: each if isinstance(each, bytes) else as_none(each) for name, each in updates.items()}
         if updates:
             self._store.bucket.update_many(updates, nested=False)
 
@@ -199,9 +199,10 @@ class Committer:
         return cleared
 
 
-def reference_has_value_of(records: Iterable[dict[str, Any]], kinds: Iterable[type]) -> bool:
-    """Whether a field of any record has exactly one of these types."""
-    return not set(kinds).isdisjoint(map(type, chain.from_iterable(map(dict.values, records))))
+def reference_has_value_of(records: Iterable[Updates], kinds: Iterable[type]) -> bool:
+    """Whether a field of any record has exactly one of these types.  A record in the store's encoding has none."""
+    values = chain.from_iterable(each.values() for each in records if not isinstance(each, bytes))
+    return not set(kinds).isdisjoint(map(type, values))
 
 
 has_value_of = compiled.native.has_value_of if compiled.AVAILABLE else reference_has_value_of
@@ -225,3 +226,19 @@ def _batches(parts: Iterable[Part], bytes_max: int) -> Iterator[list[Part]]:
         settled, expanded = (settled, expanded + 1) if part.expanded else (settled + len(part.keys), expanded)
     if batch:
         yield batch
+
+
+def _changes_by_batch(work: Work, batches: list[list[Part]]) -> list[Changes]:
+    """A record's changes are logged by the batch that has its rows."""
+    found: list[Changes] = [{} for _ in batches]
+    for entity, records in work.entities.items():
+        if not records.changes:
+            continue
+        lists: dict[str, list[Change | PackedChange]] = {}  # by key, the list of its batch
+        for batch, changes in zip(batches, found, strict=True):
+            keys = chain.from_iterable(part.keys for part in batch if part.entity == entity)
+            lists.update(zip(keys, repeat(changes.setdefault(entity, []))))
+        for change in records.changes:
+            if (some := lists.get(change.key)) is not None:
+                some.append(change)
+    return [{entity: some for entity, some in changes.items() if some} for changes in found]

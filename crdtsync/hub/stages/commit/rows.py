@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Raw, Struct
 
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.store import codec, pieces, state
+from crdtsync.hub.store import codec, compiled, pieces, state
 from crdtsync.hub.store.links.edit import EchoedEdit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.copies import Copy
@@ -18,6 +18,7 @@ from crdtsync.hub.store.records.settling import settle
 from crdtsync.hub.store.records.work import EntityWork, Work
 
 PackedRows = dict[str, bytes | None]  # by key; None deletes a row
+Updates = dict[str, Any] | bytes  # of a map's fields.  Bytes are a dict in the store's encoding; see `update_many`
 NO_LINK = Link()
 ROW_OVERHEAD = 400  # bytes; a generous estimate for a row's key and metadata
 FIELD_OVERHEAD = 100  # the same for a field of a map
@@ -31,18 +32,19 @@ class Part(Struct):
     rows: PackedRows
     entity: str = ""
     keys: list[str] = []  # of its records
-    updates: dict[str, dict[str, Any]] = {}  # by key, for their maps
+    updates: dict[str, Updates] = {}  # by the keys of their maps in the store
     delete: bool = False  # the record's map, before any updates
     expanded: bool = False
     ledgers: dict[str, list[dict[str, Any]]] = {}  # see `Record.ledgers`
     is_renamed: bool = False  # its record has come to its key or has left it
     has_only_moved: bool = False  # see `Record`
     echoed: dict[str, list[EchoedEdit]] = {}  # by key; see `Record`
+    counted: tuple[int, int] | None = None  # the bytes of its rows and the fields of its updates, if they are known
 
     def size(self) -> int:
         """An upper estimate.  The values in a record's rows may also go into its map and into the change log."""
-        values = sum(map(len, filter(None, self.rows.values())))
-        fields = sum(map(len, self.updates.values())) + len(self.ledgers)
+        values, fields = self.counted or _counted(self.rows, self.updates)
+        fields += len(self.ledgers)
         return (3 if self.keys else 1) * values + ROW_OVERHEAD * len(self.rows) + FIELD_OVERHEAD * fields
 
     def copy(self) -> Copy:
@@ -50,9 +52,30 @@ class Part(Struct):
         if self.expanded:  # without its conflicts and the like
             prefixes = state.merged_prefix(self.entity), state.entity_prefix(self.entity) + "l/"
             rows = {key: row for key, row in rows.items() if key.startswith(prefixes)}
-        fields = {key: list(values) for key, values in self.updates.items()}
+        fields = {name.partition(":")[2]: _field_names(values) for name, values in self.updates.items()}
         deleted, renamed = self.keys if self.delete else [], self.keys if self.is_renamed else []
         return Copy(self.entity, rows, fields, deleted, renamed, self.echoed)
+
+
+def _field_names(updates: Updates) -> list[str]:
+    return list(_decode_names(updates) if isinstance(updates, bytes) else updates)
+
+
+def _counted(rows: PackedRows, updates: Mapping[str, Updates]) -> tuple[int, int]:
+    return sum(map(len, filter(None, rows.values()))), sum(map(len, map(_field_names, updates.values())))
+
+
+def reference_settled_columns(
+    keys: list[str], rows: PackedRows, updates: Mapping[str, Updates | None], row_prefix: str, map_prefix: str
+) -> tuple[PackedRows, dict[str, Updates], int, int]:
+    """The rows and the updates of some records by their keys in the store, and then what a part has `counted`."""
+    named_rows = {row_prefix + key: rows[key] for key in keys}
+    named_updates = {map_prefix + key: values for key in keys if (values := updates[key])}
+    return named_rows, named_updates, *_counted(named_rows, named_updates)
+
+
+_decode_names = codec.decoder(dict[str, Raw])
+settled_columns = compiled.native.settled_columns if compiled.AVAILABLE else reference_settled_columns
 
 
 def parts_of(work: Work, *, owns_records: bool) -> Iterator[Part]:
@@ -75,12 +98,10 @@ def _packed(rows: Mapping[str, Any]) -> PackedRows:
     return {key: None if value is None else codec.pack(value) for key, value in rows.items()}
 
 
-def _settled_parts(
-    records: EntityWork, keys: list[str], updates: Mapping[str, dict[str, Any] | None]
-) -> Iterator[Part]:
+def _settled_parts(records: EntityWork, keys: list[str], updates: Mapping[str, Updates | None]) -> Iterator[Part]:
     for some in chunks(keys, SETTLED_AT_ONCE):
-        rows = {records.prefix + key: records.rows[key] for key in some}
-        part = Part(rows, records.entity, some, {key: values for key in some if (values := updates[key])})
+        rows, by_map, size, fields = settled_columns(some, records.rows, updates, records.prefix, f"{records.entity}:")
+        part = Part(rows, records.entity, some, by_map, counted=(size, fields))
         if len(some) == 1 or part.size() <= PART_BYTES:
             yield part
         else:
@@ -106,8 +127,8 @@ def _expanded_part(records: EntityWork, record: Record, owns_records: bool) -> P
     updates = record.updates if record.delete else record.unwritten | record.updates
     if not (rows or updates or record.delete):
         return None
-    by_key = {record.key: updates} if updates else {}
-    part = Part(rows, records.entity, [record.key], by_key, record.delete, True, _ledgers(record), record.is_renamed)
+    by_map: dict[str, Updates] = {record.name: updates} if updates else {}
+    part = Part(rows, records.entity, [record.key], by_map, record.delete, True, _ledgers(record), record.is_renamed)
     part.has_only_moved = record.has_only_moved
     if record.echoed:
         part.echoed = {record.key: list(record.echoed.values())}

@@ -17,7 +17,7 @@ from crdtsync.hub.stages.mapping.validation import Validator
 from crdtsync.hub.stages.merge.policies import is_plain
 from crdtsync.hub.store import compiled
 from crdtsync.hub.store.links.edit import IGNORED
-from crdtsync.hub.store.logs.change_log import PackedChange
+from crdtsync.hub.store.logs.change_log import PackedChange, PackedCreation
 from crdtsync.hub.store.records.merged import next_version
 from crdtsync.hub.store.records.places import Places
 from crdtsync.hub.store.records.spellings import Spellings
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 class SettledEdits:
     """What the routine needs to know of a flow."""
 
-    finding_type, change_type = Finding, PackedChange
+    finding_type, change_type, creation_type = Finding, PackedChange, PackedCreation
 
     def __init__(self, route: Route, validator: Validator) -> None:
         flow, fields = route.flow, route.mapper.fields

@@ -168,6 +168,10 @@ class Batches:
             delivery.dues.take_changes(due, 0)
         return [delivery for delivery, due in dues.items() if delivery.notice_renames(due)], None
 
+    def write_pages(self, delivery: Delivery, due: Due) -> None:
+        """Write the pages that a flow has taken whole, or else leave them for a later turn.  Raises Unavailable."""
+        raise NotImplementedError
+
     def before_moves(self, dues: Dues, renaming: Sequence[Delivery]) -> Iterator[Piece]:
         """Take out of `dues` what has to be written before these flows move their rows."""
         return iter(())

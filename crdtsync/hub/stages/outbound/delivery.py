@@ -33,6 +33,7 @@ from crdtsync.hub.stages.outbound.replication import Replication
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.weights import fitting, fitting_one_call
 from crdtsync.hub.stages.outbound.writer import Writer
+from crdtsync.hub.store.logs.change_log import LogPage
 from crdtsync.hub.store.logs.runs import Runs
 from crdtsync.hub.store.pii import masked
 from crdtsync.hub.store.records.places import Places
@@ -124,6 +125,13 @@ class Delivery:
         self._surveyor = Surveyor(pipeline.state, route, can_list=flow.name in parts.source.surveyed)
         self._old_files = OldFiles(flow, self.worker, self.failures) if route.purges else None
         self._spans = _spans_of(pipeline, route)
+        # Until it is false, the flow's first copy takes pages of new records whole; see `ordered/whole_pages.py`.
+        self.takes_whole_pages = (
+            isinstance(parts.planner, OneWay)
+            and self.first_copy.is_new
+            and flow.creates
+            and not (flow.dry_run or self._spans)
+        )
         self._has_noted_first_copy = self._is_moving = self._has_places = self._has_chores = False
         self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys
 
@@ -322,6 +330,13 @@ class Delivery:
         """Raises FlowUnavailable and TransactionRefused."""
         with self._blamed():
             return self.writer.send(items)
+
+    def send_pages(self, pages: Sequence[LogPage]) -> bool:
+        """Write pages that only create records.  Unless it returns True, undo the transaction.  Raises like `send`."""
+        assert isinstance(self._planner, OneWay)
+        writes = self._planner.new_rows(pages)
+        with self._blamed():
+            return writes is not None and self.writer.send_new_rows(writes)
 
     def unanswered(self, items: list[Item], *, is_undone: bool = False) -> None:
         """`is_undone`: the system is known not to have applied them."""

@@ -20,7 +20,9 @@ class FirstCopy:
     ) -> None:
         """`sources` are the flows about its entity."""
         self._store, self._rows, self._route = store, store.rows, route
-        if (stored := self._rows.get(COPIED + route.flow.name)) is None:  # it is new, or version 0.2.0 has run it
+        stored = self._rows.get(COPIED + route.flow.name)
+        self.is_new = stored is None and not has_run  # no earlier run of a hub can have written any of it
+        if stored is None:  # it is new, or version 0.2.0 has run it
             stored = route.fingerprint if has_run else BEGUN
             self._rows.put(COPIED + route.flow.name, stored)
         self.is_done = stored == route.fingerprint

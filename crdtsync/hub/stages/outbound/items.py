@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub.connector import Write
 from crdtsync.hub.kit.packed import PackedWrite
+from crdtsync.hub.kit.spelling import EMPTY_KEY
 from crdtsync.hub.stages.core.pages import Invalid, Item, PackedItem
 from crdtsync.hub.stages.mapping.mapper import Mapper
 from crdtsync.hub.store import codec, compiled
@@ -24,7 +25,7 @@ def compiled_builder(mapper: Mapper) -> ItemBuilder | None:
         return None
     types = Write, Item, PackedWrite, PackedItem
     return compiled.native.ItemBuilder(
-        codec.COMPILED, codec.unpack, columns.key, columns.fields, mapper.sends, types, undo_log.ID_PREFIX
+        codec.COMPILED, codec.unpack, columns.key, columns.fields, mapper.sends, types, undo_log.ID_PREFIX, EMPTY_KEY
     )
 
 

@@ -21,6 +21,7 @@ from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.stages.outbound.batches import Batch, Batches, BeforeWrite, Dues, Piece
 from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted, Postponement
+from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.boundaries import OPEN
 
@@ -153,6 +154,9 @@ class DeliveryLoop:
             dues = {each: each.begin_turn() for each in flows}
             renaming, pieces = self._batches.find(dues, takes_changes=takes_changes)
         self._note_found(dues)
+        for delivery, due in dues.items():
+            if due.share is not None and due.share.is_whole:
+                yield from self._deliver_pages(delivery, due)
         for piece in self._batches.before_moves(dues, renaming) if renaming else ():
             yield from self._deliver(dues, piece)
         for delivery in renaming:
@@ -203,6 +207,12 @@ class DeliveryLoop:
                 return
             self._stand_by(dues)
             yield delay
+
+    def _deliver_pages(self, delivery: Delivery, due: Due) -> Steps[None]:
+        yield 0
+        self._go_on([delivery])
+        self._prepare_write([delivery.flow.resource])
+        self._batches.write_pages(delivery, due)
 
     def _attempt(self, dues: Dues, piece: Piece, attempts: dict[str, Counter[str]]) -> Steps[tuple[Piece, float]]:
         """Plan, write and confirm.  Returns what to try again, and the seconds to wait before."""
@@ -260,10 +270,12 @@ class DeliveryLoop:
             part.awaits_standby = False
 
     def _write(self, batch: Batch) -> None:
-        resources = [part.delivery.flow.resource for part in batch.parts.values() if part.items]
+        self._prepare_write([part.delivery.flow.resource for part in batch.parts.values() if part.items])
+        batch.write(lambda: self._worker.connector)
+
+    def _prepare_write(self, resources: list[str]) -> None:
         if resources and self._before_write and self._worker.stand_in is None:  # which leaves it to the joint writer
             self._before_write(self._worker.connector, resources)
-        batch.write(lambda: self._worker.connector)
 
     def _stand_by(self, dues: Dues) -> None:
         """Other work need not stand back while these flows wait."""

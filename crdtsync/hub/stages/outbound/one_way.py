@@ -19,9 +19,10 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.items import compiled_builder, item_for
 from crdtsync.hub.stages.outbound.resends import Resends
-from crdtsync.hub.store import pieces, state
+from crdtsync.hub.store import compiled, pieces, state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.logs import cursors
+from crdtsync.hub.store.logs.change_log import LogPage
 from crdtsync.hub.store.records.merged import FORMER_MARK, VERSION_STEP, Merged, Published
 from crdtsync.hub.store.records.places import Places
 from crdtsync.hub.store.records.settled import MARK
@@ -99,6 +100,15 @@ class OneWay:
         if self._packs:
             return builder.packed_records(keys, rows, self._id, xxh3_64_hexdigest)
         return builder.whole_records(keys, rows, self._id, xxh3_64_hexdigest)
+
+    def new_rows(self, pages: Sequence[LogPage]) -> Sequence[Write] | None:
+        """The writes of pages that only create records.  None if any of them has to be planned by itself."""
+        if not self._packs or self._remembers or self._resends or self.failures.any:
+            return None
+        if (builder := compiled_builder(self._mapper)) is None:
+            return None
+        rows = compiled.native.NewRows(builder, self._id, xxh3_64_hexdigest)
+        return rows if all(rows.add(page.packed_changes()) for page in pages) else None
 
     def _planned(self, key: str, row: bytes | None, extra: int, force: bool) -> Item | None:
         record = read_published(row)

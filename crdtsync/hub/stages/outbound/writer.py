@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from operator import attrgetter
 
 from crdtsync.hub.config.checks import copies_json_null
@@ -72,17 +74,48 @@ class Writer:
 
     def send(self, items: list[Item]) -> list[Result]:
         """One result for each item.  Raises Unavailable if the system as a whole fails, and TransactionRefused."""
-        flow, sendable = self._flow, [item for item in items if not item.error]
+        sendable = [item for item in items if not item.error]
+        with self._sending(len(sendable), sendable):
+            results = self._gate.write(self._worker.connector, sendable, self._call) if sendable else []
+        if len(sendable) == len(items):
+            return list(results)
+        answers = iter(results)
+        return [Result("rejected", item.error) if item.error else next(answers) for item in items]
+
+    def send_new_rows(self, writes: Sequence[Write]) -> bool:
+        """Return whether all are created.  They must have no personal data.  Raises like `send`."""
+        with self._sending(len(writes), []):
+            connector = self._worker.connector
+            if not self._gate.passes_creations() or (self._may_have_json_null and not connector.has_json_null):
+                return False
+            self._require_readiness()
+            try:
+                results = connector.write(self._flow, writes)
+            except ITEM_ERRORS:
+                return False
+        return len(results) == len(writes) and set(map(attrgetter("status"), results)) == {"ok"}
+
+    @contextmanager
+    def _sending(self, count: int, items: list[Item]) -> Iterator[None]:
+        """Time a call for so many writes, and keep the personal data of the items out of its errors."""
         started = self._clock.monotonic()
         try:
-            results = iter(self._gate.write(self._worker.connector, sendable, self._call) if sendable else ())
+            yield
         except TransactionRefused:
             raise
         except Exception as error:
             wait = error.retry_after if isinstance(error, Unavailable) else 0
-            raise Unavailable(self._failures.scrub(explain(error), *sendable), retry_after=wait) from error
-        self._worker.context.stats.latency(flow.name, "deliver", [self._clock.monotonic() - started], len(sendable))
-        return [Result("rejected", item.error) if item.error else next(results) for item in items]
+            raise Unavailable(self._failures.scrub(explain(error), *items), retry_after=wait) from error
+        self._worker.context.stats.latency(self._flow.name, "deliver", [self._clock.monotonic() - started], count)
+
+    def _require_readiness(self) -> None:
+        """Raise if something that has come up since the turn began forbids the write."""
+        if self._source is not None:
+            self._source.require_no_unread_restart(self._flow)
+        follows_migrations = self._flow.table_like or (self._source is not None and self._tracker.is_used)
+        if follows_migrations and (reason := self._tracker.reason_to_wait(self._flow)):
+            raise MustWait(reason)
+        require_current_term()  # the node may have stood still since it planned
 
     def _call(self, items: list[Item]) -> list[Result]:
         """Halve a batch that the connector chokes on, so that one item does not hold up the others."""
@@ -91,12 +124,7 @@ class Writer:
             writes = list(map(_without_json_null, writes))
         if (screen := self._screen) is not None and self._keeps_versions:
             writes = [_as_erasure(w) if w.deleted and screen.present_verdict(w.key).hides else w for w in writes]
-        if self._source is not None:
-            self._source.require_no_unread_restart(self._flow)
-        follows_migrations = self._flow.table_like or (self._source is not None and self._tracker.is_used)
-        if follows_migrations and (reason := self._tracker.reason_to_wait(self._flow)):
-            raise MustWait(reason)  # it has come up since the turn began, and before one of its records
-        require_current_term()  # the node may have stood still since it planned
+        self._require_readiness()
         self._note_withdrawals(writes)
         try:
             results = connector.write(self._flow, writes)

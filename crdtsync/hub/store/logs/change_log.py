@@ -101,25 +101,37 @@ class PackedChange(Struct, gc=False):
     packed: bytes
 
 
+class PackedCreation(PackedChange, gc=False):
+    """One that has created its record, and has all its values."""
+
+
 class LogPage(Struct, array_like=True):
     committed: float
     count: int
     offset: int  # the size of the segment before this page
     compressed: bytes  # a list of `Change`
     stamp: Stamp = Stamp()
+    only_creates: bool = False  # it was made of `PackedCreation`s
+
+    @property
+    def packed_size(self) -> int:
+        return zstandard.frame_content_size(self.compressed)
+
+    def packed_changes(self) -> bytes:
+        return zstandard.decompress(self.compressed)
 
     def changes(self) -> list[Change]:
-        return _decode_changes(zstandard.decompress(self.compressed))
+        return _decode_changes(self.packed_changes())
 
     def changes_of(self, keys: Container[str], start: int = 0) -> list[Change]:
         """Those of some records, from a place in the page on."""
-        packed = zstandard.decompress(self.compressed)
+        packed = self.packed_changes()
         places = [place for place, each in enumerate(_decode_changed_records(packed)) if each.key in keys]
         changes = _decode_changes(packed) if places else []
         return [changes[place] for place in places if place >= start]
 
     def changed_records(self) -> list[ChangedRecord]:
-        return _decode_changed_records(zstandard.decompress(self.compressed))
+        return _decode_changed_records(self.packed_changes())
 
 
 class SegmentEnd(Struct, array_like=True):
@@ -220,7 +232,7 @@ class ChangeLog:
         segments = [self._pages(entity, segment) for segment in self.ends(entity)]
         for key, page in heapq.merge(*segments, key=lambda each: each[1].committed):
             if page.committed >= since:
-                packed = zstandard.decompress(page.compressed)
+                packed = page.packed_changes()
                 if not mentioning or any(codec.pack(text) in packed for text in mentioning):  # quicker than decoding
                     yield from _entries(key, page, _decode_changes(packed))
 
@@ -236,6 +248,11 @@ class ChangeLog:
                 if key is not None and (page := self._store.rows.load(key, _decode_page)):
                     return next((entry for entry in _entries(key, page, page.changes()) if entry.id == id), None)
         return None
+
+    @property
+    def has_renames(self) -> bool:
+        """Whether a record of any entity has ever got a new key."""
+        return next(self._bucket.keys(RENAMED), None) is not None
 
     def renames(self, entity: str) -> str:
         """An id that changes whenever a record gets a new key; empty if none ever has."""
@@ -280,18 +297,19 @@ class ChangeLog:
         stored = self._bucket.lwwregister(ends_prefix(entity) + segment).value if segment else None
         if stored is None:  # the first changes of this run, or retention has removed the whole segment
             segment = self._own_segments[entity] = self._new_segment(entity)
-        packed = [change.packed if isinstance(change, PackedChange) else codec.pack(change) for change in changes]
+        kinds = set(map(type, changes))
+        packed = [codec.pack(change) if isinstance(change, Change) else change.packed for change in changes]
         if not self.keeps_values:
             packed = list(map(_without_values, packed))
         end, rows = SegmentEnd() if stored is None else _decode_end(stored), {}
         for some, compressed in packed_to_fit(packed, _compress, ROW_BYTES_MAX):
             if len(compressed) > ROW_BYTES_MAX:  # a single change
                 compressed = _compress([_without_values(some[0])])
-            page = LogPage(self._store.clock.time(), len(some), end.size, compressed, stamp)
+            page = LogPage(self._store.clock.time(), len(some), end.size, compressed, stamp, kinds == {PackedCreation})
             rows[_page_key(entity, segment, end.count)] = codec.pack(page)
             end = SegmentEnd(end.count + len(some), end.size + len(compressed) + ROW_OVERHEAD)
         rows[ends_prefix(entity) + segment] = codec.pack(end)
-        if Change in map(type, changes) and any(type(each) is Change and each.kind == "rename" for each in changes):
+        if Change in kinds and any(type(each) is Change and each.kind == "rename" for each in changes):
             rows[RENAMED + entity] = codec.pack(self._store.clock.unique_id())
         return rows
 
@@ -320,7 +338,7 @@ class ChangeLog:
         keys = {span.key for span in spans}
         for item in self._bucket.items(f"{state.CHANGES}{entity}/"):
             page = _decode_page(item.value)
-            packed = zstandard.decompress(page.compressed)
+            packed = page.packed_changes()
             if not any(codec.pack(each) in packed for each in keys):  # much quicker than decoding the page
                 continue
             changes = page.changes()

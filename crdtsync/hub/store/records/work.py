@@ -169,7 +169,9 @@ class EntityWork:
             if inherited and key in self._link_rows:
                 record.outdated = self._outdated_links(record)
             if self.settled is not None and key in self.settled.changed:
-                record.merged_changed, record.unwritten = True, self.settled.changed.pop(key) or {}
+                updates = self.settled.changed.pop(key) or {}
+                record.merged_changed = True
+                record.unwritten = dict(merged.values) if isinstance(updates, bytes) else updates
             if key in self.moved:
                 record.take_movements(self.moved.pop(key))
         return record

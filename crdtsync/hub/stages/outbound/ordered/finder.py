@@ -18,6 +18,7 @@ from crdtsync.hub.stages.outbound.batches import Dues, Piece, batches_of
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import Due, DueRecords
 from crdtsync.hub.stages.outbound.ordered.rewinding import Creations, Rewinder
+from crdtsync.hub.stages.outbound.ordered.whole_pages import leading_pages
 from crdtsync.hub.stages.outbound.ordered.window import CHANGES_MIN, RECORDS_MAX, Window
 from crdtsync.hub.stages.outbound.weights import weight
 from crdtsync.hub.store.logs.cursors import Ends
@@ -49,11 +50,12 @@ class Finder:
         """Fill in the changes that are due."""
         self._look(dues)
         logged = {each: due for each, due in dues.items() if each.dues.cursor is not None}
+        windowed = {each: due for each, due in logged.items() if not self._take_whole_pages(each, due)}
         self._behind |= {each for each in logged if each.is_new or not each.first_copy.is_done}
         if self._behind >= logged.keys():
             self._behind.clear()
-        self._take_window({each: due for each, due in logged.items() if each not in self._behind})
-        if not self._take_window({each: due for each, due in logged.items() if each in self._behind}):
+        self._take_window({each: due for each, due in windowed.items() if each not in self._behind})
+        if not self._take_window({each: due for each, due in windowed.items() if each in self._behind}):
             self._behind.clear()
         room = RECORDS_MAX
         for each, due in dues.items():
@@ -81,6 +83,21 @@ class Finder:
         if not self._open_spans:
             self._was_whole_at = now
 
+    def _whole_page_max(self, delivery: Delivery) -> int:
+        """The records of the largest page that a flow may take whole.  A rename makes its keys and its parents' unsafe."""
+        is_copying = delivery.takes_whole_pages and delivery.first_copy.is_copying and not self.takes_all
+        return delivery.size if is_copying and not self._pipeline.change_log.has_renames else 0
+
+    def _take_whole_pages(self, delivery: Delivery, due: Due) -> bool:
+        """Return whether the flow takes any.  Requests need a window."""
+        cursor, records_max = delivery.dues.cursor, self._whole_page_max(delivery)
+        if cursor is None or not records_max or due.forced or due.keys:
+            return False
+        share = leading_pages(self._pipeline.change_log, cursor, self._ends[cursor.entity], records_max)
+        if share.pages:
+            due.share, due.has_more = share, True
+        return bool(share.pages)
+
     def _take_window(self, dues: Dues) -> bool:
         """Returns whether more changes are waiting."""
         if not dues:
@@ -97,7 +114,8 @@ class Finder:
 
     def _share_out(self, dues: Mapping[Delivery, Due], changes_max: int | None) -> Window:
         cursors = {delivery.flow.name: delivery.dues.cursor for delivery in dues if delivery.dues.cursor is not None}
-        window = Window(self._pipeline.change_log, cursors, self._ends, self._open_spans, changes_max)
+        whole_pages = {each.flow.name: self._whole_page_max(each) for each in dues}
+        window = Window(self._pipeline.change_log, cursors, self._ends, self._open_spans, changes_max, whole_pages)
         for delivery, due in dues.items():
             share = due.share = window.shares[delivery.flow.name]
             due.keys, due.is_all = list(share.versions), not share.unread

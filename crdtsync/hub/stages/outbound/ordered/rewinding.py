@@ -99,6 +99,8 @@ class Rewinder:
 
     def _only_creates(self, unread: UnreadPage) -> bool:
         page = unread.segment, unread.position.page
+        if unread.page.only_creates:
+            return True
         if page not in self._creations and all(each.kind == "create" for each in unread.page.changed_records()):
             self._creations.add(page)
         return page in self._creations

@@ -19,6 +19,12 @@ CHANGES_MIN = 10_000  # that a window takes if they are there.  With one page of
 BACKLOG_SHARE = 4  # it takes a quarter of a large backlog, since rewinding reads all the rest
 RECORDS_USUAL = 25_000  # then it ends with the next span
 RECORDS_MAX = 50_000  # of one span; a larger one is split
+WHOLE_PAGE_MIN = 100  # new records; see `whole_pages.py`
+
+
+def is_whole_page(unread: UnreadPage, records_max: int) -> bool:
+    """Whether a first copy can write it in one call of up to so many records, without looking at each."""
+    return unread.page.only_creates and not unread.start and WHOLE_PAGE_MIN <= unread.page.count <= records_max
 
 
 def surviving_pages(log: ChangeLog, cursor: Cursor, ends: Ends) -> Iterator[UnreadPage]:
@@ -37,6 +43,7 @@ class Share:
     created: set[str] = field(default_factory=set)  # the keys of the records that these changes have created
     removed: set[str] = field(default_factory=set)  # the keys with a change that is neither a creation nor an update
     pages: list[LogPage] = field(default_factory=list)
+    is_whole: bool = False  # its pages are written as they are, and it has no keys
 
     @property
     def unread(self) -> int:
@@ -54,6 +61,11 @@ class Share:
         self.cursor.advance(unread)
         self.pages.append(page)
 
+    def take_whole(self, unread: UnreadPage) -> None:
+        self.cursor.advance(unread)
+        self.pages.append(unread.page)
+        self.is_whole = True
+
 
 class Window:
     def __init__(
@@ -63,9 +75,13 @@ class Window:
         ends: Mapping[str, Ends],
         open_spans: Mapping[str, float],
         changes_max: int | None = None,
+        whole_pages: Mapping[str, int] | None = None,
     ) -> None:
-        """`cursors` are by flow, `ends` and `open_spans` by entity.  It goes beyond `changes_max` to finish a span."""
-        self._log, self._open_spans = log, open_spans
+        """`cursors` are by flow, `ends` and `open_spans` by entity.  It goes beyond `changes_max` to finish a span.
+
+        The share of a flow in `whole_pages` ends before a page that the flow can take whole, of up to so many records.
+        """
+        self._log, self._open_spans, self._whole_pages = log, open_spans, whole_pages or {}
         self.shares = {flow: Share(each.within(ends[each.entity]), ends[each.entity]) for flow, each in cursors.items()}
         self.spans = self.changes = 0
         self.is_full = False
@@ -73,7 +89,7 @@ class Window:
         self._fill(max(CHANGES_MIN, backlog // BACKLOG_SHARE) if changes_max is None else changes_max)
 
     def _fill(self, changes_max: int) -> None:
-        pages = heapq.merge(*map(self._closed_pages, self.shares.values()), key=lambda each: each[1].page.stamp)
+        pages = heapq.merge(*map(self._closed_pages, self.shares), key=lambda each: each[1].page.stamp)
         records = 0
         for _, span in itertools.groupby(pages, lambda each: each[1].page.stamp.began):
             if self.changes >= changes_max or records >= RECORDS_USUAL:
@@ -91,9 +107,13 @@ class Window:
                     records += len(share.versions)
                     self.changes += unread.page.count
 
-    def _closed_pages(self, share: Share) -> Iterator[tuple[Share, UnreadPage]]:
+    def _closed_pages(self, flow: str) -> Iterator[tuple[Share, UnreadPage]]:
+        share = self.shares[flow]
         for unread in surviving_pages(self._log, share.cursor, share.ends):
             if unread.page.stamp.began == self._open_spans.get(share.cursor.entity):
+                return
+            if is_whole_page(unread, self._whole_pages.get(flow, 0)):
+                self.is_full = True
                 return
             yield share, unread
 

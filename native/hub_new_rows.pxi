@@ -1,0 +1,138 @@
+# The creations on pages of the change log as writes, without an object for each. The reference is `OneWay.plan` for the
+# same records.
+
+cdef enum:
+    CREATION_FIELDS = 9  # of a `change_log.Change` that the compiled routines have packed
+
+cdef bytes CREATE = b"\xa6create", PUBLISHED_START = b"\x97"
+
+
+cdef struct NewRow:
+    Span key  # its text
+    Span version, time, correlation, values
+
+
+@cython.final
+cdef class NewRows:
+    """A sequence of `PackedWrite`s with `only_new`. They are made only if somebody asks for one.
+
+    `CopyText` and `column_values` read the pages instead.
+    """
+
+    cdef ItemBuilder builder
+    cdef str flow_id
+    cdef object digest
+    cdef list pages, writes
+    cdef NewRow* rows
+    cdef Py_ssize_t count
+
+    def __cinit__(self, ItemBuilder builder not None, str flow_id not None, digest):
+        self.builder, self.flow_id, self.digest, self.pages = builder, flow_id, digest, []
+
+    def __dealloc__(self):
+        PyMem_Free(self.rows)
+
+    def add(self, bytes changes not None):
+        """Add a page. Returns false, and adds nothing, unless all its changes are ordinary creations with values."""
+        cdef Span rest = span_of(changes)
+        cdef Py_ssize_t count, index
+        if self.writes is not None or not take_count(&rest, ARRAY, &count):
+            return False
+        cdef NewRow* rows = <NewRow*>PyMem_Realloc(self.rows, (self.count + count + 1) * sizeof(NewRow))
+        if rows == NULL:
+            raise MemoryError
+        self.rows = rows
+        for index in range(self.count, self.count + count):
+            if not (take_creation(&rest, &rows[index]) and self.is_ordinary(&rows[index])):
+                return False
+        self.pages.append(changes)
+        self.count += count
+        return True
+
+    cdef bint is_ordinary(self, NewRow* row) except -1:
+        if self.builder.is_undo(row.correlation) or not row.key.size or equal_bytes(row.key, span_of(self.builder.empty_key)):
+            return False
+        return len(self.builder.key_columns) == 1 or self.builder.can_spell(decoded_utf8(row.key))
+
+    def __len__(self):
+        return self.count
+
+    def __getitem__(self, index):
+        return self.as_writes()[index]
+
+    def __iter__(self):
+        return iter(self.as_writes())
+
+    cdef list as_writes(self):
+        if self.writes is None:
+            self.writes = [self.write_of(&self.rows[index]) for index in range(self.count)]
+        return self.writes
+
+    cdef object write_of(self, NewRow* new):
+        """It holds the row that the record would have if it were expanded, without its provenance."""
+        cdef bytes packed = b"".join([
+            PUBLISHED_START, bytes_of(new.version), bytes_of(new.time), bytes_of(new.correlation), EXISTS_NOT_ERASED,
+            bytes_of(new.values), bytes_of(NIL_SPAN),
+        ])
+        self.builder.row.read_published(packed)
+        write = self.builder.packed_write(self.builder.row, decoded_utf8(new.key), packed, self.flow_id, self.digest)
+        write.is_new = write.only_new = True
+        return write
+
+    @property
+    def first(self):
+        """The first write, which shows the columns. Changing it has no effect."""
+        return self.write_of(&self.rows[0]) if self.count else None
+
+    cdef Row read(self, Py_ssize_t index):
+        """Only the values. The row is valid until the builder's next use."""
+        cdef Span rest = self.rows[index].values
+        self.builder.row.read_values(&rest)
+        return self.builder.row
+
+    cdef bint is_key(self, column) except -1:
+        return self.builder.key_columns == (column,)
+
+    cdef list values_of(self, column):
+        if self.is_key(column):
+            return [decoded_utf8(self.rows[index].key) for index in range(self.count)]
+        return [self.builder.value_of(self.read(index), decoded_utf8(self.rows[index].key), column) for index in range(self.count)]
+
+    cdef list plain_keys(self):
+        """`plain_numbers` of a key that is one column."""
+        cdef list numbers = []
+        cdef uint64_t number
+        for index in range(self.count):
+            number = plain_digits(self.rows[index].key)
+            if not number:
+                return None
+            numbers.append(number)
+        return numbers
+
+
+cdef bint take_creation(Span* rest, NewRow* row) noexcept:
+    cdef Span key, kind, other, values
+    cdef Py_ssize_t count
+    if not (
+        take_struct(rest, CREATION_FIELDS)
+        and take_value(rest, &key)
+        and take_value(rest, &row.version)
+        and take_value(rest, &kind)
+        and take_value(rest, &row.time)
+        and take_value(rest, &other)  # the system
+        and take_value(rest, &other)  # the transaction
+        and take_value(rest, &row.correlation)
+        and take_value(rest, &other)  # the old values
+        and take_value(rest, &row.values)
+    ):
+        return False
+    values = row.values
+    if not (is_text(key) and equal_bytes(kind, span_of(CREATE)) and take_count(&values, MAP, &count)):
+        return False
+    row.key = text_in(key)
+    return True
+
+
+cpdef bint is_unread(writes) except -1:
+    """Whether these are `NewRows` of which no write has been made, so that none can have been changed."""
+    return type(writes) is NewRows and (<NewRows>writes).writes is None
