@@ -70,6 +70,19 @@ cdef class Draft:
         self.flat_until = len(self.keys)
         return done, None
 
+    def run_encoded(self, backend, bytes registers not None, bytes records not None):
+        if self.bucket is None or self.keys:
+            return None
+        cdef _Page page = _Page(self)
+        cdef _EncodedPage encoded = _EncodedPage(page, backend)
+        try:
+            if not (encoded.add_all(registers, c"l") and encoded.add_all(records, c"m")):
+                return None
+        except (ValueError, TypeError, OverflowError):  # the slow path raises the error
+            return None
+        self.keys.extend(page.events)
+        return page.rows
+
     cpdef Py_ssize_t run(self, list operations, Py_ssize_t first) except -1:
         cdef object last = None
         cdef int fast_path = SLOW_PATH

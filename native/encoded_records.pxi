@@ -6,35 +6,41 @@ cdef enum:
 
 cdef bytes encoded_fields(const Limits* limits, bytes record, Py_ssize_t* weight):
     """Like `packed_fields`, for the canonical encoding of a dict."""
-    cdef BlockText rest = block_text(record), name, value
-    cdef Py_ssize_t count
+    cdef BlockText rest = block_text(record)
     cdef Buffer out
-    if not take_container(&rest, 0x80, 0xDE, &count) or count == 0:
-        return None
-    weight[0], name.data = 0, NULL
     open_buffer(&out)
     try:
-        reserve(&out, rest.size + count * (ROW_HEAD + 2))
-        for _ in range(count):
-            if not take_next_name(&rest, &name) or <Py_ssize_t>name.size > limits.key_bytes:
-                return None
-            value = rest
-            if memchr(name.data, 0, name.size) != NULL or not take_canonical(&rest, limits.depth):
-                return None
-            value.size -= rest.size
-            if <Py_ssize_t>value.size > limits.value_bytes or (limits.nested and is_map_head(value.data[0])):
-                return None
-            set32(out.data + out.size, <uint32_t>(name.size + 2))
-            set32(out.data + out.size + 4, <uint32_t>value.size)
-            out.size += ROW_HEAD
-            put_short(&out, name.data, name.size)
-            put_byte(&out, 0)
-            put_byte(&out, c"l")
-            put_short(&out, value.data, value.size)
-            weight[0] += OPERATION_BYTES + value.size
-        return None if rest.size else taken(&out)
+        return taken(&out) if take_fields_of(&rest, limits, &out, weight) and rest.size == 0 else None
     finally:
         close_buffer(&out)
+
+
+cdef bint take_fields_of(BlockText* rest, const Limits* limits, Buffer* out, Py_ssize_t* weight) except -1:
+    """Read a flat record that has fields, and write them like the argument of a record operation."""
+    cdef BlockText name, value
+    cdef Py_ssize_t count
+    if not take_container(rest, 0x80, 0xDE, &count) or count == 0:
+        return False
+    weight[0], name.data = 0, NULL
+    for _ in range(count):
+        if not take_next_name(rest, &name) or <Py_ssize_t>name.size > limits.key_bytes:
+            return False
+        value = rest[0]
+        if memchr(name.data, 0, name.size) != NULL or not take_canonical(rest, limits.depth):
+            return False
+        value.size -= rest.size
+        if <Py_ssize_t>value.size > limits.value_bytes or (limits.nested and is_map_head(value.data[0])):
+            return False
+        reserve(out, ROW_HEAD + name.size + 2 + value.size)
+        set32(out.data + out.size, <uint32_t>(name.size + 2))
+        set32(out.data + out.size + 4, <uint32_t>value.size)
+        out.size += ROW_HEAD
+        put_short(out, name.data, name.size)
+        put_byte(out, 0)
+        put_byte(out, c"l")
+        put_short(out, value.data, value.size)
+        weight[0] += OPERATION_BYTES + value.size
+    return True
 
 
 cdef inline bint is_map_head(unsigned char tag) noexcept:

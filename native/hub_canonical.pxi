@@ -1,6 +1,10 @@
 # Rewrites packed values in the store's canonical encoding, which `update_many` takes without decoding it. The reference
 # is `rows.values.encode` of the decoded values. Each function returns false for a value that is left to that.
 
+from crdtsync.hub.kit.json_null import parsed as _parsed
+
+cdef object parsed_json = _parsed
+
 cdef enum:
     CANONICAL_DEPTH_MAX = 8
     CANONICAL_NAMES_MAX = 256  # in one dict
@@ -22,18 +26,31 @@ cdef struct Member:
 
 cdef bytes canonical_values(Row row):
     """All values of a record as a dict, or None."""
-    cdef Member members[CANONICAL_NAMES_MAX]
-    cdef Py_ssize_t index
     cdef Buffer out
-    if not 0 < row.field_count <= CANONICAL_NAMES_MAX:
-        return None
-    for index in range(row.field_count):
-        members[index] = Member(row.fields[index].name, row.fields[index].value)
     open_buffer(&out)
     try:
-        return taken(&out) if put_members(&out, members, row.field_count, 0) else None
+        return taken(&out) if put_canonical_values(&out, row) else None
     finally:
         close_buffer(&out)
+
+
+cdef bint put_canonical_values(Buffer* out, Row row) except -1:
+    """`JSON_NULL` and a `JsonText` are written as what a record's map has for them."""
+    cdef Member members[CANONICAL_NAMES_MAX]
+    cdef Py_ssize_t index
+    cdef unsigned char code
+    cdef Span value, text
+    if not 0 < row.field_count <= CANONICAL_NAMES_MAX:
+        return False
+    for index in range(row.field_count):
+        value = row.fields[index].value
+        if find_extension(value, &code, &text) and (code == JSON_NULL_CODE or code == JSON_TEXT_CODE):
+            try:
+                value = row.packed(parsed_json(row.decoded(value)))
+            except ValueError:  # text that is not Unicode
+                return False
+        members[index] = Member(row.fields[index].name, value)
+    return put_members(out, members, row.field_count, 0)
 
 
 cdef bint put_members(Buffer* out, Member* members, Py_ssize_t count, int depth) except -1:

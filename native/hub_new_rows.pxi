@@ -1,10 +1,7 @@
 # The creations on pages of the change log as writes, without an object for each. The reference is `OneWay.plan` for the
 # same records.
 
-cdef enum:
-    CREATION_FIELDS = 9  # of a `change_log.Change` that the compiled routines have packed
-
-cdef bytes CREATE = b"\xa6create", PUBLISHED_START = b"\x97"
+cdef bytes PUBLISHED_START = b"\x97"
 
 
 cdef struct NewRow:
@@ -114,7 +111,7 @@ cdef bint take_creation(Span* rest, NewRow* row) noexcept:
     cdef Span key, kind, other, values
     cdef Py_ssize_t count
     if not (
-        take_struct(rest, CREATION_FIELDS)
+        take_struct(rest, SHORT_CHANGE_FIELDS)
         and take_value(rest, &key)
         and take_value(rest, &row.version)
         and take_value(rest, &kind)

@@ -201,13 +201,6 @@ def ok_results(indexes, list events not None, result_type):
 
 # -- The rows of a COPY. The reference is `reference_copy_text` in crdtsync.hub.connectors.postgres.copying.
 
-cdef enum:
-    DECIMAL_CODE = 0  # in `codec.EXTENSIONS`
-    DATETIME_CODE = 1
-    DATE_CODE = 2
-    UUID_CODE = 5
-
-
 cdef struct CopyColumn:
     bint of_json
     bint of_integers

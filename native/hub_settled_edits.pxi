@@ -5,7 +5,11 @@
 # a conflict. For anything else it returns None and has changed nothing.
 
 
+cdef enum:
+    SHORT_CHANGE_FIELDS = 9  # of a `change_log.Change` that is packed here
+
 cdef str APPLIED = "applied", UNCHANGED = "unchanged"
+cdef bytes CREATE = b"\xa6create", UPDATE = b"\xa6update"
 
 
 @cython.final
@@ -30,18 +34,23 @@ cdef class SettledReader:
     cdef frozenset special, ranked
     cdef dict maps  # by key; None if no service has written to any
     cdef list changes
+    cdef Buffer change  # the last one, as a packed `change_log.Change`
     cdef readonly int64_t version_min  # which new records get
     cdef object echoed_transaction
     cdef bytes first_echo  # of that transaction in this page: its packed version
 
     def __cinit__(self, SettledRows records not None, flow, dict maps, list changes not None, is_valid,
                   int64_t version_min):
+        open_buffer(&self.change)
         self.records, self.row, self.flow = records, records.row, flow
         self.maps, self.changes, self.is_valid, self.version_min = maps, changes, is_valid, version_min
         self.finding_type, self.change_type, self.seal = flow.finding_type, flow.change_type, flow.seal
         self.creation_type = flow.creation_type
         self.prefix, self.system, self.special, self.ranked = flow.entity + ":", flow.system, flow.special, flow.ranked
         self.link_name, self.store_name = self.row.codec.pack(flow.link), self.row.codec.pack("store")
+
+    def __dealloc__(self):
+        close_buffer(&self.change)
 
     def take(self, reading):
         """Return the finding, or None."""
@@ -90,7 +99,7 @@ cdef class SettledReader:
         link.has_created, link.created = True, INITIAL
         if not (snapshot.baseline or as_time(snapshot.time, &link.created)) or not self.note(link, snapshot):
             return None
-        return APPLIED if self.publish(snapshot, all_updates(row), True) else None
+        return APPLIED if self.publish(snapshot, None, True) else None
 
     cdef str update(self, Snapshot snapshot):
         cdef Row row = self.row
@@ -252,8 +261,8 @@ cdef class SettledReader:
                     return False
         return True
 
-    cdef bint publish(self, Snapshot snapshot, new, bint created) except -1:
-        """`merge.publishing.publish`, with the updates of the map. Returns false if the row is too large."""
+    cdef bint publish(self, Snapshot snapshot, dict new, bint created) except -1:
+        """`merge.publishing.publish`. `new` is None for a creation. Returns false if the row is too large."""
         cdef Row row = self.row
         row.version = max(row.version + VERSION_STEP, self.version_min)
         row.time = row.packed(snapshot.received if snapshot.baseline else snapshot.time)
@@ -262,36 +271,34 @@ cdef class SettledReader:
             row.traces = row.packed(self.flow.extend_traces(row.decoded(row.traces), row.version, snapshot.trace))
         else:
             row.traces = span_of(EMPTY_LIST)
-        change_type = self.creation_type if created else self.change_type
-        change = change_type(snapshot.key, self.packed_change(snapshot, 0 if created else len(new), created))
-        if not self.records.store(snapshot.key, new, None):
+        self.pack_change(snapshot, 0 if created else len(new), created)
+        cdef Span packed = Span(self.change.data, self.change.size)
+        if created and self.records.created is not None and self.records.store_created(snapshot.key, packed):
+            return True
+        change = (self.creation_type if created else self.change_type)(snapshot.key, bytes_of(packed))
+        if not self.records.store(snapshot.key, all_updates(row) if created else new, None):
             return False
         self.changes.append(change)
         return True
 
-    cdef bytes packed_change(self, Snapshot snapshot, Py_ssize_t fields, bint created):
-        """A `change_log.Change`."""
+    cdef int pack_change(self, Snapshot snapshot, Py_ssize_t fields, bint created) except -1:
+        """Fill `change`."""
         cdef Row row = self.row
-        cdef Buffer out
-        open_buffer(&out)
-        try:
-            put_container(&out, ARRAY, 9)
-            put_text(&out, snapshot.key)
-            put_whole(&out, row.version)
-            put_text(&out, "create" if created else "update")
-            put_span(&out, row.time)
-            put_text(&out, self.system)
-            row.codec.put_value(&out, snapshot.transaction, 0)
-            put_span(&out, row.correlation)
-            if created:
-                put_container(&out, MAP, 0)
-                row.put_values(&out)
-            else:
-                self.put_changed_fields(&out, fields, True)
-                self.put_changed_fields(&out, fields, False)
-            return taken(&out)
-        finally:
-            close_buffer(&out)
+        cdef Buffer* out = &self.change
+        out.size = 0
+        put_container(out, ARRAY, SHORT_CHANGE_FIELDS)
+        put_text(out, snapshot.key)
+        put_whole(out, row.version)
+        put_span(out, span_of(CREATE if created else UPDATE))
+        put_span(out, row.time)
+        put_text(out, self.system)
+        row.codec.put_value(out, snapshot.transaction, 0)
+        put_span(out, row.correlation)
+        if created:
+            put_container(out, MAP, 0)
+            return row.put_values(out)
+        self.put_changed_fields(out, fields, True)
+        return self.put_changed_fields(out, fields, False)
 
     cdef int put_changed_fields(self, Buffer* out, Py_ssize_t count, bint old) except -1:
         cdef Py_ssize_t index

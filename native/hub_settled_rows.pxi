@@ -19,6 +19,7 @@ cdef class SettledRows:
     cdef int stored_links  # of `row`, those that it has without the shared ones
     # By key, the updates for the map of each record whose row has changed. Bytes are all its values; see `all_updates`.
     cdef readonly dict changed
+    cdef public Created created  # if it is set, new records go there, and into neither `rows` nor `changed`
     cdef readonly dict due  # by the name of a two-way flow's link, the keys that it may have to write
 
     def __cinit__(self, Codec codec not None, unpack, dict rows not None, dict link_rows not None,
@@ -32,12 +33,16 @@ cdef class SettledRows:
 
     cdef bint is_absent(self, key) except -1:
         """Whether a record was loaded, and the hub has no trace of it."""
-        return self.rows.get(key, False) is None and key not in self.link_rows and key not in self.expanded
+        if self.rows.get(key, False) is not None or (self.link_rows and key in self.link_rows):
+            return False
+        return not ((self.expanded and key in self.expanded) or (self.created is not None and self.created.has(key)))
 
     cdef bint load(self, key) except -1:
         """Read a record into `row`, if it was loaded and is settled."""
         packed = self.rows.get(key)
-        if packed is None or key in self.link_rows or key in self.expanded or not self.row.read(packed):
+        if packed is None or (self.link_rows and key in self.link_rows) or (self.expanded and key in self.expanded):
+            return False
+        if not self.row.read(packed):
             return False
         self.stored_links = self.row.link_count
         if self.shared is None:
@@ -70,6 +75,14 @@ cdef class SettledRows:
             self.changed[key] = all_updates(self.row) if type(earlier) is bytes else earlier | updates
         else:
             self.changed[key] = earlier or updates
+        return self.note_due(key, planned_by)
+
+    cdef bint store_created(self, key, Span change) except -1:
+        """Like `store`, for a new record that goes into `created`. Returns false if it cannot."""
+        cdef bytes packed = self.row.pack()
+        return len(packed) <= self.bytes_max and self.created.add(key, self.row, packed, change) and self.note_due(key, None)
+
+    cdef bint note_due(self, key, planned_by) except -1:
         for name, packed_name in self.writers:
             if name != planned_by and self.is_due(self.row.find_link(packed_name)):
                 (<list>self.due[name]).append(key)

@@ -5,6 +5,14 @@ cdef enum:
     ARRAY = 0x90
     MAP = 0x80
 
+cdef enum:
+    DECIMAL_CODE = 0  # in `codec.EXTENSIONS`
+    DATETIME_CODE = 1
+    DATE_CODE = 2
+    UUID_CODE = 5
+    JSON_NULL_CODE = 7
+    JSON_TEXT_CODE = 8
+
 
 cdef struct Span:
     # The bytes of one packed value, or those that are still to be read.

@@ -165,6 +165,8 @@ def layer_put(
     for number in range(count):
         if number % DICT_PROBES == 0:
             hint_rows(rows, keys, number, min(number + DICT_PROBES, count))
+            if before[number] is None:
+                hint_names(objects, keys, number, min(number + DICT_PROBES, count))
             if cached:
                 objects.find_uncached(keys, number, min(number + DICT_PROBES, count), uncached)
         same_name = key is not None and has_name_of(keys[number], key)  # a record's rows are adjacent
@@ -204,15 +206,34 @@ def layer_put(
 
 def layer_put_records(LayerState layer not None, dict records not None, ObjectCache objects=None):
     cdef Fields walk
-    cdef Py_ssize_t held
+    cdef Py_ssize_t held, number = 0, last
+    cdef list prefixes = list(records)
+    cdef bint uncached[DICT_PROBES]
+    cdef bint cached = objects is not None and objects.size
     for prefix, record in records.items():
         fields_of(prefix, record, &walk)
+        if number % DICT_PROBES == 0:
+            last = min(number + DICT_PROBES, len(prefixes))
+            hint_rows(layer.records, prefixes, number, last)
+            hint_names(objects, prefixes, number, last)
+            if cached:
+                objects.find_uncached(prefixes, number, last, uncached)
         if objects is not None:
-            objects.note_record(prefix)
+            objects.note_record(prefix, not cached or uncached[number % DICT_PROBES])
+        number += 1
         held = len(layer.records)
         PyDict_SetDefault(layer.records, prefix, record)
         if len(layer.records) > held:
             layer.packed_rows += <Py_ssize_t>walk.left
+
+
+cdef int hint_names(ObjectCache objects, list keys, Py_ssize_t first, Py_ssize_t last) except -1:
+    """Prefetch the name filter's words for row keys that are probably new."""
+    cdef Py_ssize_t number
+    for number in range(first, last if objects is not None else first):
+        if type(keys[number]) is bytes:
+            objects.hint_name(keys[number])
+    return 0
 
 
 cdef int hint_rows(dict rows, list keys, Py_ssize_t first, Py_ssize_t last) except -1:

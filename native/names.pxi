@@ -142,6 +142,11 @@ cdef class _NameFilter:
             found |= self.words[level][hashed & self.masks[level]] & bits == bits
         return found
 
+    cdef inline void prefetch(self, uint64_t hashed) noexcept:
+        cdef int level
+        for level in range(self.levels):
+            hint(&self.words[level][hashed & self.masks[level]])
+
     cdef bint add(self, uint64_t hashed) noexcept:
         """Add a name. False: there is no room for it, and the filter must not be used again."""
         if self.holds(hashed):
@@ -177,8 +182,10 @@ cdef inline uint64_t filter_bits(uint64_t hashed) noexcept nogil:
 
 cdef inline uint64_t name_hash(bytes rowkey) noexcept:
     """Hash the key name of a row key. It needs no secret, because a collision only costs a lookup."""
-    cdef const unsigned char* at = text_of(rowkey)
-    cdef size_t left = name_size(rowkey) - 1
+    return hash_of_name(text_of(rowkey), name_size(rowkey) - 1)
+
+
+cdef inline uint64_t hash_of_name(const unsigned char* at, size_t left) noexcept:
     cdef uint64_t hashed = left, word
     while left >= 8:
         memcpy(&word, at, 8)

@@ -259,6 +259,30 @@ cdef class ObjectCache:
             return rowkeys
         return [rowkey for rowkey in rowkeys if not self.is_new(bucket, <bytes?>rowkey)]
 
+    def possible_names(self, BucketState bucket not None, offsets, data, Py_ssize_t first, Py_ssize_t last):
+        cdef _Column names = _Column(offsets, data)
+        cdef const unsigned char* text
+        cdef Py_ssize_t number, size
+        cdef list found = []
+        names.check(first, last)
+        if self.names is None or bucket.damaged:
+            return None
+        for number in range(first, last):
+            if number + AHEAD < last:
+                text_at(&names.texts, number + AHEAD, &text, &size)
+                self.names.prefetch(hash_of_name(text, size))
+            text_at(&names.texts, number, &text, &size)
+            if self.names.holds(hash_of_name(text, size)):
+                found.append(number)
+                if 4 * len(found) > number - first + DICT_PROBES:
+                    return None
+        return found
+
+    cdef inline void hint_name(self, bytes rowkey) noexcept:
+        """Prefetch what `is_new` and `note_name` read."""
+        if self.names is not None:
+            self.names.prefetch(name_hash(rowkey))
+
     cdef inline bint is_new(self, BucketState bucket, bytes rowkey) noexcept:
         """Return True only if the bucket has never had a row of this key."""
         if self.names is None or self.names.holds(name_hash(rowkey)):
@@ -484,10 +508,10 @@ cdef class ObjectCache:
                 uncached[which[at]] = entries[at] == NULL
         return 0
 
-    cdef int note_record(self, bytes prefix) except -1:
+    cdef int note_record(self, bytes prefix, bint is_uncached) except -1:
         """Must be called before a packed record enters the active memtable."""
         self.note_name(prefix)
-        if self.size and (entry := self.entries.get(name_of(prefix))) is not None:
+        if not is_uncached and (entry := self.entries.get(name_of(prefix))) is not None:
             self.remove(entry)
         return 0
 

@@ -74,16 +74,18 @@ cdef inline bytes field_row(const Fields* walk):
     return image
 
 
-cdef bytes record_pack(bytes prefix, uint64_t actor, uint64_t first, uint64_t stamp, bytes fields, Py_ssize_t* count):
+cdef bytes record_pack(bytes prefix, uint64_t actor, uint64_t first, uint64_t stamp, Rows each, Py_ssize_t* count):
     """Return the packed record for the argument of a record operation, and set `count`. None: it cannot be packed."""
-    cdef Rows each = walk_rows(fields)
+    cdef Rows counted = each
     cdef Buffer out
     if stamp >= NUMBER_LIMIT or first >= NUMBER_LIMIT // 2:
         return None
-    count[0] = row_count(fields)
+    count[0] = 0
+    while next_row(&counted):
+        count[0] += 1
     open_buffer(&out)
     try:
-        reserve(&out, 1 + 4 * VARINT_MAX + PyBytes_GET_SIZE(fields))  # a field takes less than in `fields`
+        reserve(&out, 1 + 4 * VARINT_MAX + (each.end - each.at))  # a field takes less than in the argument
         put_byte(&out, PACKED_RECORD)
         put(&out, actor)
         put(&out, first)

@@ -29,6 +29,8 @@ cdef class _Page:
         for at in range(len(operations)):
             if at % DICT_PROBES == 0 and not self.was_new and len(operations) - at > FEW_OPERATIONS:
                 self.draft.hint_registers(operations, at)
+            if at + AHEAD < len(operations) and (place := (<tuple?>operations[at + AHEAD])[1]) is not None:
+                self.bucket.objects.hint_name(place.prefix)
             verb, place, argument = <tuple?>operations[at]
             if verb is not last:
                 last, fast_path = verb, verb.fast_path
@@ -61,11 +63,14 @@ cdef class _Page:
 
     cdef inline bint take(self, PlaceState place) except -1:
         """Return whether a place is at the top level, has no deadline, and has not been taken before."""
-        cdef Py_ssize_t count = len(self.written)
         if place is None or place.levels or (self.bucket.expiring and place.name in self.bucket.expiring):
             return False
-        self.written.add(place.prefix)
-        self.was_new = self.bucket.objects.is_new(self.bucket, place.prefix)
+        return self.take_prefix(place.prefix)
+
+    cdef inline bint take_prefix(self, bytes prefix) except -1:
+        cdef Py_ssize_t count = len(self.written)
+        self.written.add(prefix)
+        self.was_new = self.bucket.objects.is_new(self.bucket, prefix)
         return len(self.written) > count
 
     cdef bint set(self, bytes rowkey, bytes payload) except -1:
@@ -83,7 +88,7 @@ cdef class _Page:
             packed = self.bucket.objects.get(self.bucket, place.name, False, not self.caches)
             if packed is None:
                 return False
-        if (self.was_new or (not packed and self.is_unlisted(place.prefix))) and self.add_record(place.prefix, fields):
+        if (self.was_new or (not packed and self.is_unlisted(place.prefix))) and self.add_record(place.prefix, each):
             return True
         while next_row(&each):
             rowkey, before = joined(place.prefix, each.tail, each.tail_size), None
@@ -103,7 +108,7 @@ cdef class _Page:
         cdef uint32_t hashed = <uint32_t>bytes_hash(text_of(prefix), name_size(prefix))
         return names_of(self.bucket.active).collect(prefix, hashed, 0, None)
 
-    cdef bint add_record(self, bytes prefix, bytes fields) except -1:
+    cdef bint add_record(self, bytes prefix, Rows fields) except -1:
         """Add the fields of a new key as a packed record. False: they cannot be packed."""
         cdef Py_ssize_t count = 0
         cdef bytes record = record_pack(prefix, self.draft.actor, self.seq, self.first_stamp(), fields, &count)

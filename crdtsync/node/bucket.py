@@ -26,6 +26,7 @@ from crdtsync.membership.placement import PARTITION
 from crdtsync.node import bulk_reads, large_reads
 from crdtsync.node.bulk_reads import COUNTERS, SINGLE
 from crdtsync.node.consumers import Consumer
+from crdtsync.node.encoded_writes import write_encoded
 from crdtsync.node.ignored_batch import IgnoredBatch
 from crdtsync.node.listings import Listing
 from crdtsync.node.watcher import Watcher, start_watcher
@@ -189,6 +190,15 @@ class Bucket(TypedAccessors, BulkCalls):
         if ignored_by:
             return IgnoredBatch(self._local, self.name, sync, request_id, ignored_by)
         return BatchScope(self._local, self.name, sync, request_id)
+
+    def write_encoded(self, registers: bytes, records: bytes, *, ignored_by: Iterable[Consumer] = ()) -> None:
+        """Set registers and update maps in one batch, like `set_many` and `update_many(nested=False)`.
+
+        Each argument is a MessagePack map from keys to values in the store's canonical encoding. This is the fastest
+        way to load new records. `ignored_by` is as in `batch`. Raises the errors of both calls, and BatchMisuse inside
+        a batch.
+        """
+        write_encoded(self._local, self, registers, records, list(ignored_by))
 
     def delete(self, key: str, type: str | None = None) -> None:
         """Remove every object that this replica has seen under a key, or only the one of type `type`.

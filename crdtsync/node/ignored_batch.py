@@ -20,13 +20,11 @@ if TYPE_CHECKING:
     from crdtsync.storage.txn import Txn
 
 
-class IgnoredBatch(BatchScope):
-    """A batch in the bucket of the consumers that ignore it."""
+class Ignoring:
+    """The consumers that ignore a transaction. Its `bucket` is theirs, if none is given."""
 
-    def __init__(
-        self, local: LocalReplica, bucket: str | None, sync: bool, request_id: str | None, consumers: Iterable[Consumer]
-    ) -> None:
-        """Raises ConsumerMisuse for a consumer of another node or bucket, and the errors of BatchScope."""
+    def __init__(self, local: LocalReplica, bucket: str | None, consumers: Iterable[Consumer]) -> None:
+        """Raises ConsumerMisuse for a consumer of another node or bucket."""
         self._local, self._consumers = local, list(consumers)
         for consumer in self._consumers:
             if not isinstance(consumer, Consumer) or consumer._local is not local:
@@ -35,8 +33,25 @@ class IgnoredBatch(BatchScope):
             if consumer.bucket != bucket:
                 message = f"Consumer {consumer.name!r} reads bucket {consumer.bucket!r}; the batch is in {bucket!r}."
                 raise local.refused(ConsumerMisuse(message, hint="Pass only that bucket's consumers in ignored_by."))
-        super().__init__(local, bucket, sync, request_id)
-        self._apply = partial(local.apply_batch, on_commit=partial(_ignore, local, self._consumers))
+        self.bucket = bucket
+
+    def note(self, txn: Txn) -> None:
+        """Call it as the transaction's `on_commit`."""
+        span = self._local.store.core.actors.ids[txn.actor], txn.first, txn.next - 1
+        for consumer in self._consumers:
+            consumer.reader.ignored.append(span)
+
+
+class IgnoredBatch(BatchScope):
+    """A batch in the bucket of the consumers that ignore it."""
+
+    def __init__(
+        self, local: LocalReplica, bucket: str | None, sync: bool, request_id: str | None, consumers: Iterable[Consumer]
+    ) -> None:
+        """Raises ConsumerMisuse for a consumer of another node or bucket, and the errors of BatchScope."""
+        self._local, ignoring = local, Ignoring(local, bucket, consumers)
+        super().__init__(local, ignoring.bucket, sync, request_id)
+        self._apply = partial(local.apply_batch, on_commit=ignoring.note)
 
     def _enter(self) -> None:
         current = CURRENT.get()
@@ -50,9 +65,3 @@ class IgnoredBatch(BatchScope):
         """As in BatchScope, but without the fast path for small batches, which would not tell the consumers."""
         if self.finish(failed=kind is not None):
             self._local.wait_durable()
-
-
-def _ignore(local: LocalReplica, consumers: list[Consumer], txn: Txn) -> None:
-    span = local.store.core.actors.ids[txn.actor], txn.first, txn.next - 1
-    for consumer in consumers:
-        consumer.reader.ignored.append(span)

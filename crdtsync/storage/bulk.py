@@ -17,6 +17,7 @@ from crdtsync.kernels import (
     cells_step,
     cells_sum,
     images_of,
+    layer_find,
     latests_set,
     presences_add,
     row_cell_value,
@@ -99,7 +100,15 @@ def read_counters(bucket: Bucket, code: bytes, names: Buffers, first: int, last:
 
 def read_images(bucket: Bucket, code: bytes, names: Buffers, first: int, last: int) -> list[bytes | None]:
     """Return the encoded rows of single-row objects. Raises RowDamaged."""
-    return _run_kernel(bucket, lambda layers, below: images_of(layers, below, code, names[0], names[1], first, last))
+    offsets, data = names
+    possible = bucket.objects.possible_names(bucket, offsets, data, first, last)
+    if possible is None:
+        return _run_kernel(bucket, lambda layers, below: images_of(layers, below, code, offsets, data, first, last))
+    images: list[bytes | None] = [None] * (last - first)
+    rowkeys = [bytes(data[offsets[number] : offsets[number + 1]]) + b"\0" + code for number in possible]
+    for number, image in zip(possible, layer_find(bucket, rowkeys), strict=True):
+        images[number - first] = image
+    return images
 
 
 def _run_kernel(bucket: Bucket, kernel: Callable[[Layers, Below | None], T]) -> T:

@@ -108,11 +108,20 @@ class Txn:
     def run_page(self, operations: list[Any]) -> int:
         """Like `run_fast` from index 0, for a batch that is the entire transaction. See `Draft.run_page`."""
         stopped, self.bulk = self._draft.run_page(operations)
+        self._note_page()
+        return stopped
+
+    def run_encoded(self, backend: Any, registers: bytes, records: bytes) -> bool:
+        """Return whether the entire transaction could be run like this. See `Draft.run_encoded`."""
+        self.bulk = self._draft.run_encoded(backend, registers, records)
+        self._note_page()
+        return self.bulk is not None
+
+    def _note_page(self) -> None:
         if self.bulk is not None and self.bulk.records:
             self.records = self.bulk.records
             self.packed_rows, self.saved_bytes = records_size(self.records)
         self.next = self.first + len(self.events())
-        return stopped
 
     def run_fast(self, operations: list[Any], first: int) -> int:
         """Run operations from index `first` on the fast path. Return the index of the first one that it cannot run."""

@@ -28,6 +28,8 @@ class PastValuesUnfit(SchemaRefused):
 class Alterations:
     """Each method may raise SchemaRefused and Unavailable.  Dropping what is missing does nothing."""
 
+    completes_foreign_keys = False  # it has `complete_foreign_key`
+
     def rename_table(self, table: str, name: str) -> None:
         raise SchemaRefused("the hub renames nothing in this kind of system")
 
@@ -40,6 +42,12 @@ class Alterations:
 
     def add_foreign_key(self, table: str, key: ForeignKey) -> None:
         """The present rows are not checked, since their parents may be yet to come."""
+
+    def complete_foreign_key(self, table: str, key: ForeignKey) -> None:
+        """Give a filled table what `create_tables` would have, if it lacks that: the key and an index for it.
+
+        The key holds for new rows even if this raises because a present row breaks it.
+        """
 
     def drop_foreign_key(self, table: str, key: ForeignKey) -> None:
         """Drop all that have its columns and its parent."""

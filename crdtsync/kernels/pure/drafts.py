@@ -32,6 +32,13 @@ class Draft:
         """
         return 0, None
 
+    def run_encoded(self, backend: Any, registers: bytes, records: bytes) -> BulkRows | None:
+        """Like `run_page` for a whole transaction, with the arguments of `write_encoded` and the limits of `backend`.
+
+        Returns None, and has changed nothing, unless all is certainly valid and each record's key has no row.
+        """
+        return None
+
     def run(self, operations: list[Any], first: int) -> int:
         """Run operations from index `first` on. Returns the index of the first one that needs the slow path."""
         return first

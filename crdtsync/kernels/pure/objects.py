@@ -59,6 +59,10 @@ class ObjectCache:
         """Return the row keys in order, except for some or all of those whose key the bucket has never had."""
         return rowkeys
 
+    def possible_names(self, bucket: Any, offsets: Any, data: Any, first: int, last: int) -> list[int] | None:
+        """Like `possible`, for a part of a column of key names. Return their indexes if they are few, or else None."""
+        return None
+
     def clear(self) -> None:
         """Remove all entries. The name filter stays."""
         self.set_sizes.clear()

@@ -17,6 +17,9 @@ from crdtsync.hub.kit.catalogue import Column, ForeignKey, ObjectId, SchemaObjec
 FOREIGN_KEYS = f"""
     SELECT conname, {column_names_sql("conrelid", "conkey")} FROM pg_constraint
     WHERE contype = 'f' AND conparentid = 0 AND conrelid = to_regclass(%s) AND confrelid = to_regclass(%s)"""
+INDEXED = f"""
+    SELECT {column_names_sql("indrelid", "indkey[:indnkeyatts - 1]")} FROM pg_index
+    WHERE indrelid = to_regclass(%s) AND indisvalid AND indpred IS NULL AND indexprs IS NULL"""
 UNIQUE_KEYS = f"""
     SELECT indexrelid::regclass::text, {column_names_sql("indrelid", "indkey[:indnkeyatts - 1]")},
         (SELECT conname FROM pg_constraint WHERE conindid = indexrelid AND contype = 'u')
@@ -28,6 +31,8 @@ LAST_NAME = re.compile(r'(?:"(?:[^"]|"")*"|[^." ]+)$')
 
 
 class PostgresAlterations(Alterations):
+    completes_foreign_keys = True
+
     def __init__(
         self, db: Database, writer: SchemaWriter, dialect: ddl.Dialect, table: Callable[[str], TableDefinition | None]
     ) -> None:
@@ -66,8 +71,19 @@ class PostgresAlterations(Alterations):
     def add_foreign_key(self, table: str, key: ForeignKey) -> None:
         self._run(f"ALTER TABLE {table_name(table)} ADD {self._dialect.later_foreign_key(table, key)} NOT VALID")
 
+    def complete_foreign_key(self, table: str, key: ForeignKey) -> None:
+        if not any(tuple(columns[: len(key.columns)]) == key.columns for (columns,) in self._query(INDEXED, table)):
+            self._run(self._dialect.foreign_key_index(table, key.columns))
+        if not self._names_of(table, key):
+            self.add_foreign_key(table, key)
+        for name in self._names_of(table, key):
+            self._run(f"ALTER TABLE {table_name(table)} VALIDATE CONSTRAINT {quote(name)}")
+
+    def _names_of(self, table: str, key: ForeignKey) -> list[str]:
+        return [name for name, columns in self._query(FOREIGN_KEYS, table, key.table) if tuple(columns) == key.columns]
+
     def drop_foreign_key(self, table: str, key: ForeignKey) -> None:
-        names = [name for name, columns in self._query(FOREIGN_KEYS, table, key.table) if tuple(columns) == key.columns]
+        names = self._names_of(table, key)
         self._run(*(f"ALTER TABLE {table_name(table)} DROP CONSTRAINT {quote(name)}" for name in names))
 
     def drop_unique_key(self, table: str, columns: tuple[str, ...]) -> None:

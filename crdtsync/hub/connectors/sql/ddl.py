@@ -229,8 +229,11 @@ class Dialect(ABC):
         """Without them, each deletion of a parent would read the whole table."""
         for columns in dict.fromkeys(key.columns for key in table.foreign_keys):
             if not any(key[: len(columns)] == columns for key in table.keys):
-                name = self.quote(_name_for(table.name, columns))
-                yield f"CREATE INDEX {name} ON {self.table_name(table.name)} ({self._names(columns)})"
+                yield self.foreign_key_index(table.name, columns)
+
+    def foreign_key_index(self, table: str, columns: Sequence[str]) -> str:
+        name = self.quote(_name_for(table, columns))
+        return f"CREATE INDEX {name} ON {self.table_name(table)} ({self._names(columns)})"
 
     def _names(self, names: Iterable[str]) -> str:
         return ", ".join(map(self.quote, names))

@@ -32,6 +32,7 @@ from crdtsync.hub.safety.identity.checks import require_known
 from crdtsync.hub.schema.migrations.changes import holds_all_of
 from crdtsync.hub.schema.migrations.holds import HOLDS, HoldReader
 from crdtsync.hub.schema.tables import declared, dropped_columns, dropped_tables
+from crdtsync.hub.schema.tables.awaited_keys import add_awaited_keys, as_created
 from crdtsync.hub.schema.tables.choice import Scope
 from crdtsync.hub.schema.tables.closest import Rules, detailed, without_triggers
 from crdtsync.hub.schema.tables.conversions import Conversions
@@ -240,6 +241,7 @@ class TableKeeper:
         self._is_blocked = keys.refusals.has_any
         for each in present:
             keys.restore(each, [] if each.flow.name in exact else present, tables)
+            add_awaited_keys(self._store, copies, each, present, tables)
             warnings += self._follow(copies, each, tables[each.flow.resource], is_exact=each.flow.name in exact)
         for copier in self._copiers.values():
             copier.converted = copies.converted
@@ -586,6 +588,9 @@ class TableKeeper:
         parents = {each.flow.resource for each in present if each.model.name in referenced}
         planned = new_tables(fitted, present, tables | {name: catalogue.detailed(tables[name]) for name in parents})
         self._note_creation(missing, is_exact=False)
+        if alterations_of(catalogue).completes_foreign_keys:
+            config, flows = self._pipeline.config, {each.flow.resource: each.flow for each in missing}
+            planned = [as_created(config, self._store, flows[each.name], each, self._model_systems) for each in planned]
         catalogue.create_tables(planned)
         log.info("%s: created the tables %s", self._system, ", ".join(table.name for table in planned))
         return self._read_tables(catalogue, [likeness.flow for likeness in missing])

@@ -36,20 +36,20 @@ def with_keys_of_model(known: Known, config: HubConfig, likeness: Likeness) -> K
         renamed = (each for each in config.namings if (each.system, each.resource) == (flow.table_like, key.table))
         parent = next((each.first_resource for each in renamed), key.table)
         effect = f"{parent}, {key.on_delete}, {key.on_update}, {key.deferrable}"
-        references.setdefault(_id(flow, [names[name] for name in key.columns]), effect)
+        references.setdefault(key_id(flow, [names[name] for name in key.columns]), effect)
     keys = (key for key in likeness.model.keys if set(key) <= names.keys())
-    unique = [_id(flow, [names[name] for name in key]) for key in keys]
+    unique = [key_id(flow, [names[name] for name in key]) for key in keys]
     return replace(known, foreign_keys=references, unique_keys=sorted(unique))
 
 
-def _id(flow: Flow, columns: Sequence[str]) -> str:
+def key_id(flow: Flow, columns: Sequence[str]) -> str:
     return json.dumps(sorted(map(flow.first_name, columns)))
 
 
 def note_keys_at_risk(store: State, system: str, flows: Sequence[Flow], tables: Mapping[str, TableDefinition]) -> None:
     """MySQL widens a key only without its foreign keys.  If the hub ends before they are back, `Keys` adds them."""
     present = (flow for flow in flows if flow.resource in tables and tables[flow.resource].foreign_keys)
-    if row := {flow.name: [_id(flow, key.columns) for key in tables[flow.resource].foreign_keys] for flow in present}:
+    if row := {flow.name: [key_id(flow, key.columns) for key in tables[flow.resource].foreign_keys] for flow in present}:
         store.rows.put(AT_RISK + system, store.rows.get(AT_RISK + system, {}) | row)
         store.node.sync()
 
@@ -92,7 +92,7 @@ class Keys:
         if not (flows and (row := self._store.rows.get(AT_RISK + flows[0].system))):
             return
         for flow in (each for each in flows if each.name in row):
-            lost = set(row.pop(flow.name)) - {_id(flow, key.columns) for key in tables[flow.resource].foreign_keys}
+            lost = set(row.pop(flow.name)) - {key_id(flow, key.columns) for key in tables[flow.resource].foreign_keys}
             known = Known.load(self._store, flow)
             keys = {id: DROPPED if id in lost else effect for id, effect in known.foreign_keys.items()}
             replace(known, foreign_keys=keys).save(self._store, flow)
@@ -104,7 +104,7 @@ class Keys:
     def _drop_foreign_keys(self, flow: Flow, table: TableDefinition, known: Known, wanted: Known) -> None:
         dropped = {id for id, effect in known.foreign_keys.items() if effect != wanted.foreign_keys.get(id)}
         for key in table.foreign_keys:
-            if known.foreign_keys.get(id := _id(flow, key.columns)) and id in dropped:
+            if known.foreign_keys.get(id := key_id(flow, key.columns)) and id in dropped:
                 self._alterations.drop_foreign_key(flow.resource, key)
                 self._note(flow, f"the foreign key to {key.table}")
         replace(known, foreign_keys=wanted.foreign_keys | dict.fromkeys(dropped, DROPPED)).save(self._store, flow)
@@ -112,7 +112,7 @@ class Keys:
     def _drop_unique_keys(self, flow: Flow, table: TableDefinition, wanted: Known) -> None:
         known = Known.load(self._store, flow)
         for key in table.unique_keys:
-            if (id := _id(flow, key)) in known.unique_keys and id not in wanted.unique_keys:
+            if (id := key_id(flow, key)) in known.unique_keys and id not in wanted.unique_keys:
                 self._alterations.drop_unique_key(flow.resource, key)
                 self._note(flow, f"the unique key on {', '.join(key)}")
         replace(known, unique_keys=wanted.unique_keys).save(self._store, flow)
@@ -123,9 +123,9 @@ class Keys:
         if DROPPED not in known.foreign_keys.values():
             return
         wanted = with_keys_of_model(known, self._config, likeness).foreign_keys
-        present = {_id(flow, key.columns) for key in tables[flow.resource].foreign_keys}
+        present = {key_id(flow, key.columns) for key in tables[flow.resource].foreign_keys}
         for key in foreign_keys_for(likeness, parents, tables):
-            if known.foreign_keys.get(id := _id(flow, key.columns)) == DROPPED and id not in present:
+            if known.foreign_keys.get(id := key_id(flow, key.columns)) == DROPPED and id not in present:
                 try:
                     self._alterations.add_foreign_key(flow.resource, key)
                     present.add(id)

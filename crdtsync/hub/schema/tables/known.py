@@ -23,6 +23,7 @@ class Known(Struct):
     names: dict[str, list[str]] = {}  # the later names of its model's columns, and of its model; see `renaming.py`
     foreign_keys: dict[str, str] = {}  # those of its model, by their columns, with what they do; see `keys.py`
     unique_keys: list[str] = []  # likewise
+    awaited_keys: list[str] = []  # the foreign keys that it gets after the first copy, by their columns
 
     @classmethod
     def load(cls, store: State, flow: Flow) -> Known:

@@ -26,6 +26,7 @@ from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
     from crdtsync import Consumer
+    from crdtsync.hub._native import CreatedBatch
 
 BATCH_BYTES = 2 << 20  # the store bounds a batch at 4 MiB, and the last part and the change log come on top
 COPIED_BATCH_BYTES = 1 << 20  # if a copy of the rows comes on top too
@@ -107,7 +108,10 @@ class Committer:
                 bystanders = self._bystanders(work, batch)
                 for part in batch:
                     self.recent_rows.discard(part.entity, part.keys)
-                self._write([*batch, self._logged(changes, step), *copied], ignored_by + bystanders)
+                if batch and (created := batch[0].created):
+                    self._write_created(batch[0].entity, created, step, ignored_by + bystanders)
+                else:
+                    self._write([*batch, self._logged(changes, step), *copied], ignored_by + bystanders)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
             self._keep_created_rows(work)
         finally:
@@ -120,7 +124,8 @@ class Committer:
         for entity, records in work.entities.items():
             if records.settled is not None and records.shared_links is not None and records.shared_links.has_begun:
                 rows = {key: row for key in records.settled.changed if (row := records.rows[key])}
-                self.recent_rows.add_created(entity, rows)
+                for some in *(batch.rows for batch in records.created_batches), rows:
+                    self.recent_rows.add_created(entity, some)
 
     def _erase_copies(self, work: Work) -> None:
         """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""
@@ -147,7 +152,8 @@ class Committer:
 
     def _bystanders(self, work: Work, parts: list[Part]) -> list[Consumer]:
         """The followers of other entities, if a batch is so large that telling each costs less than its reading."""
-        if sum(len(part.keys) for part in parts) < BYSTANDER_RECORDS or any(part.expanded for part in parts):
+        records = sum(len(part.created.rows if part.created else part.keys) for part in parts)
+        if records < BYSTANDER_RECORDS or any(part.expanded for part in parts):
             return []
         if any(key.startswith(state.ENTITIES) for part in parts if not part.entity for key in part.rows):
             return []  # such as the accounts of a stock level
@@ -175,6 +181,13 @@ class Committer:
             require_current_term()  # as late as possible
         for ids in list(self._noted.values()):
             ids.update(id for row in rows.values() if row for id in ids_in(row))
+
+    def _write_created(self, entity: str, created: CreatedBatch, step: float, ignored_by: list[Consumer]) -> None:
+        stamp = self._boundaries.stamp(entity, step)
+        logged = self._change_log.rows_of_creations(entity, len(created.rows), created.packed_changes(), stamp)
+        registers, records = created.encoded_registers(logged), created.encoded_records()
+        require_current_term()
+        self._store.bucket.write_encoded(registers, records, ignored_by=ignored_by)
 
     def _update_maps(self, parts: list[Part]) -> None:
         """A dict is stored as one value.  As a nested map it would merge with the old one, and vanish when empty."""
@@ -218,7 +231,7 @@ def _batches(parts: Iterable[Part], bytes_max: int) -> Iterator[list[Part]]:
     size = settled = expanded = 0
     for part in parts:
         is_mixed = settled >= SETTLED_AT_ONCE if part.expanded else expanded and len(part.keys) >= SETTLED_AT_ONCE
-        if is_mixed or size > bytes_max:
+        if batch and (is_mixed or size > bytes_max or part.created or batch[0].created):
             yield batch
             batch, size, settled, expanded = [], 0, 0, 0
         batch.append(part)

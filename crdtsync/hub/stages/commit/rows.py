@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec import Raw, Struct
 
@@ -16,6 +16,9 @@ from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.settled import SETTLED_BYTES_MAX
 from crdtsync.hub.store.records.settling import settle
 from crdtsync.hub.store.records.work import EntityWork, Work
+
+if TYPE_CHECKING:
+    from crdtsync.hub._native import CreatedBatch
 
 PackedRows = dict[str, bytes | None]  # by key; None deletes a row
 Updates = dict[str, Any] | bytes  # of a map's fields.  Bytes are a dict in the store's encoding; see `update_many`
@@ -39,6 +42,7 @@ class Part(Struct):
     is_renamed: bool = False  # its record has come to its key or has left it
     has_only_moved: bool = False  # see `Record`
     echoed: dict[str, list[EchoedEdit]] = {}  # by key; see `Record`
+    created: CreatedBatch | None = None  # it is a batch by itself, and has nothing else
     counted: tuple[int, int] | None = None  # the bytes of its rows and the fields of its updates, if they are known
 
     def size(self) -> int:
@@ -84,6 +88,7 @@ def parts_of(work: Work, *, owns_records: bool) -> Iterator[Part]:
     for records in work.entities.values():
         if records.shared_links is not None:
             yield from (Part({key: packed}) for key, packed in _packed(records.shared_links.changed_rows()).items())
+        yield from (Part({}, records.entity, created=batch) for batch in records.created_batches)
         if records.settled is not None and (changed := records.settled.changed):
             yield from _settled_parts(records, list(changed), changed)
         yield from _derived_parts(records)

@@ -18,14 +18,16 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.extension import Reader
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.commit.batches import BATCH_BYTES
 from crdtsync.hub.stages.core.pages import Origin, Outcome
 from crdtsync.hub.stages.edits.records import RecordReader
 from crdtsync.hub.stages.inbound.arrivals import CLOCK_AHEAD_MAX
 from crdtsync.hub.stages.mapping.stage import FlowMapping
 from crdtsync.hub.store import codec, compiled, state
+from crdtsync.hub.store.logs.change_log import PAGE_BYTES_MAX
 from crdtsync.hub.store.records import shared_links
 from crdtsync.hub.store.records.shared_links import Page
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.records.work import EntityWork, Work
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import ColumnReader
@@ -84,10 +86,14 @@ class Express:
             work.recent_rows.discard(way.flow.entity, lane.keys)  # mostly for their echoes, which are their last use
             records.load_maps(lane.edited_keys)
             lane.reader, lane.may_overtake = way.reader.settled.reader(work), way.reader.may_be_overtaken(work)
+            if origin.baseline:
+                _hold_creations(records)
         left = express.take(events, f"{page_id}-")
         for way, lane in used:
             if lane.reader is not None:
                 _share_links(work, way.flow, Page(lane.reader.version_min, page_id), lane.created)
+        if left and any(records.created_batches for records in work.entities.values()):
+            work.flush()
         counts = [
             FlowCounts(way.flow.name, {"applied": lane.applied, "unchanged": lane.unchanged}, lane.delays)
             for way, lane in used
@@ -101,6 +107,13 @@ class Express:
         if origin.kind == "scan" and origin.baseline and (way := self._ways.get(origin.flow)):
             return {way.flow.resource: way}, {way.flow.resource: way.columns}
         return {}, {}
+
+
+def _hold_creations(records: EntityWork) -> None:
+    """Let new records skip the dicts of the unit.  They are logged first, which only a backfill can allow."""
+    if records.settled is not None and not records.layout.copies:
+        prefixes = records.prefix, f"{records.entity}:"
+        records.settled.created = compiled.native.Created(*prefixes, BATCH_BYTES, PAGE_BYTES_MAX)
 
 
 def _share_links(work: Work, flow: Flow, page: Page, created: bytearray) -> None:

@@ -30,6 +30,7 @@ from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 ROW_OVERHEAD = 200  # bytes that the store needs for a row beside its value, roughly
 LATEST_PAGES = 100  # that a status reads, to tell since when a backlog waits
 COMPRESSION_LEVEL = 1
+PAGE_BYTES_MAX = ROW_BYTES_MAX * 9 // 10  # so many bytes of changes fit into a row, even if they cannot be compressed
 STARTS = state.ROOT + "changes-from/"  # + entity: changes that were committed up to this time may be missing
 RENAMED = state.ROOT + "changes-renamed/"  # + entity: an id that changes whenever a record gets a new key
 CHANGE_ID = re.compile(r"([0-9a-f]{6})-([0-9]{1,14})")  # a digest of its segment, and its number there
@@ -293,24 +294,38 @@ class ChangeLog:
 
     def rows_to_append(self, entity: str, changes: Sequence[Change | PackedChange], stamp: Stamp) -> dict[str, bytes]:
         """The rows that add these changes.  Write them in one batch with the records, before the next call."""
-        segment = self._own_segments.get(entity, "")
-        stored = self._bucket.lwwregister(ends_prefix(entity) + segment).value if segment else None
-        if stored is None:  # the first changes of this run, or retention has removed the whole segment
-            segment = self._own_segments[entity] = self._new_segment(entity)
         kinds = set(map(type, changes))
         packed = [codec.pack(change) if isinstance(change, Change) else change.packed for change in changes]
         if not self.keeps_values:
             packed = list(map(_without_values, packed))
-        end, rows = SegmentEnd() if stored is None else _decode_end(stored), {}
-        for some, compressed in packed_to_fit(packed, _compress, ROW_BYTES_MAX):
-            if len(compressed) > ROW_BYTES_MAX:  # a single change
-                compressed = _compress([_without_values(some[0])])
-            page = LogPage(self._store.clock.time(), len(some), end.size, compressed, stamp, kinds == {PackedCreation})
-            rows[_page_key(entity, segment, end.count)] = codec.pack(page)
-            end = SegmentEnd(end.count + len(some), end.size + len(compressed) + ROW_OVERHEAD)
-        rows[ends_prefix(entity) + segment] = codec.pack(end)
+        pages = [
+            (len(some), compressed if len(compressed) <= ROW_BYTES_MAX else _compress([_without_values(some[0])]))
+            for some, compressed in packed_to_fit(packed, _compress, ROW_BYTES_MAX)  # only a single change can exceed it
+        ]
+        rows = self._rows_of_pages(entity, pages, stamp, only_creates=kinds == {PackedCreation})
         if Change in kinds and any(type(each) is Change and each.kind == "rename" for each in changes):
             rows[RENAMED + entity] = codec.pack(self._store.clock.unique_id())
+        return rows
+
+    def rows_of_creations(self, entity: str, count: int, packed: bytes, stamp: Stamp) -> dict[str, bytes]:
+        """`rows_to_append` for a packed list of so many creations, which has at most `PAGE_BYTES_MAX`."""
+        pages = [(count, zstandard.compress(packed, COMPRESSION_LEVEL))]
+        return self._rows_of_pages(entity, pages, stamp, only_creates=True)
+
+    def _rows_of_pages(
+        self, entity: str, pages: list[tuple[int, bytes]], stamp: Stamp, *, only_creates: bool
+    ) -> dict[str, bytes]:
+        """Each page is the number of its changes, and their compressed list."""
+        segment = self._own_segments.get(entity, "")
+        stored = self._bucket.lwwregister(ends_prefix(entity) + segment).value if segment else None
+        if stored is None:  # the first changes of this run, or retention has removed the whole segment
+            segment = self._own_segments[entity] = self._new_segment(entity)
+        end, rows = SegmentEnd() if stored is None else _decode_end(stored), {}
+        for count, compressed in pages:
+            page = LogPage(self._store.clock.time(), count, end.size, compressed, stamp, only_creates)
+            rows[_page_key(entity, segment, end.count)] = codec.pack(page)
+            end = SegmentEnd(end.count + count, end.size + len(compressed) + ROW_OVERHEAD)
+        rows[ends_prefix(entity) + segment] = codec.pack(end)
         return rows
 
     def _new_segment(self, entity: str) -> str:

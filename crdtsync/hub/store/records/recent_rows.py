@@ -7,7 +7,8 @@ has pushed the row out of the store's memory.  Only a hub that is alone uses thi
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from itertools import filterfalse
 
 BYTES_MAX = 40 << 20
 AHEAD_BYTES_MAX = 32 << 20  # with the rows whose writes are not planned yet
@@ -37,10 +38,10 @@ class RecentRows:
 
     def _add(self, entity: str, rows: Mapping[str, bytes]) -> None:
         known = self._rows[entity]
-        if new := [key for key in rows if key not in known]:
-            added = list(map(rows.__getitem__, new))
-            known.update(zip(new, added, strict=True))
-            self._bytes += _size(added)
+        if not known.keys().isdisjoint(rows):
+            rows = {key: rows[key] for key in filterfalse(known.__contains__, rows)}
+        known.update(rows)
+        self._bytes += _size(rows.values())
 
     def discard(self, entity: str, keys: Iterable[str]) -> None:
         if known := self._rows.get(entity):
@@ -52,5 +53,5 @@ class RecentRows:
         self._bytes = 0
 
 
-def _size(rows: list[bytes]) -> int:
+def _size(rows: Collection[bytes]) -> int:
     return sum(map(len, rows)) + ROW_OVERHEAD * len(rows)

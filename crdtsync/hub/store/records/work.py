@@ -20,7 +20,7 @@ from crdtsync.hub.store.records.shared_links import SharedLinks
 from crdtsync.hub.store.state import LinkInfo, State
 
 if TYPE_CHECKING:
-    from crdtsync.hub._native import SettledRows
+    from crdtsync.hub._native import CreatedBatch, SettledRows
 
 LOOKUPS_PER_LISTING = 100  # that cost as much as finding out that a prefix has no rows
 NO_ROWS: Mapping[str, bytes] = {}
@@ -102,6 +102,12 @@ class EntityWork:
                 SETTLED_BYTES_MAX,
                 self.shared_links,
             )
+
+    @property
+    def created_batches(self) -> list[CreatedBatch]:
+        """The new records that are held for the commit alone.  Flush the unit before anything else reads one."""
+        created = self.settled and self.settled.created
+        return created.batches if created else []
 
     def load(self, keys: Iterable[str], *, is_first_copy: bool = False) -> None:
         """Read the rows of many records in bulk.  Any other record is read when it is asked for.
@@ -260,6 +266,8 @@ class Work:
         entity, _, key = name.partition(":")
         if (records := self.entities.get(entity)) is not None:
             if records.settled is not None and records.settled.changed.get(key):
+                return True
+            if any(key in batch.rows for batch in records.created_batches):
                 return True
             record = records.expanded.get(key)
             if record is not None and (record.unwritten or any(record.links[each].exists for each in record.dirty)):

@@ -1,0 +1,72 @@
+# A page of registers and new records that a caller has encoded. Contract: `Draft.run_encoded` in kernels/pure/drafts.py.
+
+
+@cython.final
+@cython.internal
+cdef class _EncodedPage:
+    # It fills a `_Page` without an operation, a place or a name for any key.
+    cdef _Page page
+    cdef BucketState bucket
+    cdef Limits limits
+    cdef Buffer fields  # of the current record, like the argument of a record operation
+
+    def __cinit__(self, _Page page, backend):
+        self.page, self.bucket = page, page.bucket
+        read_limits(backend, &self.limits, False)
+        open_buffer(&self.fields)
+
+    def __dealloc__(self):
+        close_buffer(&self.fields)
+
+    cdef bint add_all(self, bytes entries, unsigned char code) except -1:
+        """Add the registers or the records of a map. False: the slow path is needed."""
+        cdef BlockText rest = block_text(entries), head
+        cdef Py_ssize_t count
+        cdef bytes prefix
+        if rest.size and rest.data[0] == 0xDF and take_span(&rest, 5, &head):
+            count = <Py_ssize_t>big(head.data + 1, 4)
+        elif not take_container(&rest, 0x80, 0xDE, &count):
+            return False
+        for _ in range(count):
+            prefix = self.take_key(&rest, code)
+            if prefix is None or not (self.add_register(&rest, prefix) if code == c"l" else self.add_record(&rest, prefix)):
+                return False
+        return rest.size == 0
+
+    cdef bytes take_key(self, BlockText* rest, unsigned char code):
+        """Return the prefix of the next key's object, or None if that does not belong in a page."""
+        cdef BlockText name
+        name.data = NULL
+        if not (take_next_name(rest, &name) and 0 < <Py_ssize_t>name.size <= self.limits.key_bytes):
+            return None
+        if memchr(name.data, 0, name.size) != NULL:
+            return None
+        cdef bytes prefix = PyBytes_FromStringAndSize(NULL, name.size + 2)
+        cdef unsigned char* at = <unsigned char*>PyBytes_AS_STRING(prefix)
+        memcpy(at, name.data, name.size)
+        at[name.size], at[name.size + 1] = 0, code
+        self.bucket.objects.hint_name(prefix)  # which is looked up once its value has been read
+        if self.bucket.expiring and name_of(prefix) in self.bucket.expiring:
+            return None
+        return prefix
+
+    cdef bint add_register(self, BlockText* rest, bytes prefix) except -1:
+        cdef BlockText value = rest[0]
+        if not take_canonical(rest, self.limits.depth):
+            return False
+        value.size -= rest.size
+        if <Py_ssize_t>value.size > self.limits.value_bytes or not self.page.take_prefix(prefix):
+            return False
+        return self.page.add(prefix, None if self.page.was_new else self.page.draft.get(prefix), value.data, value.size)
+
+    cdef bint add_record(self, BlockText* rest, bytes prefix) except -1:
+        cdef Py_ssize_t weight
+        cdef Rows each
+        self.fields.size = 0
+        if self.limits.depth < 1 or not (take_fields_of(rest, &self.limits, &self.fields, &weight) and self.page.take_prefix(prefix)):
+            return False
+        if not self.page.was_new:
+            if self.bucket.objects.get(self.bucket, name_of(prefix), False, True) != b"" or not self.page.is_unlisted(prefix):
+                return False
+        each.at, each.end = self.fields.data, self.fields.data + self.fields.size
+        return self.page.add_record(prefix, each)
