@@ -1,10 +1,6 @@
 # Rewrites packed values in the store's canonical encoding, which `update_many` takes without decoding it. The reference
 # is `rows.values.encode` of the decoded values. Each function returns false for a value that is left to that.
 
-from crdtsync.hub.kit.json_null import parsed as _parsed
-
-cdef object parsed_json = _parsed
-
 cdef enum:
     CANONICAL_DEPTH_MAX = 8
     CANONICAL_NAMES_MAX = 256  # in one dict
@@ -46,8 +42,8 @@ cdef bint put_canonical_values(Buffer* out, Row row) except -1:
         value = row.fields[index].value
         if find_extension(value, &code, &text) and (code == JSON_NULL_CODE or code == JSON_TEXT_CODE):
             try:
-                value = row.packed(parsed_json(row.decoded(value)))
-            except ValueError:  # text that is not Unicode
+                value = row.packed(document_of(row, value))
+            except ValueError:  # text that is not Unicode, or a document that is nested too deeply
                 return False
         members[index] = Member(row.fields[index].name, value)
     return put_members(out, members, row.field_count, 0)

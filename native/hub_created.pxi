@@ -14,11 +14,15 @@ cdef class CreatedBatch:
     cdef Py_ssize_t stored_bytes  # an upper estimate
     cdef readonly dict rows  # by key
 
-    def __cinit__(self):
+    def __cinit__(self, Py_ssize_t bytes_max):
         open_buffer(&self.registers)
         open_buffer(&self.records)
         open_buffer(&self.log)
         self.rows = {}
+        # Growing would copy them again and again. Pages that stay unused cost nothing.
+        reserve(&self.registers, bytes_max // 3)
+        reserve(&self.records, bytes_max // 4)
+        reserve(&self.log, bytes_max // 4)
 
     def __dealloc__(self):
         close_buffer(&self.registers)
@@ -85,10 +89,14 @@ cdef class Created:
 
     cdef bytes row_prefix, map_prefix
     cdef Py_ssize_t batch_bytes, log_bytes  # with which a batch is full
+    cdef readonly str link  # the name of the link that has created them
     cdef readonly list batches
 
-    def __cinit__(self, str row_prefix not None, str map_prefix not None, Py_ssize_t batch_bytes, Py_ssize_t log_bytes):
-        self.row_prefix, self.map_prefix = row_prefix.encode(), map_prefix.encode()
+    def __cinit__(
+        self, str link not None, str row_prefix not None, str map_prefix not None, Py_ssize_t batch_bytes,
+        Py_ssize_t log_bytes,
+    ):
+        self.link, self.row_prefix, self.map_prefix = link, row_prefix.encode(), map_prefix.encode()
         self.batch_bytes, self.log_bytes, self.batches = batch_bytes, log_bytes, []
 
     cpdef bint has(self, key) except -1:
@@ -107,7 +115,7 @@ cdef class Created:
         if change.size > self.log_bytes or size > self.batch_bytes:
             return False
         if batch is None or batch.stored_bytes + size > self.batch_bytes or batch.log.size + change.size > self.log_bytes:
-            batch = CreatedBatch()
+            batch = CreatedBatch(self.batch_bytes)
         cdef Py_ssize_t start = batch.records.size
         put_joined(&batch.records, span_of(self.map_prefix), name)
         if not put_canonical_values(&batch.records, row):

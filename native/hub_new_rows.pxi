@@ -1,17 +1,17 @@
-# The creations on pages of the change log as writes, without an object for each. The reference is `OneWay.plan` for the
-# same records.
+# Pages of new records as writes, without an object for each. The reference is the planner's `plan` for the same records.
 
 cdef bytes PUBLISHED_START = b"\x97"
 
 
 cdef struct NewRow:
     Span key  # its text
-    Span version, time, correlation, values
+    int64_t version
+    Span time, correlation, values
 
 
 @cython.final
 cdef class NewRows:
-    """A sequence of `PackedWrite`s with `only_new`. They are made only if somebody asks for one.
+    """A sequence of `PackedWrite`s with `only_new` that want no event. They are made only if somebody asks for one.
 
     `CopyText` and `column_values` read the pages instead.
     """
@@ -19,30 +19,54 @@ cdef class NewRows:
     cdef ItemBuilder builder
     cdef str flow_id
     cdef object digest
-    cdef list pages, writes
+    cdef list kept  # the objects that `rows` points into
+    cdef list writes
     cdef NewRow* rows
     cdef Py_ssize_t count
 
     def __cinit__(self, ItemBuilder builder not None, str flow_id not None, digest):
-        self.builder, self.flow_id, self.digest, self.pages = builder, flow_id, digest, []
+        self.builder, self.flow_id, self.digest, self.kept = builder, flow_id, digest, []
 
     def __dealloc__(self):
         PyMem_Free(self.rows)
 
-    def add(self, bytes changes not None):
-        """Add a page. Returns false, and adds nothing, unless all its changes are ordinary creations with values."""
+    cdef NewRow* room_for(self, Py_ssize_t more) except NULL:
+        cdef NewRow* rows = <NewRow*>PyMem_Realloc(self.rows, (self.count + more + 1) * sizeof(NewRow))
+        if rows == NULL:
+            raise MemoryError
+        self.rows = rows
+        return rows + self.count
+
+    def add_rows(self, dict rows not None):
+        """Add settled records, by key. Returns false, and adds nothing, unless all are ordinary."""
+        cdef Row row = self.builder.row
+        cdef NewRow* new = self.room_for(len(rows))
+        cdef Span rest
+        rows = rows.copy()
+        for key, packed in rows.items():
+            rest = span_of(<bytes?>packed)
+            if self.writes is not None or not row.read_head(packed, &rest):
+                return False
+            new.key.data = <const unsigned char*>PyUnicode_AsUTF8AndSize(key, &new.key.size)
+            new.version, new.time, new.correlation = row.version, row.time, row.correlation
+            if not (take_value(&rest, &new.values) and self.is_ordinary(new)):
+                return False
+            new += 1
+        self.kept.append(rows)
+        self.count += len(rows)
+        return True
+
+    def add_changes(self, bytes changes not None):
+        """Add a page of the change log. Returns false, and adds nothing, unless it has only ordinary creations."""
         cdef Span rest = span_of(changes)
         cdef Py_ssize_t count, index
         if self.writes is not None or not take_count(&rest, ARRAY, &count):
             return False
-        cdef NewRow* rows = <NewRow*>PyMem_Realloc(self.rows, (self.count + count + 1) * sizeof(NewRow))
-        if rows == NULL:
-            raise MemoryError
-        self.rows = rows
-        for index in range(self.count, self.count + count):
+        cdef NewRow* rows = self.room_for(count)
+        for index in range(count):
             if not (take_creation(&rest, &rows[index]) and self.is_ordinary(&rows[index])):
                 return False
-        self.pages.append(changes)
+        self.kept.append(changes)
         self.count += count
         return True
 
@@ -68,12 +92,12 @@ cdef class NewRows:
     cdef object write_of(self, NewRow* new):
         """It holds the row that the record would have if it were expanded, without its provenance."""
         cdef bytes packed = b"".join([
-            PUBLISHED_START, bytes_of(new.version), bytes_of(new.time), bytes_of(new.correlation), EXISTS_NOT_ERASED,
-            bytes_of(new.values), bytes_of(NIL_SPAN),
+            PUBLISHED_START, self.builder.row.codec.pack(new.version), bytes_of(new.time), bytes_of(new.correlation),
+            EXISTS_NOT_ERASED, bytes_of(new.values), bytes_of(NIL_SPAN),
         ])
         self.builder.row.read_published(packed)
         write = self.builder.packed_write(self.builder.row, decoded_utf8(new.key), packed, self.flow_id, self.digest)
-        write.is_new = write.only_new = True
+        write.is_new, write.only_new, write.wants_event = True, True, False
         return write
 
     @property
@@ -113,7 +137,7 @@ cdef bint take_creation(Span* rest, NewRow* row) noexcept:
     if not (
         take_struct(rest, SHORT_CHANGE_FIELDS)
         and take_value(rest, &key)
-        and take_value(rest, &row.version)
+        and take_integer(rest, &row.version)
         and take_value(rest, &kind)
         and take_value(rest, &row.time)
         and take_value(rest, &other)  # the system

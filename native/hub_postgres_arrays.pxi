@@ -243,7 +243,7 @@ cdef bint append_extension(Buffer* out, Span value, CopyColumn* column) except -
 
 @cython.final
 cdef class CopyText:
-    cdef Buffer out
+    cdef Buffer out, json_source
     cdef CopyColumn* traits
     cdef list columns
     cdef tuple names
@@ -254,6 +254,7 @@ cdef class CopyText:
 
     def __cinit__(self, tuple names, Py_ssize_t key_count, list columns, json_parser, time_stamp_parser, text_of, dumps):
         open_buffer(&self.out)
+        open_buffer(&self.json_source)
         self.names, self.key_count, self.columns, self.text_of, self.dumps = names, key_count, columns, text_of, dumps
         self.traits = <CopyColumn*>PyMem_Realloc(NULL, len(columns) * sizeof(CopyColumn))
         if self.traits == NULL:
@@ -266,6 +267,7 @@ cdef class CopyText:
 
     def __dealloc__(self):
         close_buffer(&self.out)
+        close_buffer(&self.json_source)
         PyMem_Free(self.traits)
 
     cdef int append_value(self, object value, Py_ssize_t place) except -1:
@@ -299,14 +301,20 @@ cdef class CopyText:
         return append_copy_text(&self.out, text, size)
 
     cdef int append_packed(self, Row row, Span value, Py_ssize_t place) except -1:
-        cdef Span text = value
+        cdef Span text
         cdef int64_t number
+        cdef unsigned char code
         if not self.traits[place].of_json:
             if is_text(value):
                 text = text_in(value)
                 return append_copy_text(&self.out, <const char*>text.data, text.size)
             if append_extension(&self.out, value, &self.traits[place]):
                 return 0
+        elif find_extension(value, &code, &text) and code == JSON_TEXT_CODE:
+            self.json_source.size = 0
+            if put_json_source(&self.json_source, text):
+                return append_copy_text(&self.out, <const char*>self.json_source.data, self.json_source.size)
+        text = value
         if take_integer(&text, &number):
             return append_digits(&self.out, number)
         return self.append_value(row.decoded(value), place)

@@ -310,8 +310,13 @@ cdef class Row:
         return self.read_start(row, &rest, EXPANDED_FIELDS if rest.size and rest.data[0] != 0x81 else RECORD_FIELDS)
 
     cdef bint read_start(self, bytes row, Span* rest, Py_ssize_t fields=RECORD_FIELDS) except -1:
+        return self.read_head(row, rest, fields) and self.read_values(rest)
+
+    cdef bint read_head(self, bytes row, Span* rest, Py_ssize_t fields=RECORD_FIELDS) except -1:
+        """Read up to the values. The record then has no fields and no links."""
         cdef Span exists, erased
         self.keep_only(row)
+        self.field_count = self.link_count = 0
         return (
             (fields == EXPANDED_FIELDS or take_mark(rest))
             and take_struct(rest, fields)
@@ -321,7 +326,6 @@ cdef class Row:
             and take_value(rest, &exists)
             and (fields == RECORD_FIELDS or exists.data[0] == 0xC3)
             and take_value(rest, &erased)
-            and self.read_values(rest)
         )
 
     cdef bint read(self, bytes row) except -1:

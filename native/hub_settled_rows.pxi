@@ -19,7 +19,7 @@ cdef class SettledRows:
     cdef int stored_links  # of `row`, those that it has without the shared ones
     # By key, the updates for the map of each record whose row has changed. Bytes are all its values; see `all_updates`.
     cdef readonly dict changed
-    cdef public Created created  # if it is set, new records go there, and into neither `rows` nor `changed`
+    cdef public Created created  # if it is set, new records go there, and not into `rows`, `changed` or `due`
     cdef readonly dict due  # by the name of a two-way flow's link, the keys that it may have to write
 
     def __cinit__(self, Codec codec not None, unpack, dict rows not None, dict link_rows not None,
@@ -75,18 +75,15 @@ cdef class SettledRows:
             self.changed[key] = all_updates(self.row) if type(earlier) is bytes else earlier | updates
         else:
             self.changed[key] = earlier or updates
-        return self.note_due(key, planned_by)
-
-    cdef bint store_created(self, key, Span change) except -1:
-        """Like `store`, for a new record that goes into `created`. Returns false if it cannot."""
-        cdef bytes packed = self.row.pack()
-        return len(packed) <= self.bytes_max and self.created.add(key, self.row, packed, change) and self.note_due(key, None)
-
-    cdef bint note_due(self, key, planned_by) except -1:
         for name, packed_name in self.writers:
             if name != planned_by and self.is_due(self.row.find_link(packed_name)):
                 (<list>self.due[name]).append(key)
         return True
+
+    cdef bint store_created(self, key, Span change) except -1:
+        """Like `store`, for a new record that goes into `created`. Returns false if it cannot."""
+        cdef bytes packed = self.row.pack()
+        return len(packed) <= self.bytes_max - LINK_BYTES and self.created.add(key, self.row, packed, change)
 
     cdef bint is_due(self, int link) except -1:
         cdef Py_ssize_t index

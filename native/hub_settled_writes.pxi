@@ -133,6 +133,39 @@ cdef class SettledWriter:
     cdef bint sends(self, name) except -1:
         return self.flow.sends(name) if self.builder is None else self.builder.is_sent(name)
 
+    # -- pages: by key, the rows of records that a backfill has created and that have not changed since
+
+    def plan_page(self, dict rows not None):
+        """Note the creations as sent. Returns the keys of those that it leaves, since they share no link that is free."""
+        return [key for key, packed in rows.items() if not self.share_creation(packed)]
+
+    cdef bint share_creation(self, bytes packed) except -1:
+        cdef Row row = self.row
+        cdef SharedLinks shared = self.records.shared
+        if shared is None or not (self.records.may_share and row.read_published(packed) and shared.add_to(row)):
+            return False
+        if row.find_link(self.link_name) >= 0 or row.link_count + 1 >= LINKS_MAX or not self.sends_all():
+            return False
+        cdef Link* link = &row.links[row.add_link(span_of(self.link_name))]
+        link.creation = SENT
+        return shared.store(link, link.version)
+
+    def confirm_page(self, dict rows not None, double now):
+        """Note that the system has stored them unchanged. Returns the keys of those that it leaves."""
+        return [key for key, packed in rows.items() if not self.share_answer(packed, now)]
+
+    cdef bint share_answer(self, bytes packed, double now) except -1:
+        cdef Row row = self.row
+        cdef Span rest = span_of(packed)
+        cdef SharedLinks shared = self.records.shared
+        if shared is None or not (self.records.may_share and row.read_head(packed, &rest) and shared.add_to(row)):
+            return False
+        cdef int link = row.find_link(self.link_name)
+        if link < 0 or not self.confirm_creation(link):
+            return False
+        row.links[link].synced = Time(now, False)
+        return shared.store(&row.links[link], row.links[link].version)
+
     # -- confirm
 
     def confirm(self, list items not None, list results not None, bint symmetric, double now):

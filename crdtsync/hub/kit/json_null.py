@@ -16,6 +16,7 @@ from typing import Any
 from crdtsync.hub.kit import jsontext
 
 DEPTH_MAX = 24  # of the lists and dicts that a record can hold
+SPACED_OBJECT = re.compile(r'\{"[^"\\]*": ')  # as most programs write one, and `jsontext.dumps` never does
 TRAILING_ZERO = re.compile(r"(?:\.\d+|\d{16}\.)0(?![^,}\]])")  # that a float would lose
 
 
@@ -49,6 +50,8 @@ EXACT_FORMS = frozenset({JsonNull, JsonText})
 
 def loads_exactly(text: str, *, is_checked: bool = True) -> Any:
     """The value of a column that keeps JSON as it was written.  `is_checked`: the database takes nothing but JSON."""
+    if is_checked and SPACED_OBJECT.match(text):  # it is kept as text, whatever else it has
+        return JsonText(text)
     try:
         value = jsontext.loads(text)
     except ValueError:

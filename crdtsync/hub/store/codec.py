@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from json.encoder import encode_basestring_ascii
 from typing import Any, TypeVar
 from uuid import UUID
 
@@ -28,7 +29,7 @@ _json = json.JSONDecoder()
 
 def _format_json_text(value: JsonText) -> str:
     """`json.dumps([value.text, value.is_json])`, in a third of its time."""
-    return f"[{json.dumps(value.text)}, {'true' if value.is_json else 'false'}]"
+    return f"[{encode_basestring_ascii(value.text)}, {'true' if value.is_json else 'false'}]"
 
 
 def _parse_json_text(text: str) -> JsonText:

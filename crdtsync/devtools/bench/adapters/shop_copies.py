@@ -24,6 +24,7 @@ from crdtsync.errors import EnvironmentFault
 
 POLL_PAUSE = 10  # after a query that waits for the target, pause so many times as long as it took
 LONGEST_PAUSE = 1.0  # seconds
+STRUCTURE_PAUSE = 0.05  # seconds; that query is repeated throughout the copy, and a peer's copy has none
 Source = TypeVar("Source", bound=Shop)
 Target = TypeVar("Target", bound=Shop)
 
@@ -79,14 +80,14 @@ class ShopCopy(Adapter, Generic[Source, Target]):
         self.source.query("UPDATE products SET name = 'Renamed' WHERE sku = 'SKU-1'")
         self.await_answer("SELECT name FROM products WHERE sku = 'SKU-1'")
 
-    def _poll(self, done: Callable[[], bool]) -> None:
+    def _poll(self, done: Callable[[], bool], least_pause: float = 0) -> None:
         """Wait without taking much of the processor from what is measured."""
 
         def paced() -> bool:
             begin = time.perf_counter()
             if done():
                 return True
-            time.sleep(min(POLL_PAUSE * (time.perf_counter() - begin), LONGEST_PAUSE))
+            time.sleep(min(max(POLL_PAUSE * (time.perf_counter() - begin), least_pause), LONGEST_PAUSE))
             return False
 
         self.wait_for(paced)
@@ -178,7 +179,7 @@ class HubShopOneWay(ShopCopy[Shop, Shop]):
         """The copy ends when the target has all rows and indexes, and a change that was made after that."""
         self._start()
         self.start_cpu_seconds = cpu_seconds([self.reader_pid])
-        self._poll(self.has_structure)
+        self._poll(self.has_structure, STRUCTURE_PAUSE)
         self.await_rows()
         self.await_change()
 

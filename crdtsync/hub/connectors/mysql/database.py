@@ -5,9 +5,10 @@ from __future__ import annotations
 import math
 import re
 import sqlite3
+import ssl
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -20,7 +21,7 @@ from pymysql.converters import escape_string
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.fence import enter
 from crdtsync.hub.connectors.mysql.guards import ANNOUNCEMENT
-from crdtsync.hub.connectors.mysql.results import rows_of
+from crdtsync.hub.connectors.mysql.results import row_groups
 from crdtsync.hub.connectors.mysql.settings import Address, Settings
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence, FencedConnection
@@ -28,6 +29,7 @@ from crdtsync.hub.kit.batching import within_size
 
 SHOWN_DEFAULT = re.compile(rb"(?<= DEFAULT )'((?:[^'\\]|''|\\.)*)'", re.DOTALL)
 SHOWN_ESCAPES = {b"''": b"'", rb"\0": b"\0", rb"\n": b"\n", rb"\r": b"\r", rb"\Z": b"\x1a"}
+RECEIVE_BYTES = 256 << 10  # of the buffer of a connection
 CONNECT_SECONDS = 10
 SOCKET_MARGIN = 2  # s that the server gets to report its own timeout
 SCRIPT_CHARACTERS = 200_000  # of the statements in one round trip; four bytes each fit the smallest usual packet limit
@@ -45,6 +47,22 @@ STARTED = "SELECT UUID_SHORT() >> 24"  # these bits hold the server's id and the
 DENIED = (1044, 1142, 1143, 1227)  # error numbers: a privilege is missing
 LOCK_TIMEOUT = 1205  # an error number
 LOCK_PAUSE = 0.1  # s between two attempts to read the definition of a locked table
+
+
+class _Client(pymysql.Connection):  # type: ignore[misc]
+    def connect(self, sock: Any = None) -> None:
+        """Each read of the library's small buffer would give up the GIL, and wait to get it back."""
+        super().connect(sock)
+        self._rfile.close()
+        self._rfile = self._sock.makefile("rb", RECEIVE_BYTES)
+
+    def _create_ssl_ctx(self, given: Any) -> Any:
+        """Where encryption is only preferred, the library would load all of the system's certificates, and use none."""
+        if given:
+            return super()._create_ssl_ctx(given)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        return context
 
 
 @dataclass(frozen=True)
@@ -150,7 +168,7 @@ class Database(FencedConnection):
             context = address.tls_context(self._folder)
         except OSError as error:
             raise Unavailable(f"A file that `ssl-ca`, `ssl-cert` or `ssl-key` names is unusable: {error}.") from None
-        return pymysql.connect(
+        return _Client(
             host=address.host,
             port=address.port,
             unix_socket=address.file("socket", self._folder),
@@ -241,6 +259,12 @@ class Database(FencedConnection):
 
     def raw_rows(self, statement: str) -> Iterator[Any]:
         """Rows of bytes, as they arrive.  The connection is busy until the last: close it to stop sooner."""
+        with closing(self.raw_row_groups(statement)) as groups:
+            for rows, _ in groups:
+                yield from rows
+
+    def raw_row_groups(self, statement: str) -> Generator[tuple[list[Any], int], None, None]:
+        """`raw_rows` in lists, each with about its bytes.  A list is no larger than a buffer, unless it has one row."""
         connection = self.connection
         decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
         cursor = connection.cursor(pymysql.cursors.SSCursor)
@@ -250,7 +274,7 @@ class Database(FencedConnection):
             connection.decoders, connection.use_unicode = decoders, True
         result = cursor._result
         try:
-            yield from rows_of(cursor)
+            yield from row_groups(cursor)
         finally:
             result.unbuffered_active = False  # or the library would read all the other rows when it is collected
 

@@ -13,8 +13,8 @@ from crdtsync.hub.store import compiled
 RawRow = tuple[bytes | None, ...]
 
 
-def rows_of(cursor: Any) -> Iterator[RawRow]:
-    """Of an unbuffered cursor without converters.
+def row_groups(cursor: Any) -> Iterator[tuple[list[RawRow], int]]:
+    """The rows of an unbuffered cursor without converters, as they arrive.  Each group comes with its bytes, roughly.
 
     The compiled routine takes the whole rows that wait in the connection's buffer.  The library reads every other
     packet: a row that goes beyond the buffer, an error, and the end.
@@ -25,10 +25,10 @@ def rows_of(cursor: Any) -> Iterator[RawRow]:
             rows, size = compiled.native.mysql_result_rows(_waiting(connection), columns, connection._next_seq_id)
             connection._rfile.read(size)
             connection._next_seq_id = (connection._next_seq_id + len(rows)) % 256
-            yield from rows
+            yield rows, size
         if (row := cursor.fetchone()) is None:
             return
-        yield row
+        yield [row], sum(map(len, filter(None, row)))
 
 
 def _waiting(connection: Any) -> bytes:

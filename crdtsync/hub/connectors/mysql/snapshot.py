@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from typing import Any
@@ -115,12 +116,12 @@ class Snapshot:
     def _page(self, columns: str, after: Key | None, until: Key | None, most: int) -> tuple[list[RawRow], bool]:
         """The rows that fit, and whether more may follow.  Large rows lower the number that it asks for next."""
         limit = min(self._limit, most)
-        rows = self._db.raw_rows(self._select(columns, after, until, limit))
+        rows = self._db.raw_row_groups(self._select(columns, after, until, limit))
         page, is_cut = _take(rows)
         if is_cut and len(page) < limit:
             self._db.close()  # which is cheaper than receiving the rest
         else:
-            next(rows, None)
+            deque(rows, 0)  # to the end of the result
         self._limit = len(page) if is_cut else min(2 * limit, PAGE_ROWS)
         return page, is_cut or len(page) == limit
 
@@ -128,7 +129,7 @@ class Snapshot:
         version = self._version()
         with closing(self._db.another()) as db:
             db.run([f"SET {'max_statement_time' if db.server.is_mariadb else 'max_execution_time'} = 0"])
-            rows = db.raw_rows(
+            rows = db.raw_row_groups(
                 f"SELECT {self._source.format.sql} FROM {self._table.sql} WHERE {self._filter} {self._order_by}"
             )
             while page := _take(rows)[0]:
@@ -184,13 +185,14 @@ def _hashed(column: Column) -> str:
     return f"IFNULL({f'HEX({value})' if is_short else f'SHA2({value}, 256)'}, '-')"
 
 
-def _take(rows: Iterator[RawRow]) -> tuple[list[RawRow], bool]:
-    """A page of rows, and whether it has reached PAGE_BYTES."""
-    page, size = [], 0
-    for row in rows:
-        page.append(row)
-        size += sum(map(len, filter(None, row)))
-        if size >= PAGE_BYTES or len(page) == PAGE_ROWS:
+def _take(groups: Iterator[tuple[list[RawRow], int]]) -> tuple[list[RawRow], bool]:
+    """A page of at least PAGE_ROWS rows if there are so many, and whether it has reached PAGE_BYTES first."""
+    page: list[RawRow] = []
+    size = 0
+    for rows, group_bytes in groups:
+        page += rows
+        size += group_bytes
+        if size >= PAGE_BYTES or len(page) >= PAGE_ROWS:
             break
     return page, size >= PAGE_BYTES
 

@@ -92,7 +92,7 @@ class Writer:
         writes = self.writes
         if not (self.table.takes_copy and self.flow.creates) or self.history or self.similar_keys.needs_lookup:
             return None
-        if first_of_new_rows(writes) and self.refuses_duplicates and not self.slot:
+        if first_of_new_rows(writes) and self.refuses_duplicates and (self.simple or not self.slot):
             return self._attempt_copy(self._copy_all)
         new = [index for index, write in enumerate(writes) if write.is_new and not write.deleted]
         if self.reads_back:  # RETURNING is cheaper than reading the rows afterwards
@@ -120,7 +120,8 @@ class Writer:
         if self.by_index:
             transaction.add(BY_INDEX)
         advance_sequences(self.db, self.flow, self.writes, is_two_way=self.reads_back)
-        transaction.copy(*copy)
+        with self._marked(transaction, []):  # which needs no keys of a simple table
+            transaction.copy(*copy)
         return {}
 
     def _upsert_and_copy(self, transaction: Transaction, new: list[int]) -> Results | None:

@@ -91,14 +91,15 @@ class Committer:
         """
         flows = [flow for entity in work.entities for flow in list(self.flow_followers[entity].values())]
         followers: list[MapFollower | FlowFollower] = [*_of(self.map_followers, work), *flows]
-        for flow in flows:
-            flow.hand_over(work)
         concerned: set[FlowFollower] = set()
+        is_written = False
         self._erase_copies(work)
         step = self._boundaries.now() if work.entities else 0
         merged_for = _of(self.link_followers, work) if owns_records else []
         is_copied = any(records.layout.copies for records in work.entities.values())
         try:
+            for flow in flows:
+                flow.hand_over(work)
             parts = parts_of(work, owns_records=owns_records)
             bytes_max = COPIED_BATCH_BYTES if is_copied else BATCH_BYTES
             batches = [list(parts)] if work.atomic else list(_batches(parts, bytes_max))
@@ -114,8 +115,11 @@ class Committer:
                     self._write([*batch, self._logged(changes, step), *copied], ignored_by + bystanders)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
             self._keep_created_rows(work)
+            is_written = True
         finally:
-            concerned |= {flow for flow in flows if flow.handed}
+            for flow in flows:
+                flow.end_unit(is_written=is_written)
+            concerned |= {flow for flow in flows if flow.has_work}
             for follower in followers:
                 if follower.is_idle or follower in concerned:
                     follower.news.set()
@@ -124,8 +128,7 @@ class Committer:
         for entity, records in work.entities.items():
             if records.settled is not None and records.shared_links is not None and records.shared_links.has_begun:
                 rows = {key: row for key in records.settled.changed if (row := records.rows[key])}
-                for some in *(batch.rows for batch in records.created_batches), rows:
-                    self.recent_rows.add_created(entity, some)
+                self.recent_rows.add_created(entity, rows)
 
     def _erase_copies(self, work: Work) -> None:
         """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""

@@ -6,15 +6,20 @@ All this is kept in memory.  A consumer that is opened again reads those batches
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from crdtsync.hub.runtime.tasks.steps import Signal
 from crdtsync.hub.stages.commit.rows import Part
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.records.work import EntityWork, Work
 
 if TYPE_CHECKING:
     from crdtsync import Consumer
+
+PAGES_MAX = 32  # that wait in memory for a two-way flow.  Each has about a megabyte
+
+Page = dict[str, bytes]  # by key, the rows of records that are as a backfill has created them
 
 
 class MapFollower:
@@ -36,26 +41,79 @@ class MapFollower:
 
 
 class FlowFollower:
-    """Looks for the records that a two-way flow has to write.  It is handed the keys of the settled ones."""
+    """Looks for the records that a two-way flow has to write.  It is handed the keys of the settled ones.
+
+    A flow that `takes_pages` is handed a backfill's new records with their rows, and uses them under the pipeline's
+    lock.  A record that changes leaves its page, and its key is handed over instead.
+    """
 
     def __init__(self, consumer: Consumer, entity: str, link: str, handed_max: int, news: Signal) -> None:
         self.consumer, self.entity, self._link, self._handed_max = consumer, entity, link, handed_max
         # Deliver these before committing the consumer.  The keys of a unit of work are joined, which saves memory.
         self.handed: deque[str] = deque()
         self._added = self._taken = 0  # keys.  Different threads count them
+        self.takes_pages = False
+        self._arriving: list[Page] = []  # of the unit of work that is being written
+        self._waiting: list[Page] = []
+        self._under_way: list[Page] = []
         self.news = news  # set after each unit of work that may give it something to do
         self.is_idle = False  # as for a `MapFollower`
         self._has_all = True  # it was handed all that is due in the current unit of work
+
+    @property
+    def has_work(self) -> bool:
+        return bool(self.handed or self._waiting)
 
     def hand_over(self, work: Work) -> None:
         """Add the settled records that are due to `handed`, if there is room.  Call it before the work is written."""
         if (records := work.entities.get(self.entity)) is None:
             return
+        self._hand(self._take_changed(records))
         due = [] if records.settled is None else records.settled.due[self._link]
+        created = records.settled and records.settled.created
+        pages = [each.rows for each in created.batches] if created and created.link != self._link else []
+        if self.takes_pages and len(self._waiting) + len(pages) <= PAGES_MAX:
+            self._arriving = list(map(dict, pages))
+        elif pages:
+            due = [*chain.from_iterable(pages), *due]
         self._has_all = not due or self._added - self._taken + len(due) <= self._handed_max
-        if due and self._has_all:
-            self.handed.append("\0".join(due))
-            self._added += len(due)
+        if self._has_all:
+            self._hand(due)
+
+    def end_unit(self, *, is_written: bool) -> None:
+        """Call it after `hand_over`.  Unless all of the work is written, the store may lack rows of its pages."""
+        pages, self._arriving = self._arriving, []
+        if is_written:
+            self._waiting += pages
+        else:
+            self._hand(list(chain.from_iterable(pages)))
+
+    def _hand(self, keys: Collection[str]) -> None:
+        if keys:
+            self.handed.append("\0".join(keys))
+            self._added += len(keys)
+
+    def _take_changed(self, records: EntityWork) -> list[str]:
+        """Take the records that a unit of work may change out of the pages.  Returns their keys."""
+        if not (self._waiting or self._under_way):
+            return []
+        changed = {*records.expanded, *(() if records.settled is None else records.settled.changed)}
+        taken = []
+        for page in *self._waiting, *self._under_way:
+            for key in page.keys() & changed:
+                del page[key]
+                taken.append(key)
+        return taken
+
+    def take_pages(self) -> list[Page]:
+        """All that are waiting.  They go on losing the records that change, for as long as they are in this list."""
+        self._under_way, self._waiting = self._waiting, []
+        return self._under_way
+
+    def spread_pages(self) -> None:
+        """Hand over the keys of the pages that are waiting, in place of those."""
+        while self._waiting:
+            self._hand(self._waiting.pop(0))
 
     def take_handed(self) -> list[str]:
         """The keys of the oldest unit of work in `handed`."""

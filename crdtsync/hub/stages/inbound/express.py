@@ -87,7 +87,7 @@ class Express:
             records.load_maps(lane.edited_keys)
             lane.reader, lane.may_overtake = way.reader.settled.reader(work), way.reader.may_be_overtaken(work)
             if origin.baseline:
-                _hold_creations(records)
+                _hold_creations(records, way.flow)
         left = express.take(events, f"{page_id}-")
         for way, lane in used:
             if lane.reader is not None:
@@ -109,11 +109,11 @@ class Express:
         return {}, {}
 
 
-def _hold_creations(records: EntityWork) -> None:
+def _hold_creations(records: EntityWork, flow: Flow) -> None:
     """Let new records skip the dicts of the unit.  They are logged first, which only a backfill can allow."""
     if records.settled is not None and not records.layout.copies:
         prefixes = records.prefix, f"{records.entity}:"
-        records.settled.created = compiled.native.Created(*prefixes, BATCH_BYTES, PAGE_BYTES_MAX)
+        records.settled.created = compiled.native.Created(flow.link, *prefixes, BATCH_BYTES, PAGE_BYTES_MAX)
 
 
 def _share_links(work: Work, flow: Flow, page: Page, created: bytearray) -> None:

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from crdtsync.hub.config.routes import Route, consumer_name
 from crdtsync.hub.runtime.tasks.steps import Signal
-from crdtsync.hub.stages.commit.followers import FlowFollower
+from crdtsync.hub.stages.commit.followers import FlowFollower, Page
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import compiled, state
 from crdtsync.hub.store.logs import cursors
@@ -80,6 +80,11 @@ class Backlog:
         else:
             self._reader = LatestChanges(pipeline, route, cursor)
         self._caught_up_at: dict[str, SegmentEnd] | None = None  # the log's ends when the rows' last batch was read
+
+    @property
+    def changed_rows(self) -> ChangedRows | None:
+        """None while it reads the change log."""
+        return self._reader if isinstance(self._reader, ChangedRows) else None
 
     def take(self) -> Keys | None:
         """The next batch, which may be empty.  It may be called again before `commit` while there is `more`."""
@@ -152,11 +157,12 @@ class ChangedRows:
             pipeline.committer.flow_followers[flow.entity][flow.name] = self._follower
 
     @classmethod
-    def early(cls, pipeline: Pipeline, route: Route) -> ChangedRows:
-        """For a new two-way flow, long before it may write.  It is then handed the keys that the backfills bring."""
+    def early(cls, pipeline: Pipeline, route: Route, *, takes_pages: bool) -> ChangedRows:
+        """For a new two-way flow, long before it may write.  It is then handed the records that the backfills bring."""
         rows = cls(pipeline, route)
         rows._read()
         rows.commit()
+        rows._follower.takes_pages = takes_pages
         return rows
 
     def announcing(self, news: Signal) -> ChangedRows:
@@ -165,7 +171,15 @@ class ChangedRows:
         self._follower.consumer.listen(news.set)
         return self
 
+    def take_pages(self) -> list[Page]:
+        """See `FlowFollower`.  Deliver their records before `commit`, or else `put_back` their keys."""
+        return self._follower.take_pages()
+
+    def put_back(self, keys: Iterable[str]) -> None:
+        self._keys.extend(keys)
+
     def take(self) -> Keys | None:
+        self._follower.spread_pages()
         if self._keys or self._handed:
             self._follower.news.set()  # since the consumer is not read now
             self._unpack([])

@@ -27,6 +27,12 @@ Attempts = Mapping[str, Counter[str]]  # by flow and key
 AFTER_MIGRATIONS = (MIGRATION, COPY_SCHEMA, CASCADE)  # a write that is given up for these is often followed by a gap
 
 
+def is_for_migration(error: Exception) -> bool:
+    """Whether a write was given up before its commit, because of a migration."""
+    reason = reason_behind(error)
+    return reason is not None and reason.condition in AFTER_MIGRATIONS
+
+
 class _Unreplicated(Exception):
     """Ends an attempt to write a batch, and undoes its transaction."""
 
@@ -120,9 +126,7 @@ class Batch:
         except _Unreplicated:
             self.is_postponed = True
         except Exception as error:
-            reason = reason_behind(error)
-            is_undone = self._is_atomic and reason is not None and reason.condition in AFTER_MIGRATIONS
-            self.give_up(is_undone=is_undone)
+            self.give_up(is_undone=self._is_atomic and is_for_migration(error))
             raise
 
     def give_up(self, *, is_undone: bool) -> None:
@@ -168,10 +172,6 @@ class Batches:
             delivery.dues.take_changes(due, 0)
         return [delivery for delivery, due in dues.items() if delivery.notice_renames(due)], None
 
-    def write_pages(self, delivery: Delivery, due: Due) -> None:
-        """Write the pages that a flow has taken whole, or else leave them for a later turn.  Raises Unavailable."""
-        raise NotImplementedError
-
     def before_moves(self, dues: Dues, renaming: Sequence[Delivery]) -> Iterator[Piece]:
         """Take out of `dues` what has to be written before these flows move their rows."""
         return iter(())
@@ -187,6 +187,11 @@ class Batches:
 
     def note_written(self, batch: Batch) -> None:
         """Its results are confirmed."""
+
+    def note_pages_written(self) -> None:
+        """Whole pages are delivered, which may cure dead letters."""
+        if self._retries is not None:
+            self._retries.notice_write()
 
     def advance(self, dues: Dues) -> None:
         """Store the positions that have to move together."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Result, Unavailable
+from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason, first_reason
@@ -33,7 +33,6 @@ from crdtsync.hub.stages.outbound.replication import Replication
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.weights import fitting, fitting_one_call
 from crdtsync.hub.stages.outbound.writer import Writer
-from crdtsync.hub.store.logs.change_log import LogPage
 from crdtsync.hub.store.logs.runs import Runs
 from crdtsync.hub.store.pii import masked
 from crdtsync.hub.store.records.places import Places
@@ -115,7 +114,7 @@ class Delivery:
         self.delivered_until = self.runs.last.covered if self.runs else 0.0
         # Its plans read only the store, so that they can be made under the pipeline's lock.
         self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
-        self._parts, self._pipeline, self._planner = parts, pipeline, parts.planner
+        self._parts, self._pipeline, self.planner = parts, pipeline, parts.planner
         gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
         self.writer = Writer(route, gate, self.failures, self.worker, parts.source)
         self.replication = Replication(pipeline, route, self.worker)
@@ -126,12 +125,8 @@ class Delivery:
         self._old_files = OldFiles(flow, self.worker, self.failures) if route.purges else None
         self._spans = _spans_of(pipeline, route)
         # Until it is false, the flow's first copy takes pages of new records whole; see `ordered/whole_pages.py`.
-        self.takes_whole_pages = (
-            isinstance(parts.planner, OneWay)
-            and self.first_copy.is_new
-            and flow.creates
-            and not (flow.dry_run or self._spans)
-        )
+        is_plain = isinstance(parts.planner, OneWay | TwoWay) and not (flow.dry_run or self._spans)
+        self.takes_whole_pages = is_plain and flow.creates and self.first_copy.is_new
         self._has_noted_first_copy = self._is_moving = self._has_places = self._has_chores = False
         self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys
 
@@ -260,11 +255,11 @@ class Delivery:
     def _plan(self, keys: Sequence[str], rows: RowSource | None, force: bool) -> list[Item] | Postponement:
         postponed, self._postponed = self._postponed, None
         if postponed is not None and postponed[0] == list(keys):
-            plan = self._planner.plan(keys, force=force, earlier=postponed[1])
-        elif rows is not None and isinstance(self._planner, OneWay):
-            plan = self._planner.plan(keys, force=force, read=rows)
+            plan = self.planner.plan(keys, force=force, earlier=postponed[1])
+        elif rows is not None and isinstance(self.planner, OneWay):
+            plan = self.planner.plan(keys, force=force, read=rows)
         else:
-            plan = self._planner.plan(keys, force=force)
+            plan = self.planner.plan(keys, force=force)
         if plan.waits_for is not None:
             return Postponement(plan.waits_for)
         if self._mover is not None and plan.placed:
@@ -274,12 +269,12 @@ class Delivery:
         if plan.refs or plan.catch_up:
             if postponement := self._read_first(keys, plan):
                 return postponement
-            plan = self._planner.plan(keys, force=force, earlier=plan)
+            plan = self.planner.plan(keys, force=force, earlier=plan)
         if self.flow.dry_run:
             self._log_dry_run(plan.items)
             return []
         if plan.items:
-            self._planner.sending([item for item in plan.items if not item.error])
+            self.planner.sending([item for item in plan.items if not item.error])
         return plan.items
 
     def _read_first(self, keys: Sequence[str], plan: Plan) -> Postponement | None:
@@ -331,19 +326,17 @@ class Delivery:
         with self._blamed():
             return self.writer.send(items)
 
-    def send_pages(self, pages: Sequence[LogPage]) -> bool:
-        """Write pages that only create records.  Unless it returns True, undo the transaction.  Raises like `send`."""
-        assert isinstance(self._planner, OneWay)
-        writes = self._planner.new_rows(pages)
+    def send_new_rows(self, writes: Sequence[Write]) -> bool:
+        """Unless it returns True, undo the transaction.  Raises like `send`."""
         with self._blamed():
-            return writes is not None and self.writer.send_new_rows(writes)
+            return self.writer.send_new_rows(writes)
 
     def unanswered(self, items: list[Item], *, is_undone: bool = False) -> None:
         """`is_undone`: the system is known not to have applied them."""
         sent = [item for item in items if not item.error]
-        self._planner.unanswered(sent)
-        if is_undone and isinstance(self._planner, TwoWay):
-            self._planner.take_back_creations(sent)
+        self.planner.unanswered(sent)
+        if is_undone and isinstance(self.planner, TwoWay):
+            self.planner.take_back_creations(sent)
 
     @contextmanager
     def _blamed(self) -> Iterator[None]:
@@ -359,7 +352,7 @@ class Delivery:
     ) -> tuple[list[str], float]:
         """(the keys to try again, seconds to wait before).  The `repeated` keys stand for no new change."""
         outcome = self._count_attempts(items, results, attempts)
-        self._planner.confirm(items, results, attempts)
+        self.planner.confirm(items, results, attempts)
         if self._spans:
             self._spans.end([item.write for item in items], results)
         self._measure(items, results, repeated)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Connector
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal
 from crdtsync.hub.safety.gate.claims import Claims
@@ -40,10 +41,18 @@ class Due:
     may_have_more: bool = False  # the next changes may not wake the loop, so it looks again soon
     is_judging: bool = False  # it has yet to find all records whose consent has changed with another record
     carried: list[CarriedRows] = field(default_factory=list)  # of the flows whose keys change with this one's
+    pages: WholePages | None = None  # of a first copy; they are written before the keys
     # Of a flow that takes part in a window of the change log:
     share: Share | None = None
     rewinder: Rewinder | None = None
     created: Set[str] = frozenset()  # the keys of new records, for which the target should have no row
+
+
+class WholePages(Protocol):
+    """New records that are written page by page; see `ordered/whole_pages.py`."""
+
+    def write(self, connector: Connector, due: Due) -> int:
+        """Return how many are delivered.  The others stay due for a later turn.  Raises Unavailable."""
 
 
 class DueSource(Protocol):
@@ -79,7 +88,9 @@ class DueRecords:
         self.cursor: Cursor | None = None
         self._news = Signal()
         self._backlog: Backlog | None = None
-        self._early_rows = ChangedRows.early(pipeline, route) if route.two_way and not has_run else None
+        self._early_rows = None
+        if route.two_way and not has_run:
+            self._early_rows = ChangedRows.early(pipeline, route, takes_pages=takes_windows and not route.flow.rate)
         self._early_cursor = cursor_before_records(pipeline, route) if self._takes_windows and not has_run else None
         self._appends: Changes | None = None
         self._queue: queues.Reader | None = None
@@ -124,6 +135,10 @@ class DueRecords:
 
     def _window_cursor(self) -> Cursor | None:
         return cursors.load(self._store, self._flow.name, self._route.fingerprint) if self._takes_windows else None
+
+    @property
+    def changed_rows(self) -> ChangedRows | None:
+        return self._backlog and self._backlog.changed_rows
 
     def leave_windows(self) -> None:
         """A `Backlog` knows what to do when retention has overtaken the flow."""

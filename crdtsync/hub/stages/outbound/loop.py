@@ -21,7 +21,7 @@ from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.stages.outbound.batches import Batch, Batches, BeforeWrite, Dues, Piece
 from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted, Postponement
-from crdtsync.hub.stages.outbound.dues import Due
+from crdtsync.hub.stages.outbound.dues import Due, WholePages
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.boundaries import OPEN
 
@@ -155,8 +155,8 @@ class DeliveryLoop:
             renaming, pieces = self._batches.find(dues, takes_changes=takes_changes)
         self._note_found(dues)
         for delivery, due in dues.items():
-            if due.share is not None and due.share.is_whole:
-                yield from self._deliver_pages(delivery, due)
+            if due.pages is not None:
+                yield from self._deliver_pages(delivery, due, due.pages)
         for piece in self._batches.before_moves(dues, renaming) if renaming else ():
             yield from self._deliver(dues, piece)
         for delivery in renaming:
@@ -208,11 +208,13 @@ class DeliveryLoop:
             self._stand_by(dues)
             yield delay
 
-    def _deliver_pages(self, delivery: Delivery, due: Due) -> Steps[None]:
+    def _deliver_pages(self, delivery: Delivery, due: Due, pages: WholePages) -> Steps[None]:
         yield 0
         self._go_on([delivery])
         self._prepare_write([delivery.flow.resource])
-        self._batches.write_pages(delivery, due)
+        if delivered := pages.write(self._worker.connector, due):
+            self._context.stats.count(delivery.flow.name, "out", "delivered", delivered)
+            self._batches.note_pages_written()
 
     def _attempt(self, dues: Dues, piece: Piece, attempts: dict[str, Counter[str]]) -> Steps[tuple[Piece, float]]:
         """Plan, write and confirm.  Returns what to try again, and the seconds to wait before."""

@@ -108,7 +108,7 @@ class OneWay:
         if (builder := compiled_builder(self._mapper)) is None:
             return None
         rows = compiled.native.NewRows(builder, self._id, xxh3_64_hexdigest)
-        return rows if all(rows.add(page.packed_changes()) for page in pages) else None
+        return rows if all(rows.add_changes(page.packed_changes()) for page in pages) else None
 
     def _planned(self, key: str, row: bytes | None, extra: int, force: bool) -> Item | None:
         record = read_published(row)

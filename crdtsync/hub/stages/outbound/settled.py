@@ -41,7 +41,7 @@ class SettledWrites:
         # What is written and what is read have the same shape.
         self._is_symmetric = reader is flow and not (flow.transform or flow.transform_out)
 
-    def _writer(self, records: EntityWork) -> SettledWriter | None:
+    def writer(self, records: EntityWork) -> SettledWriter | None:
         if records.settled is None or self._is_dry_run:
             return None
         return compiled.native.SettledWriter(records.settled, self, compiled_builder(self._route.mapper))
@@ -52,13 +52,13 @@ class SettledWrites:
 
     def plan(self, records: EntityWork, keys: Sequence[str], creations: Creations, items: list[Item]) -> Sequence[str]:
         """Add the writes of settled records to `items`.  Returns the keys that it leaves."""
-        if (writer := self._writer(records)) is None or EMPTY_KEY in keys:  # which only the mapper can spell
+        if (writer := self.writer(records)) is None or EMPTY_KEY in keys:  # which only the mapper can spell
             return keys
         return writer.plan(keys, creations, xxh3_64_hexdigest, items)
 
     def confirm(self, records: EntityWork, items: list[Item], results: list[Result], now: float) -> Sequence[int]:
         """Note the results of settled records.  Returns the indexes of the items that it leaves."""
-        if (writer := self._writer(records)) is None:
+        if (writer := self.writer(records)) is None:
             return range(len(items))
         return writer.confirm(items, results, self._is_symmetric, now)
 

@@ -8,7 +8,7 @@ update, whose response has the row, and from then on the flow asks for all rows.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.spec import HubConfig
@@ -30,7 +30,7 @@ class StoredForms:
     def note_own_form(self) -> None:
         self._has_own_forms = True
 
-    def may_differ(self, keys: Sequence[str]) -> bool:
+    def may_differ(self, keys: Iterable[str]) -> bool:
         """Whether the system may store the new rows with these keys other than they are written."""
         if self._has_own_forms or self._mapper.stamped_fields:
             return True

@@ -19,6 +19,7 @@ from crdtsync.hub.stages.outbound import ignored_values
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.items import item_for_intent
 from crdtsync.hub.stages.outbound.missing_rows import MissingRows, has_found_no_row
+from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
 from crdtsync.hub.stages.outbound.stamps import take_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
@@ -43,6 +44,7 @@ class TwoWay:
         self._ledgers = route.mapper.fields.ledgers
         self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
         self._forms, self._missing = StoredForms(pipeline.config, route), missing
+        self.pages = PageCreations(pipeline, route, self._settled, self._forms)
         self._dependents = Dependents.of(pipeline.state, route)
         self.levels = extension_of(route).level_planner(route)
         self.failures = Failures(pipeline.config, pipeline.state, route)

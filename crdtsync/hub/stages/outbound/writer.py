@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from operator import attrgetter
+from types import NoneType
 
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.config.routes import Route
@@ -83,7 +84,7 @@ class Writer:
         return [Result("rejected", item.error) if item.error else next(answers) for item in items]
 
     def send_new_rows(self, writes: Sequence[Write]) -> bool:
-        """Return whether all are created.  They must have no personal data.  Raises like `send`."""
+        """Return whether all are created, and none is returned.  They have no personal data.  Raises like `send`."""
         with self._sending(len(writes), []):
             connector = self._worker.connector
             if not self._gate.passes_creations() or (self._may_have_json_null and not connector.has_json_null):
@@ -93,7 +94,8 @@ class Writer:
                 results = connector.write(self._flow, writes)
             except ITEM_ERRORS:
                 return False
-        return len(results) == len(writes) and set(map(attrgetter("status"), results)) == {"ok"}
+        outcomes = set(map(attrgetter("status"), results)), set(map(type, map(attrgetter("event"), results)))
+        return len(results) == len(writes) and outcomes == ({"ok"}, {NoneType})
 
     @contextmanager
     def _sending(self, count: int, items: list[Item]) -> Iterator[None]:

@@ -114,10 +114,6 @@ class LogPage(Struct, array_like=True):
     stamp: Stamp = Stamp()
     only_creates: bool = False  # it was made of `PackedCreation`s
 
-    @property
-    def packed_size(self) -> int:
-        return zstandard.frame_content_size(self.compressed)
-
     def packed_changes(self) -> bytes:
         return zstandard.decompress(self.compressed)
 

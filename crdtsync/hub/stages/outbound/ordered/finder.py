@@ -18,7 +18,7 @@ from crdtsync.hub.stages.outbound.batches import Dues, Piece, batches_of
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import Due, DueRecords
 from crdtsync.hub.stages.outbound.ordered.rewinding import Creations, Rewinder
-from crdtsync.hub.stages.outbound.ordered.whole_pages import leading_pages
+from crdtsync.hub.stages.outbound.ordered.whole_pages import HandedPages, LoggedPages
 from crdtsync.hub.stages.outbound.ordered.window import CHANGES_MIN, RECORDS_MAX, Window
 from crdtsync.hub.stages.outbound.weights import weight
 from crdtsync.hub.store.logs.cursors import Ends
@@ -50,7 +50,9 @@ class Finder:
         """Fill in the changes that are due."""
         self._look(dues)
         logged = {each: due for each, due in dues.items() if each.dues.cursor is not None}
-        windowed = {each: due for each, due in logged.items() if not self._take_whole_pages(each, due)}
+        for each, due in dues.items():
+            self._take_whole_pages(each, due)
+        windowed = {each: due for each, due in logged.items() if due.pages is None}
         self._behind |= {each for each in logged if each.is_new or not each.first_copy.is_done}
         if self._behind >= logged.keys():
             self._behind.clear()
@@ -88,15 +90,15 @@ class Finder:
         is_copying = delivery.takes_whole_pages and delivery.first_copy.is_copying and not self.takes_all
         return delivery.size if is_copying and not self._pipeline.change_log.has_renames else 0
 
-    def _take_whole_pages(self, delivery: Delivery, due: Due) -> bool:
-        """Return whether the flow takes any.  Requests need a window."""
-        cursor, records_max = delivery.dues.cursor, self._whole_page_max(delivery)
-        if cursor is None or not records_max or due.forced or due.keys:
-            return False
-        share = leading_pages(self._pipeline.change_log, cursor, self._ends[cursor.entity], records_max)
-        if share.pages:
-            due.share, due.has_more = share, True
-        return bool(share.pages)
+    def _take_whole_pages(self, delivery: Delivery, due: Due) -> None:
+        """A one-way flow takes either those or a window, which its requests need."""
+        if not self._whole_page_max(delivery):
+            return
+        if (cursor := delivery.dues.cursor) is None:
+            due.pages = HandedPages.take(delivery)
+        elif not (due.forced or due.keys):
+            due.pages = LoggedPages.take(delivery, self._pipeline.change_log, cursor, self._ends[cursor.entity])
+            due.has_more |= due.pages is not None
 
     def _take_window(self, dues: Dues) -> bool:
         """Returns whether more changes are waiting."""

@@ -17,7 +17,6 @@ from crdtsync.hub.stages.outbound.ordered.finder import Finder, pieces_of
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
-from crdtsync.hub.stages.outbound.ordered.whole_pages import write_pages
 from crdtsync.hub.stages.outbound.retries import Retries
 from crdtsync.hub.store import state
 
@@ -112,14 +111,6 @@ class Grouping(Batches):
                 part.add(piece.keys.pop(flow, []))
             elif part.due.rewinder is not None and flow in piece.keys:
                 part.due.rewinder.load(piece.keys[flow])
-
-    def write_pages(self, delivery: Delivery, due: Due) -> None:
-        assert due.share is not None
-        if write_pages(self._worker.connector, delivery, due.share.pages):
-            self._pipeline.stats.count(delivery.flow.name, "out", "delivered", sum(each.count for each in due.share.pages))
-            self._retries.notice_write()
-        else:
-            delivery.takes_whole_pages, due.share = False, None
 
     def before_moves(self, dues: Dues, renaming: Sequence[Delivery]) -> Iterator[Piece]:
         piece = MovingParents(self._pipeline.state, self._read_tables(), self._system).take_deletions(dues, renaming)

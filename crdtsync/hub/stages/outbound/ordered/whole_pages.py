@@ -1,60 +1,122 @@
-"""Delivers a first copy page by page, without planning or confirming each record.
+"""Delivers a first copy page by page, without an item or a result for each record.
 
-A backfill fills the change log with pages that only create records, and such a page has all that their rows need.  So
-a one-way flow hands it to the connector as it is, with `only_new`.  Other pages go through windows as usual, which end
-before the next such page.
+A backfill creates its records in pages that have all that their rows need.  A one-way flow finds those in the change
+log, and its windows end before the next one.  A two-way flow is handed them in memory.  The connector gets each record
+as a write with `only_new`, and may copy them all without looking at any.
 
-This is only an attempt.  If the target refuses any row or has it already, the transaction is undone, and the flow takes
-windows from then on, in which each row gets its own result.  A hub that starts in the middle of a first copy takes
-windows too: they may have committed more than the cursor says, and a window that is repeated must not be shorter.
+This is only an attempt.  If the target refuses a row or has it already, the transaction is undone, and from then on each
+record gets its own result.  A hub that starts in the middle of a first copy takes no pages either: it may have committed
+more than its cursor says, and a window that is repeated must not be shorter.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import takewhile
+from typing import TypeVar
 
-from crdtsync.hub.connector import Connector, TransactionRefused
+from crdtsync.hub.connector import Connector, Result, TransactionRefused, Write
+from crdtsync.hub.stages.outbound.backlog import ChangedRows
+from crdtsync.hub.stages.outbound.batches import is_for_migration
 from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.dues import Due, DueRecords
+from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.ordered.window import RECORDS_USUAL, Share, is_whole_page, surviving_pages
-from crdtsync.hub.stages.outbound.weights import CALL_BYTES_MAX
-from crdtsync.hub.store.logs.change_log import ChangeLog, LogPage
+from crdtsync.hub.stages.outbound.two_way import TwoWay
+from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.cursors import Cursor, Ends
+
+CALL_PAGES_MAX = 4  # in one call of the connector.  A page has less than a megabyte
+
+T = TypeVar("T")
 
 
 class _Refused(Exception):
     """Undoes the transaction."""
 
 
-def leading_pages(log: ChangeLog, cursor: Cursor, ends: Ends, records_max: int) -> Share:
-    """The pages that can be taken whole from a cursor on, each of up to `records_max` records.  There may be none."""
-    share, records = Share(cursor.within(ends), ends), 0
-    for unread in takewhile(lambda each: is_whole_page(each, records_max), surviving_pages(log, share.cursor, ends)):
-        share.take_whole(unread)
-        if (records := records + unread.page.count) >= RECORDS_USUAL:
-            break
-    return share
+class LoggedPages:
+    """Of a one-way flow."""
+
+    def __init__(self, delivery: Delivery, planner: OneWay, share: Share) -> None:
+        self._delivery, self._planner, self._share = delivery, planner, share
+
+    @classmethod
+    def take(cls, delivery: Delivery, log: ChangeLog, cursor: Cursor, ends: Ends) -> LoggedPages | None:
+        """Those that come next after the cursor, if there are any."""
+        share, records = Share(cursor.within(ends), ends), 0
+        unread = surviving_pages(log, share.cursor, ends)
+        for each in takewhile(lambda each: is_whole_page(each, delivery.size), unread):
+            share.take_whole(each)
+            if (records := records + each.page.count) >= RECORDS_USUAL:
+                break
+        return cls(delivery, delivery.planner, share) if records and isinstance(delivery.planner, OneWay) else None
+
+    def write(self, connector: Connector, due: Due) -> int:
+        calls = _calls(self._share.pages, lambda page: page.count, self._delivery.size)
+        if not _write_all(connector, self._delivery, map(self._planner.new_rows, calls)):
+            return 0
+        due.share = self._share  # so that the cursor advances
+        return sum(page.count for page in self._share.pages)
 
 
-def write_pages(connector: Connector, delivery: Delivery, pages: list[LogPage]) -> bool:
-    """Write all of the pages' records in one transaction, or return False and write none.  Raises Unavailable."""
+class HandedPages:
+    """Of a two-way flow."""
+
+    def __init__(self, delivery: Delivery, planner: TwoWay, source: ChangedRows) -> None:
+        self._delivery, self._planner, self._source, self._pages = delivery, planner, source, source.take_pages()
+
+    @classmethod
+    def take(cls, delivery: Delivery) -> HandedPages | None:
+        """All that are waiting, if there are any."""
+        source = delivery.dues.changed_rows if isinstance(delivery.dues, DueRecords) else None
+        if source is None or not isinstance(delivery.planner, TwoWay):
+            return None
+        if delivery.replication.holds_creations or delivery.failures.any:
+            return None
+        taken = cls(delivery, delivery.planner, source)
+        return taken if taken._pages else None
+
+    def write(self, connector: Connector, due: Due) -> int:
+        delivery, planner = self._delivery, self._planner.pages
+        planned = planner.plan(list(_calls(self._pages, len, delivery.size)), delivery.size)
+        sent = planned.creations.rows
+        try:
+            is_written = not sent or _write_all(connector, delivery, planned.calls)
+        except Exception as error:
+            delivery.unanswered(planner.items(planned, sent), is_undone=is_for_migration(error))
+            raise
+        if not is_written:
+            delivery.unanswered(planner.items(planned, sent), is_undone=True)
+            planned.left += sent
+        elif changed := planner.confirm(planned, self._pages):
+            self._planner.confirm(changed, [Result()] * len(changed), Counter())
+        self._pages.clear()
+        if planned.left:
+            self._source.put_back(planned.left)
+            due.is_all, due.has_more = False, True
+        return len(sent) if is_written else 0
+
+
+def _write_all(connector: Connector, delivery: Delivery, calls: Iterable[Sequence[Write] | None]) -> bool:
+    """Make all calls in one transaction, or return False and write nothing.  None stands for one that cannot be made."""
     try:
         with connector.transaction():
-            if not all(map(delivery.send_pages, _calls(pages, delivery.size))):
+            if not all(writes is not None and delivery.send_new_rows(writes) for writes in calls):
                 raise _Refused
     except (_Refused, TransactionRefused):
+        delivery.takes_whole_pages = False
         return False
     return True
 
 
-def _calls(pages: list[LogPage], records_max: int) -> Iterator[list[LogPage]]:
+def _calls(pages: Sequence[T], records_of: Callable[[T], int], records_max: int) -> Iterator[list[T]]:
     """The pages of each call of the connector."""
-    call: list[LogPage] = []
-    records = size = 0
+    call: list[T] = []
     for page in pages:
-        if call and (records + page.count > records_max or size + page.packed_size > CALL_BYTES_MAX):
+        if call and (len(call) == CALL_PAGES_MAX or sum(map(records_of, [*call, page])) > records_max):
             yield call
-            call, records, size = [], 0, 0
+            call = []
         call.append(page)
-        records, size = records + page.count, size + page.packed_size
     yield call

@@ -43,7 +43,6 @@ class Share:
     created: set[str] = field(default_factory=set)  # the keys of the records that these changes have created
     removed: set[str] = field(default_factory=set)  # the keys with a change that is neither a creation nor an update
     pages: list[LogPage] = field(default_factory=list)
-    is_whole: bool = False  # its pages are written as they are, and it has no keys
 
     @property
     def unread(self) -> int:
@@ -62,9 +61,9 @@ class Share:
         self.pages.append(page)
 
     def take_whole(self, unread: UnreadPage) -> None:
+        """Take a page without its keys."""
         self.cursor.advance(unread)
         self.pages.append(unread.page)
-        self.is_whole = True
 
 
 class Window:
