@@ -33,7 +33,7 @@ from crdtsync.storage.wal.disk import Disk
 from crdtsync.storage.wal.log import WriteAheadLog
 from crdtsync.storage.wal.record_types import payload
 
-Listener = Callable[[str, Sequence[bytes], bool], None]  # called with the bucket, the row keys, and whether they are local
+Listener = Callable[[str, Sequence[bytes], bool], None]  # takes the bucket, the row keys, and whether they are local
 THROTTLE_FROM = 0.85  # share of dirty_bytes_max above which writers are slowed down
 YIELD_FOR = 0.0001  # seconds of sleep between two slices of long work
 YIELD_EVERY = 0.001  # seconds of long work between two such sleeps

@@ -84,7 +84,16 @@ class PageEvents(Sequence[bytes]):
 class Memtable(LayerState):
     """Dirty rows by row key. A value of None marks a garbage-collected row."""
 
-    __slots__ = ("_arrived_last", "_arrived_seen", "_is_sealed", "_packed", "_ranges", "_searched", "_zones", "replaced")
+    __slots__ = (
+        "_arrived_last",
+        "_arrived_seen",
+        "_is_sealed",
+        "_packed",
+        "_ranges",
+        "_searched",
+        "_zones",
+        "replaced",
+    )
 
     def __init__(self) -> None:
         self.loose: dict[bytes, bytes | None] = {}  # the rows that are not in a packed record

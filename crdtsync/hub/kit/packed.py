@@ -95,9 +95,14 @@ def reference_plain_numbers(writes: Iterable[Write], column: str) -> list[int] |
 
 
 def first_of_new_rows(writes: Sequence[Write]) -> Write | None:
-    """The first write, if the others are known to be packed creations with `only_new` too.  It makes none of them."""
-    is_page = compiled.AVAILABLE and isinstance(writes, compiled.native.NewRows) and compiled.native.is_unread(writes)
-    return writes.first if is_page else None
+    """The first write of a `NewRows` of native/hub_new_rows.pxi, or None.  The others are like it."""
+    if compiled.AVAILABLE and isinstance(writes, compiled.native.NewRows) and compiled.native.is_unread(writes):
+        return writes.first
+    return None
+
+
+if compiled.AVAILABLE:
+    Sequence.register(compiled.native.NewRows)
 
 
 plain_numbers = compiled.native.plain_numbers if compiled.AVAILABLE else reference_plain_numbers

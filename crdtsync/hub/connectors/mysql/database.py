@@ -49,7 +49,12 @@ LOCK_TIMEOUT = 1205  # an error number
 LOCK_PAUSE = 0.1  # s between two attempts to read the definition of a locked table
 
 
-class _Client(pymysql.Connection):  # type: ignore[misc]
+class _Client(pymysql.Connection):
+    """The library's connection, with two of its private parts made cheaper."""
+
+    _rfile: Any
+    _sock: Any
+
     def connect(self, sock: Any = None) -> None:
         """Each read of the library's small buffer would give up the GIL, and wait to get it back."""
         super().connect(sock)
@@ -59,7 +64,7 @@ class _Client(pymysql.Connection):  # type: ignore[misc]
     def _create_ssl_ctx(self, given: Any) -> Any:
         """Where encryption is only preferred, the library would load all of the system's certificates, and use none."""
         if given:
-            return super()._create_ssl_ctx(given)
+            return super()._create_ssl_ctx(given)  # type: ignore[misc]
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         return context

@@ -47,13 +47,18 @@ def has_applied(db: Database, transactions: GtidSet) -> bool:
     return db.server.is_mariadb and _gtids(db, "gtid_slave_pos").includes(transactions)
 
 
-def visible_count(db: Database, at_least: int = 0) -> int:
-    """The number of transactions that every later query sees.  Call it outside a transaction."""
+def visible_count(db: Database, at_least: int = 0, *, known: int | None = None) -> int:
+    """The number of transactions that every later query sees.  Call it outside a transaction.
+
+    `known` is an earlier result on the same connection.
+    """
     if not db.server.is_mariadb:
         if at_least:
             _await(db, lambda: logged(db).count >= at_least)
         return logged(db).count
-    count, end = logged(db).count, log_status(db)
+    if (count := logged(db).count) == known:
+        return count
+    end = log_status(db)
 
     def is_committed() -> bool:
         status = {name.lower(): value for name, value in db.query("SHOW SESSION STATUS LIKE 'binlog_snapshot_%'")}

@@ -75,6 +75,7 @@ class Snapshot:
         self._order = KeyColumns(source.table, order)
         self._order_by = f"ORDER BY {source.table.quoted(order)}" if order else ""
         self._limit, self._is_keyless = PAGE_ROWS, flow.is_keyless
+        self._visible: int | None = None  # the transactions that the last page could see
         digest = f"SHA2(CONCAT_WS(',', {', '.join(map(_hashed, columns.values()))}), 256)"
         self._hash = f"CAST(CONV(LEFT({digest}, 15), 16, 10) AS UNSIGNED)"
 
@@ -165,7 +166,10 @@ class Snapshot:
         return tuple(position[1]) if position else None
 
     def _version(self) -> int:
-        return 0 if self._offset is None else version_at(horizon.visible_count(self._db), self._offset)
+        if self._offset is None:
+            return 0
+        self._visible = horizon.visible_count(self._db, known=self._visible)
+        return version_at(self._visible, self._offset)
 
     def _events(self, rows: list[RawRow], version: int) -> list[Event]:
         source = self._source

@@ -49,7 +49,8 @@ def key_id(flow: Flow, columns: Sequence[str]) -> str:
 def note_keys_at_risk(store: State, system: str, flows: Sequence[Flow], tables: Mapping[str, TableDefinition]) -> None:
     """MySQL widens a key only without its foreign keys.  If the hub ends before they are back, `Keys` adds them."""
     present = (flow for flow in flows if flow.resource in tables and tables[flow.resource].foreign_keys)
-    if row := {flow.name: [key_id(flow, key.columns) for key in tables[flow.resource].foreign_keys] for flow in present}:
+    row = {flow.name: [key_id(flow, key.columns) for key in tables[flow.resource].foreign_keys] for flow in present}
+    if row:
         store.rows.put(AT_RISK + system, store.rows.get(AT_RISK + system, {}) | row)
         store.node.sync()
 

@@ -138,7 +138,7 @@ class DueRecords:
 
     @property
     def changed_rows(self) -> ChangedRows | None:
-        return self._backlog and self._backlog.changed_rows
+        return None if self._backlog is None else self._backlog.changed_rows
 
     def leave_windows(self) -> None:
         """A `Backlog` knows what to do when retention has overtaken the flow."""

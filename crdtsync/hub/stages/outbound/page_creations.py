@@ -38,7 +38,7 @@ class PageCreations:
         self._pipeline, self._route, self._settled, self._forms = pipeline, route, settled, forms
 
     def plan(self, calls: Sequence[Sequence[Page]], records_max: int) -> PlannedPages:
-        """Note the creations in the pages of each call.  Afterwards the pages have only the records that are planned."""
+        """Note the creations in the pages of each call.  Afterwards the pages have only the planned records."""
         with self._pipeline.work() as work:
             planned = PlannedPages(Creations(work.clock.unique_id(), {EXISTS: True}, {}, {}, -math.inf, rows={}))
             writer = self._settled.writer(work.entity(self._route.flow.entity))
@@ -84,9 +84,10 @@ class PageCreations:
     def items(self, planned: PlannedPages, keys: Iterable[str]) -> list[Item]:
         """As `TwoWay.plan` would have made them."""
         builder, creations, keys = compiled_builder(self._route.mapper), planned.creations, list(keys)
-        assert builder is not None or not keys
-        rows = [creations.rows[key] for key in keys]
-        items = list(filter(None, builder.packed_records(keys, rows, creations.id, xxh3_64_hexdigest))) if builder else []
+        if builder is None:  # then nothing is planned
+            return []
+        rows: list[bytes | None] = [creations.rows[key] for key in keys]
+        items = list(filter(None, builder.packed_records(keys, rows, creations.id, xxh3_64_hexdigest)))
         for item in items:
             item.intent = creations
         return items

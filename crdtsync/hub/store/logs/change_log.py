@@ -294,10 +294,11 @@ class ChangeLog:
         packed = [codec.pack(change) if isinstance(change, Change) else change.packed for change in changes]
         if not self.keeps_values:
             packed = list(map(_without_values, packed))
-        pages = [
-            (len(some), compressed if len(compressed) <= ROW_BYTES_MAX else _compress([_without_values(some[0])]))
-            for some, compressed in packed_to_fit(packed, _compress, ROW_BYTES_MAX)  # only a single change can exceed it
-        ]
+        pages = []
+        for some, compressed in packed_to_fit(packed, _compress, ROW_BYTES_MAX):
+            if len(compressed) > ROW_BYTES_MAX:  # a single change
+                compressed = _compress([_without_values(some[0])])
+            pages.append((len(some), compressed))
         rows = self._rows_of_pages(entity, pages, stamp, only_creates=kinds == {PackedCreation})
         if Change in kinds and any(type(each) is Change and each.kind == "rename" for each in changes):
             rows[RENAMED + entity] = codec.pack(self._store.clock.unique_id())

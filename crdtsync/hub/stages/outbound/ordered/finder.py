@@ -86,7 +86,10 @@ class Finder:
             self._was_whole_at = now
 
     def _whole_page_max(self, delivery: Delivery) -> int:
-        """The records of the largest page that a flow may take whole.  A rename makes its keys and its parents' unsafe."""
+        """The records of the largest page that a flow may take whole.
+
+        It is 0 once any record has got a new key, since a page may name the old one, as its own or as a parent's.
+        """
         is_copying = delivery.takes_whole_pages and delivery.first_copy.is_copying and not self.takes_all
         return delivery.size if is_copying and not self._pipeline.change_log.has_renames else 0
 

@@ -4,9 +4,9 @@ A backfill creates its records in pages that have all that their rows need.  A o
 log, and its windows end before the next one.  A two-way flow is handed them in memory.  The connector gets each record
 as a write with `only_new`, and may copy them all without looking at any.
 
-This is only an attempt.  If the target refuses a row or has it already, the transaction is undone, and from then on each
-record gets its own result.  A hub that starts in the middle of a first copy takes no pages either: it may have committed
-more than its cursor says, and a window that is repeated must not be shorter.
+This is only an attempt.  If the target refuses a row or has it already, the transaction is undone, and from then on
+each record gets its own result.  A hub that starts in the middle of a first copy takes no pages either: it may have
+committed more than its cursor says, and a window that is repeated must not be shorter.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ class HandedPages:
 
 
 def _write_all(connector: Connector, delivery: Delivery, calls: Iterable[Sequence[Write] | None]) -> bool:
-    """Make all calls in one transaction, or return False and write nothing.  None stands for one that cannot be made."""
+    """Make all calls in one transaction, or return False and write nothing.  None is a call that cannot be made."""
     try:
         with connector.transaction():
             if not all(writes is not None and delivery.send_new_rows(writes) for writes in calls):
