@@ -275,7 +275,8 @@ cdef class SettledReader:
         cdef Span packed = Span(self.change.data, self.change.size)
         if created and self.records.created is not None and self.records.store_created(snapshot.key, packed):
             return True
-        change = (self.creation_type if created else self.change_type)(snapshot.key, bytes_of(packed))
+        change_type = self.creation_type if created and snapshot.baseline else self.change_type
+        change = change_type(snapshot.key, bytes_of(packed))
         if not self.records.store(snapshot.key, all_updates(row) if created else new, None):
             return False
         self.changes.append(change)

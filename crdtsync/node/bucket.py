@@ -26,7 +26,7 @@ from crdtsync.membership.placement import PARTITION
 from crdtsync.node import bulk_reads, large_reads
 from crdtsync.node.bulk_reads import COUNTERS, SINGLE
 from crdtsync.node.consumers import Consumer
-from crdtsync.node.encoded_writes import write_encoded
+from crdtsync.node.encoded_writes import decoded, write_undecoded
 from crdtsync.node.ignored_batch import IgnoredBatch
 from crdtsync.node.listings import Listing
 from crdtsync.node.watcher import Watcher, start_watcher
@@ -198,7 +198,14 @@ class Bucket(TypedAccessors, BulkCalls):
         way to load new records. `ignored_by` is as in `batch`. Raises the errors of both calls, and BatchMisuse inside
         a batch.
         """
-        write_encoded(self._local, self, registers, records, list(ignored_by))
+        ignored_by = list(ignored_by)
+        if write_undecoded(self._local, self, self.name, registers, records, ignored_by):
+            return
+        values, encoded_records = decoded(self, registers, records)
+        with self.batch(ignored_by=ignored_by):
+            for key, value in values.items():
+                self.lwwregister(key).set(value)
+            self.update_many(encoded_records, nested=False)
 
     def delete(self, key: str, type: str | None = None) -> None:
         """Remove every object that this replica has seen under a key, or only the one of type `type`.

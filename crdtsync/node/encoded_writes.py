@@ -18,7 +18,7 @@ from crdtsync.node.ignored_batch import Ignoring
 from crdtsync.rows import values
 
 if TYPE_CHECKING:
-    from crdtsync.node.bucket import Bucket
+    from crdtsync.handles.base import Backend
     from crdtsync.node.consumers import Consumer
     from crdtsync.node.local import LocalReplica
     from crdtsync.storage.txn import Txn
@@ -26,33 +26,32 @@ if TYPE_CHECKING:
 _decode_entries = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
-def write_encoded(
-    local: LocalReplica, bucket: Bucket, registers: bytes, records: bytes, ignored_by: Sequence[Consumer]
-) -> None:
-    """See `Bucket.write_encoded`."""
+def write_undecoded(
+    local: LocalReplica, backend: Backend, bucket: str, registers: bytes, records: bytes, ignored_by: Sequence[Consumer]
+) -> bool:
+    """Return whether the kernels have written all. If not, nothing is written. `backend` has the bucket's limits."""
     if (current := CURRENT.get()) is not None and current.of(local) is not None:
         raise local.refused(BatchMisuse("write_encoded is a batch itself.", hint="Call it outside the open batch."))
-    ignoring = Ignoring(local, bucket.name, ignored_by)
+    ignoring = Ignoring(local, bucket, ignored_by)
 
     def run(txn: Txn) -> bool:
         try:
-            local.runner(bucket.name).check_state()
+            local.runner(bucket).check_state()
         except CrdtsyncError as error:
             raise local.refused(error) from None
         txn.on_commit = ignoring.note
-        return txn.run_encoded(bucket, registers, records)
+        return txn.run_encoded(backend, registers, records)
 
-    if type(registers) is bytes and type(records) is bytes and local.change(bucket.name, run):
-        return
+    return type(registers) is bytes and type(records) is bytes and local.change(bucket, run)
+
+
+def decoded(backend: Backend, registers: bytes, records: bytes) -> tuple[dict[str, Any], dict[str, bytes]]:
+    """Return the registers' values and the encoded records, both by key. Raises InvalidValue."""
     try:
-        decoded = {key: _value(key, each, bucket.depth_max) for key, each in _entries("registers", registers).items()}
-        encoded = _entries("records", records)
+        by_key = {key: _value(key, each, backend.depth_max) for key, each in _entries("registers", registers).items()}
+        return by_key, _entries("records", records)
     except InvalidValue as error:
-        raise local.refused(error) from None
-    with bucket.batch(ignored_by=ignored_by):
-        for key, value in decoded.items():
-            bucket.lwwregister(key).set(value)
-        bucket.update_many(encoded, nested=False)
+        raise backend.refused(error) from None
 
 
 def _entries(what: str, packed: bytes) -> dict[str, bytes]:

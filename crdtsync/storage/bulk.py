@@ -101,7 +101,8 @@ def read_counters(bucket: Bucket, code: bytes, names: Buffers, first: int, last:
 def read_images(bucket: Bucket, code: bytes, names: Buffers, first: int, last: int) -> list[bytes | None]:
     """Return the encoded rows of single-row objects. Raises RowDamaged."""
     offsets, data = names
-    possible = bucket.objects.possible_names(bucket, offsets, data, first, last)
+    is_plain = isinstance(bucket, Bucket)  # and no view that hides expired keys
+    possible = bucket.objects.possible_names(bucket, offsets, data, first, last) if is_plain else None
     if possible is None:
         return _run_kernel(bucket, lambda layers, below: images_of(layers, below, code, offsets, data, first, last))
     images: list[bytes | None] = [None] * (last - first)

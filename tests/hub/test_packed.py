@@ -3,8 +3,9 @@
 import copy
 import dataclasses
 from collections import Counter
-from datetime import UTC, time, timedelta
+from datetime import UTC, time, timedelta, timezone
 from decimal import Decimal
+from unittest import mock
 
 import pytest
 from hypothesis import given, settings
@@ -14,6 +15,7 @@ import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Page, Result, Write
 from crdtsync.hub.kit.connector_faults import check_page, check_results
+from crdtsync.hub.kit.json_null import JSON_NULL, JsonText
 from crdtsync.hub.kit.packed import PackedEvent, PackedWrite
 from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -128,3 +130,36 @@ def test_packed_writes_give_redis_the_same_commands(records):
     assert {type(item.write) for item in items} == {PackedWrite}
     assert [(item.values, item.write) for item in items] == [(item.values, item.write) for item in expected]
     assert {type(item.write) for item in items} == {Write}
+
+
+ZONES = st.none() | st.integers(-1439, 1439).map(lambda minutes: timezone(timedelta(minutes=minutes)))
+TEXTS = st.sampled_from(['{"a": "b\\"\\\\", "é": [1.50]}', '{ "b":null,\n"a":1e3}', "[" * 70 + "]" * 70, "{", "null"])
+SCALARS = st.one_of(
+    st.none(), st.booleans(), st.integers(), st.floats(allow_nan=False), st.text(max_size=40), st.binary(max_size=3),
+    st.decimals(allow_nan=False, allow_infinity=False), st.decimals(-9, 9, places=12), st.dates(), st.uuids(),
+    st.datetimes(timezones=ZONES), st.times(),
+)  # fmt: skip
+COLUMNS = st.recursive(
+    SCALARS, lambda inner: st.lists(inner) | st.dictionaries(st.text(max_size=2), inner), max_leaves=4
+)
+ROWS = st.dictionaries(st.sampled_from(["b", "a", "ab", "é", "z"]), COLUMNS | TEXTS.map(JsonText) | st.just(JSON_NULL))
+
+
+@needs_compiled
+@pytest.mark.long
+@settings(max_examples=60, deadline=None)
+@given(st.lists(ROWS, min_size=1, max_size=12))
+def test_the_maps_of_new_records_are_those_that_the_stages_write(rows):
+    def maps(origin, prepare):
+        events = [
+            prepare(Event("", {"id": n, **row}, time=1000.0, version=1, type="insert")) for n, row in enumerate(rows)
+        ]
+        with crdtsync.open(None) as node:
+            pipeline = Pipeline(node, parse("[entities.item]" + SOURCE))
+            Intake(pipeline, "a").apply(events, origin(pipeline))
+            return repr([sorted(node.map(f"item:{n}").value.items()) for n in range(len(rows))])
+
+    with mock.patch.object(compiled, "AVAILABLE", False):
+        expected = maps(lambda _: ORIGIN, lambda event: event)
+    assert maps(lambda _: ORIGIN, packed) == expected
+    assert maps(lambda pipeline: Origin("scan", 2000.0, next(iter(pipeline.routes)), baseline=True), packed) == expected

@@ -106,7 +106,7 @@ class Replica:
         self.store, self.fast, self.bucket = store, fast, bucket_on(store)
         self.notified: list[list[bytes]] = []
         self.kept: dict[tuple[tuple[str, ...], str], Any] = {}
-        store.core.on_change.append(lambda name, keys, local: self.notified.append(keys))
+        store.core.on_change.append(lambda name, keys, local: self.notified.append(list(keys)))
         if not fast:
             self.bucket.writer = mock.Mock(**{"write.return_value": 0, "write_all.return_value": 0})
 

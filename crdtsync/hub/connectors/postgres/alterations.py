@@ -9,7 +9,7 @@ from dataclasses import replace
 from crdtsync.hub.connectors.postgres import rules
 from crdtsync.hub.connectors.postgres.database import Database, column_names_sql, table_name, unavailable_on_error
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
-from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter
+from crdtsync.hub.connectors.postgres.schema.writing import VALIDATION, SchemaWriter
 from crdtsync.hub.connectors.sql import ddl, quote, quoted
 from crdtsync.hub.kit.alterations import Alterations, counting
 from crdtsync.hub.kit.catalogue import Column, ForeignKey, ObjectId, SchemaObject, SchemaRefused, TableDefinition
@@ -77,7 +77,8 @@ class PostgresAlterations(Alterations):
         if not self._names_of(table, key):
             self.add_foreign_key(table, key)
         for name in self._names_of(table, key):
-            self._run(f"ALTER TABLE {table_name(table)} VALIDATE CONSTRAINT {quote(name)}")
+            validation = f"ALTER TABLE {table_name(table)} VALIDATE CONSTRAINT {quote(name)}"
+            self._writer.create(PostgresObject(ObjectId(VALIDATION, ""), (validation,)))
 
     def _names_of(self, table: str, key: ForeignKey) -> list[str]:
         return [name for name, columns in self._query(FOREIGN_KEYS, table, key.table) if tuple(columns) == key.columns]

@@ -103,7 +103,7 @@ class OneWay:
 
     def new_rows(self, pages: Sequence[LogPage]) -> Sequence[Write] | None:
         """The writes of pages that only create records.  None if any of them has to be planned by itself."""
-        if not self._packs or self._remembers or self._resends or self.failures.any:
+        if self._remembers or self._resends or self.failures.any:
             return None
         if (builder := compiled_builder(self._mapper)) is None:
             return None

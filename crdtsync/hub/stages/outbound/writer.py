@@ -11,6 +11,7 @@ from types import NoneType
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.connector_faults import check_results, describe
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.kit.terms import require_current_term
@@ -58,6 +59,7 @@ class Writer:
         # A system that keeps past versions loses those of a withheld record too.
         kind, mode = worker.context.config.systems[route.flow.system].type, getattr(route.flow.options, "mode", "")
         self._keeps_versions = (kind in KEEPING_VERSIONS or mode == "history") and not route.two_way
+        self._takes_packed = connector_class(kind).takes_packed_writes(route.flow)
         self._screen = Screen.of(worker.context.store, route)
         self._free_at = 0.0  # when the rate limit allows the next write
 
@@ -91,7 +93,7 @@ class Writer:
                 return False
             self._require_readiness()
             try:
-                results = connector.write(self._flow, writes)
+                results = connector.write(self._flow, writes if self._takes_packed else list(writes))
             except ITEM_ERRORS:
                 return False
         outcomes = set(map(attrgetter("status"), results)), set(map(type, map(attrgetter("event"), results)))

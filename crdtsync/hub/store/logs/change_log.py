@@ -103,7 +103,7 @@ class PackedChange(Struct, gc=False):
 
 
 class PackedCreation(PackedChange, gc=False):
-    """One that has created its record, and has all its values."""
+    """One by which a backfill has created its record.  It has all the values."""
 
 
 class LogPage(Struct, array_like=True):
@@ -112,7 +112,7 @@ class LogPage(Struct, array_like=True):
     offset: int  # the size of the segment before this page
     compressed: bytes  # a list of `Change`
     stamp: Stamp = Stamp()
-    only_creates: bool = False  # it was made of `PackedCreation`s
+    is_backfill: bool = False  # all its changes are `PackedCreation`s
 
     def packed_changes(self) -> bytes:
         return zstandard.decompress(self.compressed)
@@ -299,18 +299,18 @@ class ChangeLog:
             if len(compressed) > ROW_BYTES_MAX:  # a single change
                 compressed = _compress([_without_values(some[0])])
             pages.append((len(some), compressed))
-        rows = self._rows_of_pages(entity, pages, stamp, only_creates=kinds == {PackedCreation})
+        rows = self._rows_of_pages(entity, pages, stamp, is_backfill=kinds == {PackedCreation})
         if Change in kinds and any(type(each) is Change and each.kind == "rename" for each in changes):
             rows[RENAMED + entity] = codec.pack(self._store.clock.unique_id())
         return rows
 
     def rows_of_creations(self, entity: str, count: int, packed: bytes, stamp: Stamp) -> dict[str, bytes]:
-        """`rows_to_append` for a packed list of so many creations, which has at most `PAGE_BYTES_MAX`."""
+        """`rows_to_append` for a packed list of so many `PackedCreation`s, which has at most `PAGE_BYTES_MAX`."""
         pages = [(count, zstandard.compress(packed, COMPRESSION_LEVEL))]
-        return self._rows_of_pages(entity, pages, stamp, only_creates=True)
+        return self._rows_of_pages(entity, pages, stamp, is_backfill=True)
 
     def _rows_of_pages(
-        self, entity: str, pages: list[tuple[int, bytes]], stamp: Stamp, *, only_creates: bool
+        self, entity: str, pages: list[tuple[int, bytes]], stamp: Stamp, *, is_backfill: bool
     ) -> dict[str, bytes]:
         """Each page is the number of its changes, and their compressed list."""
         segment = self._own_segments.get(entity, "")
@@ -319,7 +319,7 @@ class ChangeLog:
             segment = self._own_segments[entity] = self._new_segment(entity)
         end, rows = SegmentEnd() if stored is None else _decode_end(stored), {}
         for count, compressed in pages:
-            page = LogPage(self._store.clock.time(), count, end.size, compressed, stamp, only_creates)
+            page = LogPage(self._store.clock.time(), count, end.size, compressed, stamp, is_backfill)
             rows[_page_key(entity, segment, end.count)] = codec.pack(page)
             end = SegmentEnd(end.count + count, end.size + len(compressed) + ROW_OVERHEAD)
         rows[ends_prefix(entity) + segment] = codec.pack(end)

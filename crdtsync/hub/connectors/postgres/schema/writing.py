@@ -23,9 +23,11 @@ from crdtsync.hub.kit.catalogue import NOT_NULL, ObjectId, SchemaObject, SchemaR
 # The table's users queue behind a statement that waits for its lock.  It gives up before the server looks for a
 # deadlock, which might end one of their transactions.  An index takes as long as it takes.
 SESSION = "SET LOCAL lock_timeout = '900ms'; SET LOCAL statement_timeout = 0; SET LOCAL check_function_bodies = off"
-# SQLSTATEs: of a server that is in trouble; of rows that may yet change, a lock, or a deadlock.
+# SQLSTATEs: of a server that is in trouble; of a lock or a deadlock; of those, and of rows that may yet change.
 OUTAGES = ("08", "25006", "53", "57")
-PASSING = ("23", "55P03", "40")
+BUSY = ("55P03", "40")
+PASSING = ("23", *BUSY)
+VALIDATION = "validation"  # the kind of a statement that checks the rows once all of them are there
 DUPLICATES = ("42701", "42710", "42723", "42P06", "42P07")  # somebody else may have just created the object
 # A view, for example, stands in the way of the change, or it cannot be made in place.
 IN_THE_WAY = (
@@ -78,7 +80,7 @@ class SchemaWriter:
 
     def create(self, wanted: SchemaObject) -> None:
         assert isinstance(wanted, PostgresObject)
-        with self._attempt(PASSING if wanted.id.kind == "table" else (*PASSING, *DUPLICATES)):
+        with self._attempt({"table": PASSING, VALIDATION: BUSY}.get(wanted.id.kind, (*PASSING, *DUPLICATES))):
             if wanted.id.kind == "forced row security" and not self._db.one(IS_EXEMPT):
                 raise SchemaRefused("it would hide rows from the hub. Give the hub's role BYPASSRLS")
             if wanted.id.kind == "not-null constraint" and self._db.connection.server_version < 18_0000:

@@ -99,7 +99,7 @@ class Rewinder:
 
     def _only_creates(self, unread: UnreadPage) -> bool:
         page = unread.segment, unread.position.page
-        if unread.page.only_creates:
+        if unread.page.is_backfill:
             return True
         if page not in self._creations and all(each.kind == "create" for each in unread.page.changed_records()):
             self._creations.add(page)

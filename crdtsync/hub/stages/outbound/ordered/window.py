@@ -19,12 +19,11 @@ CHANGES_MIN = 10_000  # that a window takes if they are there.  With one page of
 BACKLOG_SHARE = 4  # it takes a quarter of a large backlog, since rewinding reads all the rest
 RECORDS_USUAL = 25_000  # then it ends with the next span
 RECORDS_MAX = 50_000  # of one span; a larger one is split
-WHOLE_PAGE_MIN = 100  # new records; see `whole_pages.py`
 
 
 def is_whole_page(unread: UnreadPage, records_max: int) -> bool:
     """Whether a first copy can write it in one call of up to so many records, without looking at each."""
-    return unread.page.only_creates and not unread.start and WHOLE_PAGE_MIN <= unread.page.count <= records_max
+    return unread.page.is_backfill and not unread.start and unread.page.count <= records_max
 
 
 def surviving_pages(log: ChangeLog, cursor: Cursor, ends: Ends) -> Iterator[UnreadPage]:

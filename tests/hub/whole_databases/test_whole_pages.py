@@ -1,0 +1,136 @@
+"""A first copy takes the pages of a backfill whole, and ends as it would row by row when something gets in its way."""
+
+from collections import Counter
+
+import pytest
+
+from crdtsync.hub.schema.tables import awaited_keys
+from crdtsync.hub.stages.outbound.writer import Writer
+from crdtsync.hub.store import compiled
+from tests.hub.helpers import until
+from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step  # noqa: F401
+from tests.hub.whole_databases.databases import has, status_of
+
+pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines take pages")
+
+ROWS = 300
+SCHEMA = (
+    "CREATE TABLE orders (id integer PRIMARY KEY, note varchar(60), total numeric(8, 2), extra json)",
+    """CREATE TABLE order_lines (
+        order_id integer, place integer, quantity integer NOT NULL, PRIMARY KEY (place, order_id),
+        FOREIGN KEY (order_id) REFERENCES orders (id))""",
+)
+BOTH_WAYS = "postgres postgres one way", "postgres postgres two ways"
+
+
+def fill(source):
+    orders = (f"""({id}, 'Né\t{id}', {id}.50, '{{"a": ["b", {id}]}}')""" for id in range(1, ROWS + 1))
+    lines = (f"({id}, 1, 1)" for id in range(1, ROWS + 1))
+    source.run(
+        *SCHEMA, f"INSERT INTO orders VALUES {', '.join(orders)}", f"INSERT INTO order_lines VALUES {', '.join(lines)}"
+    )
+
+
+@pytest.fixture
+def pages(monkeypatch):
+    """It counts the rows that are created page by page.  Its `before` is called once, before those of the orders."""
+    send, created = Writer.send_new_rows, Counter()
+
+    def counted(self, writes):
+        if self._flow.resource == "orders" and (before := created.__dict__.pop("before", None)):
+            before()
+        is_created = send(self, writes)
+        created[self._flow.resource] += len(writes) * is_created
+        return is_created
+
+    monkeypatch.setattr(Writer, "send_new_rows", counted)
+    return created
+
+
+@cases(*BOTH_WAYS, "mariadb postgres one way", "postgres sqlite one way", "postgres mariadb one way")
+def test_all_rows_arrive_in_pages_and_later_changes_follow(databases, connect, options, pages):  # noqa: F811
+    source, target = databases
+    fill(source)
+    running = connect(source, target, options=options)
+    become_equal(source, target)
+    assert pages == {"orders": ROWS, "order_lines": ROWS}
+    source.run("UPDATE orders SET total = 1 WHERE id = 1", "DELETE FROM order_lines WHERE order_id = 2")
+    if options:
+        target.run("UPDATE orders SET total = 3 WHERE id = 3")
+    until(lambda: source.run("SELECT count(*) FROM orders WHERE total IN (1, 3)") == [(2 if options else 1,)])
+    become_equal(source, target)
+    is_in_step(running)
+
+
+@cases(*BOTH_WAYS)
+@pytest.mark.parametrize(
+    "statements",
+    [
+        ["UPDATE orders SET total = 0 WHERE id = 7"],
+        ["DELETE FROM order_lines WHERE order_id = 8", "DELETE FROM orders WHERE id = 8"],
+        ["DELETE FROM order_lines WHERE order_id = 9", "UPDATE orders SET id = 1009 WHERE id = 9"],
+    ],
+    ids=["update", "deletion", "new key"],
+)
+def test_a_record_changes_while_its_page_is_sent(databases, connect, options, pages, statements):  # noqa: F811
+    source, target = databases
+    fill(source)
+    hubs = []
+
+    def change():
+        source.run(*statements, "UPDATE orders SET note = 'last' WHERE id = 1")
+        until(lambda: hubs and hubs[0].node.get("orders:1")["note"] == "last")
+
+    pages.before = change
+    hubs.append(connect(source, target, options=options))
+    has(target, "SELECT note FROM orders WHERE id = 1", [("last",)])
+    become_equal(source, target)
+    assert pages["orders"] == ROWS
+    is_in_step(hubs[0])
+
+
+@cases(*BOTH_WAYS)
+def test_a_row_that_the_target_refuses_is_a_dead_letter_and_the_others_arrive(databases, connect, options, pages):  # noqa: F811
+    source, target = databases
+    fill(source)
+    pages.before = lambda: target.run("ALTER TABLE orders ADD CHECK (id <> 5)")
+    running = connect(source, target, options=options)
+    has(target, "SELECT count(*) FROM orders", [(ROWS - 1,)])
+    until(lambda: sum(flow["dead_letters"] for flow in status_of(running)["flows"] if flow["entity"] == "orders") == 1)
+    assert pages["orders"] == 0
+    assert source.run("SELECT count(*) FROM orders") == [(ROWS,)]
+
+
+@cases("postgres postgres one way")
+def test_a_row_that_somebody_has_put_into_the_target_is_not_overwritten(databases, connect, options, pages):  # noqa: F811
+    source, target = databases
+    fill(source)
+    pages.before = lambda: target.run("INSERT INTO orders (id, note) VALUES (5, 'theirs')")
+    connect(source, target, options=options)
+    has(target, "SELECT count(*) FROM orders", [(ROWS,)])
+    assert target.run("SELECT note FROM orders WHERE id = 5") == [("theirs",)]
+
+
+FOREIGN_KEYS = "SELECT convalidated FROM pg_constraint WHERE contype = 'f' AND conrelid = to_regclass('order_lines')"
+
+
+@cases("mariadb postgres one way")
+@pytest.mark.parametrize("has_orphan", [False, True])
+def test_a_large_table_gets_its_foreign_key_late(databases, connect, options, pages, monkeypatch, has_orphan):  # noqa: F811
+    monkeypatch.setattr(awaited_keys, "ROWS_MIN", 1)
+    source, target = databases
+    fill(source)
+    if has_orphan:
+        source.run("SET foreign_key_checks = 0", "INSERT INTO order_lines VALUES (999, 1, 1)")
+    early = []
+    pages.before = lambda: early.append(target.run(FOREIGN_KEYS))
+    running = connect(source, target, options=options)
+    become_equal(source, target)
+    if has_orphan:
+        until(lambda: "cannot get its foreign key to orders" in str(status_of(running)["warnings"]))
+        assert target.run(FOREIGN_KEYS) == [(False,)]
+        source.run("DELETE FROM order_lines WHERE order_id = 999")
+    has(target, FOREIGN_KEYS, [(True,)])
+    assert early == [[]]
+    assert target.run("SELECT count(*) FROM pg_indexes WHERE tablename = 'order_lines'") == [(2,)]
+    is_in_step(running)

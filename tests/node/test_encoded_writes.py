@@ -1,0 +1,140 @@
+"""Records that arrive encoded are stored like the decoded ones, and bytes that are not canonical are refused."""
+
+import datetime
+import uuid
+from decimal import Decimal
+from unittest import mock
+
+import msgpack
+import msgspec
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+import crdtsync
+from crdtsync.errors import BatchMisuse, CrdtsyncError, InvalidKey, InvalidValue, ValueTooLarge
+from crdtsync.node import bucket as bucket_module
+from crdtsync.rows import values
+from tests.node.test_fast_paths import COMPILED
+
+ZONES = st.none() | st.sampled_from([datetime.UTC, datetime.timezone(-datetime.timedelta(hours=5, minutes=30))])
+SCALARS = st.one_of(
+    st.none(), st.booleans(), st.integers(), st.floats(allow_nan=False), st.text(max_size=40), st.binary(max_size=4),
+    st.decimals(allow_nan=False, allow_infinity=False), st.dates(), st.datetimes(timezones=ZONES), st.uuids(),
+    st.times(),
+)  # fmt: skip
+VALUES = st.recursive(
+    SCALARS, lambda inner: st.lists(inner) | st.dictionaries(st.text(max_size=3), inner), max_leaves=6
+)
+RECORDS = st.dictionaries(st.sampled_from(["a", "b", "é", "name", ""]), VALUES, min_size=1)
+RECORD = {
+    "count": -300,
+    "day": datetime.date(2024, 2, 29),
+    "id": uuid.UUID(int=7),
+    "lines": [{"price": Decimal("-0.50"), "text": "é"}, 1.5],
+    "seen": datetime.datetime(2024, 1, 2, tzinfo=datetime.UTC),
+}
+
+
+def encoded(entries):
+    """Values that are bytes are taken as they are."""
+    raw = {key: msgspec.Raw(each if isinstance(each, bytes) else values.encode(each)) for key, each in entries.items()}
+    return msgspec.msgpack.encode(raw)
+
+
+def stored(node):
+    return {item.key: values.encode(item.value) for item in node.items()}
+
+
+@settings(max_examples=15, deadline=None)
+@given(
+    st.lists(
+        st.tuples(st.dictionaries(st.sampled_from("rst"), VALUES), st.dictionaries(st.sampled_from("klm"), RECORDS))
+    )
+)
+def test_encoded_writes_store_what_the_decoded_ones_do(steps):
+    with crdtsync.open(None) as plain, crdtsync.open(None) as in_pages, crdtsync.open(None) as one_by_one:
+        for registers, records in steps:
+            for node in plain, one_by_one:
+                for key, value in registers.items():
+                    node.lwwregister(key).set(value)
+            plain.update_many(records, nested=False)
+            one_by_one.update_many({key: values.encode(record) for key, record in records.items()}, nested=False)
+            wrapped = {key: values.encode(value) for key, value in registers.items()}
+            in_pages.bucket("default").write_encoded(encoded(wrapped), encoded(records))
+        assert stored(in_pages) == stored(one_by_one) == stored(plain)
+
+
+@pytest.mark.parametrize("position", range(0, len(values.encode(RECORD)), 8))
+def test_a_changed_byte_is_stored_only_if_the_record_is_still_canonical(position):
+    original = values.encode(RECORD)
+    with crdtsync.open(None) as node:
+        for at in range(position, min(position + 8, len(original))):
+            for byte in {0, 1, 0x30, 0x2D, 0x7F, 0x80, 0x90, 0xA1, 0xC7, 0xCC, 0xD0, 0xD9, 0xFF, original[at] ^ 1}:
+                key, record = f"{at}-{byte}", original[:at] + bytes([byte]) + original[at + 1 :]
+                try:
+                    node.bucket("default").write_encoded(encoded({}), encoded({key: record}))
+                    node.update_many({key + "b": record}, nested=False)
+                except CrdtsyncError:
+                    assert key not in node
+                else:
+                    assert values.encode(node.map(key).value) == values.encode(node.map(key + "b").value) == record
+                    assert values.encode(values.decode(record)) == record
+
+
+@COMPILED
+def test_new_records_are_not_decoded_and_watchers_see_their_fields(node):
+    bucket = node.bucket("default")
+    with (
+        node.watch("item:") as watcher,
+        node.consumer("ignoring", "item:") as ignoring,
+        mock.patch.object(bucket_module, "decoded", side_effect=AssertionError),
+    ):
+        assert len(ignoring.next(timeout=0) or ()) == 0
+        bucket.write_encoded(encoded({"row": 1}), encoded({"item:1": RECORD}), ignored_by=[ignoring])
+        assert next(watcher).key == "item:1"
+        assert len(ignoring.next(timeout=0) or ()) == 0
+    assert (node.get("row"), node.get("item:1")) == (1, RECORD)
+    assert list(node.keys("item:")) == ["item:1"]
+
+
+@pytest.mark.parametrize(
+    ("registers", "records", "error", "message"),
+    [
+        (b"", encoded({}), InvalidValue, "The registers cannot be decoded"),
+        (encoded({}), "text", InvalidValue, "The records cannot be decoded"),
+        (encoded({"a": 1}) + b"\0", encoded({}), InvalidValue, "The registers cannot be decoded"),
+        (encoded({"a": 1, "b": b"\xcc\x01"}), encoded({}), InvalidValue, "'b' is not in canonical form"),
+        (
+            encoded({"a": 1}),
+            encoded({"b": msgpack.packb({"y": 1, "x": 2})}),
+            InvalidValue,
+            "'b'.*not in canonical form",
+        ),
+        (encoded({"a": 1}), encoded({"b": 5}), InvalidValue, "'b'.*type int"),
+        (encoded({"a": 1}), encoded({"": {"x": 1}}), InvalidKey, ""),
+        (encoded({"a": 1}), encoded({"b": {"x\0": 1}}), InvalidKey, ""),
+        (encoded({"a": 1, "b": msgpack.packb("x" * (2 << 20))}), encoded({}), ValueTooLarge, ""),
+    ],
+    ids=range(9),
+)
+def test_bad_input_is_refused_and_nothing_is_written(node, registers, records, error, message):
+    with pytest.raises(error, match=message or None):
+        node.bucket("default").write_encoded(registers, records)
+    assert not list(node.keys())
+
+
+def test_it_cannot_be_part_of_a_batch(node):
+    with node.batch(), pytest.raises(BatchMisuse, match="a batch itself"):
+        node.bucket("default").write_encoded(encoded({"a": 1}), encoded({}))
+
+
+def test_a_field_that_was_read_as_absent_is_found_once_a_page_has_created_it(node):
+    node.lwwregister("other").set(1)
+    node._store.checkpoint()
+    with node._store.lock:
+        assert node._store.core.named["default"].get(b"item\0mx\0l") is None
+    node.bucket("default").write_encoded(encoded({}), encoded({"item": {"x": 1}}))
+    node._store.checkpoint()
+    with node._store.lock:
+        assert node._store.core.named["default"].get(b"item\0mx\0l") is not None
