@@ -190,6 +190,7 @@ SANITIZED := .sanitized
 PRELOAD = $(shell $(CC) -print-file-name=libasan.so) $(shell $(CC) -print-file-name=libubsan.so)
 HUB_ROUTINES := $(foreach name,codec compiled_stages packed settled,tests/hub/test_$(name).py) \
 	$(foreach name,pgoutput postgres_arrays redis_packing,tests/hub/connectors/test_$(name).py)
+PAGES := $(foreach name,encoded_writes packed_records page_writes,tests/node/test_$(name).py)
 REDIS_ROUTINES := tests/redis/test_bad_input.py tests/redis/test_shortcuts.py
 test-sanitized: long-sanitized
 long-sanitized: env
@@ -200,7 +201,7 @@ long-sanitized: env
 	cd $(SANITIZED) && CRDTSYNC_SANITIZE=1 $(CURDIR)/$(BIN)/python setup.py -q build_ext --inplace
 	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc CRDTSYNC_KERNELS=native \
 		$(CURDIR)/$(BIN)/python -m pytest -q $(STORE) -n 2 --dist worksteal tests/kernels tests/rows tests/datatypes \
-		tests/system/fuzz tests/system/hostile $(HUB_ROUTINES) $(REDIS_ROUTINES) --timeout 3600
+		tests/system/fuzz tests/system/hostile $(PAGES) $(HUB_ROUTINES) $(REDIS_ROUTINES) --timeout 3600
 
 # Run tests and store their durations, on an otherwise idle machine.  OF chooses, as in OF='quick-hub long-hub'.
 OF = $(AREAS:%=quick-%) $(AREAS:%=long-%) long-pure long-sanitized

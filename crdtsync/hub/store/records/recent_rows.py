@@ -1,7 +1,8 @@
 """Keeps the rows of new records in memory until their echoes have come.
 
-A two-way creation reads a record's row to plan the write, to confirm it, and to check its echo.  By then a first copy
+A two-way creation reads a record's row to plan the write, to confirm it, and to check its echo.  By then a backlog
 has pushed the row out of the store's memory.  Only a hub that is alone uses this, since only its own commits tell it.
+The pages of a backfill take another way; see `stages/commit/followers.py`.
 """
 
 from __future__ import annotations

@@ -6,6 +6,7 @@
 | `dependencies`   | which flows wait for another, and under which condition               |
 | `finder`         | what is due in a turn, and how much of it fits into a transaction     |
 | `window`         | the next whole transactions in the change log                         |
+| `whole_pages`    | a first copy's pages of new records, which need no window             |
 | `rewinding`      | the records as they were at the end of a window                       |
 | `tables`         | foreign keys and unique keys, and the order that follows from them    |
 | `transaction`    | writes a set of records, and repeats what another write has cured     |
