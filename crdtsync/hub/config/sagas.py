@@ -11,11 +11,12 @@ from crdtsync.hub.safety.privacy.lineage import Lineage
 from crdtsync.hub.spec import Entity, Field, FieldType, Findings, Flow, HubConfig, Saga, Step
 
 STEP_NAME = re.compile(r"[A-Za-z][\w-]{0,39}", re.ASCII)
+CREDENTIAL = re.compile(r"[?&]([\w-]*(?:key|token|secret|password))=[^{&]+(?:&|$)", re.IGNORECASE)  # in a query
 RECORD_FIELDS: dict[str, FieldType] = {
     "state": "string", "step": "string", "reason": "string", "saga": "string", "started": "datetime",
     "updated": "datetime",
 }  # fmt: skip
-ATTEMPTS = 4  # in a row.  The other sagas' calls wait meanwhile, and later attempts hold up nothing
+ATTEMPTS = 4  # in a row.  Later batches wait meanwhile, and later attempts hold up nothing
 LATENCY_MAX = Seconds(30)
 
 
@@ -113,5 +114,8 @@ def _step(config: HubConfig, saga: Saga, index: int, step: Step) -> Findings:
             parse_step_call(key, getattr(step, key))
         except ValueError as error:
             yield (key,), f"{error}."
+        if found := CREDENTIAL.search(getattr(step, key)):
+            advice = f"Move `{found[1]}` to `query_keys` in [systems.{step.system}]."
+            yield (key,), f"Each saga stores its `{key}`, so that must not have a secret. {advice}"
     if step.pii and Lineage(config.entities, config.flows).is_covered("regions", saga.entity):
         yield ("pii",), f"{saga.entity} is subject to `regions`, which a step does not apply. Remove `pii`."

@@ -14,12 +14,17 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 LOSE = "carry it out, and close the connection"
 IGNORE = "close the connection"
 DELAY = "carry it out only after the caller has given up"
+HANG = "carry it out once the test sets `released`"
+
+
+class _Server(ThreadingHTTPServer):
+    request_queue_size = 64
 
 
 class Service:
     def __init__(self):
         self._lock, self._closed = threading.Lock(), threading.Event()
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), _handler_for(self))
+        self._server = _Server(("127.0.0.1", 0), _handler_for(self))
         self.url = f"http://127.0.0.1:{self._server.server_port}"
         self.reset()
         threading.Thread(target=self._server.serve_forever, args=(0.02,), daemon=True).start()
@@ -27,7 +32,7 @@ class Service:
     def reset(self):
         self.behave = lambda body: None
         self.refuses = lambda body: False  # a refusal is remembered under its key
-        self.delay = 0
+        self.delay, self.released = 0, threading.Event()
         self.requests = []  # (method, path, idempotency key, body)
         self.faults = Counter()
         self.done = defaultdict(list)  # by order, the keys of the steps that have taken effect
@@ -57,6 +62,8 @@ class Service:
             return None if fault == IGNORE else fault
         if fault == DELAY:
             self._closed.wait(self.delay)
+        if fault == HANG:
+            self.released.wait(60)
         with self._lock:
             if key not in self._answers:
                 self._answers[key] = body, self._carry_out(key, body)

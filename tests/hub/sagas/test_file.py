@@ -38,6 +38,7 @@ REGIONS = 'resource = "orders"\nregions = { eu = true }\nfields = { email = { pi
         ('name = "pay"', 'name = "reserve" ', 'name = "reserve" ', "`name` of its own"),
         ('"POST charges"', '"charges"', 'call = "charges"', "must be POST, PUT, PATCH or DELETE with a path"),
         ("POST refunds", "POST refunds/{id}", "refunds/{id}", "cannot have the placeholder {id}"),
+        ("POST refunds", "POST refunds?key={key}&api_key=s3", "api_key", "Move `api_key` to `query_keys`"),
         ('compensation = "POST', 'compensate = "POST', "compensate =", "Did you mean `compensation`?"),
         ('call = "POST charges"\n', "", '[[sagas.checkout.steps]]\nname = "pay"', "Add the missing key `call`"),
         (CHECKOUT, SAGA, "[sagas.checkout]", "Add the steps"),

@@ -3,12 +3,12 @@
 import pytest
 from prometheus_client import CollectorRegistry
 
-from crdtsync.hub.operations import letters
+from crdtsync.hub.operations import actions, letters
 from crdtsync.web.metrics.hub import HubCollector
 from tests.hub.clock import clock
 from tests.hub.helpers import until
-from tests.hub.sagas.services import IGNORE, LOSE
-from tests.hub.sagas.site import CHECKOUT, COMPENSATED, COMPLETED
+from tests.hub.sagas.services import HANG, IGNORE, LOSE
+from tests.hub.sagas.site import CHECKOUT, COMPENSATED, COMPLETED, SAGA, SHIP, step
 from tests.hub.whole_databases.databases import SQLite, has
 
 pytestmark = pytest.mark.long
@@ -73,12 +73,54 @@ def test_a_step_that_times_out_is_compensated_and_holds_up_no_other(site, servic
     assert (services.effects(1), site.letters()) == (COMPENSATED, [])
 
 
+def test_a_slow_answer_holds_up_no_other_order_and_its_call_is_not_sent_again(site, services):
+    services.payments.behave = lambda body: HANG if body["key"] == "1" else None
+    site.start()
+    site.place(*range(1, 13))
+    for id in range(2, 13):
+        site.reaches(id, "completed")
+    assert (site.saga(1)["step"], len(services.payments.bodies(1))) == ("pay", 1)
+    services.payments.released.set()
+    until(lambda: services.payments.holds(1))
+    site.reaches(1, "completed", seconds=40)
+    assert (services.effects(1), len(services.payments.bodies(1)), site.letters()) == (COMPLETED, 1, [])
+
+
+def test_an_order_for_which_a_service_answers_503_holds_up_no_other(site, services):
+    services.payments.behave = lambda body: 503 if body["key"] == "1" else None
+    site.start()
+    site.place(1, 2, 3)
+    for id in (2, 3):
+        site.reaches(id, "completed", seconds=30)
+
+
+def test_a_payment_that_has_no_compensation_is_not_taken_again_for_a_second_try(site, services):
+    services.shipping.refuses = lambda body: True
+    site.start(SAGA + step("pay", "payments", "POST charges") + SHIP)
+    site.place(1)
+    assert site.reaches(1, "compensated")["reason"].endswith("stay done, since they have no compensation: pay.")
+    site.edit(1, "status = 'draft'")
+    site.edit(1, "status = 'placed'")
+    assert "never taken back: pay." in site.reaches(1, "held")["reason"]
+    assert services.payments.holds(1) == 1
+
+
+def test_a_pause_is_no_timeout(site, services):
+    site.start()
+    actions.pause(site.store, "payments")
+    site.place(1)
+    clock.sleep(130)
+    actions.resume(site.store, "payments")
+    site.reaches(1, "completed")
+
+
 def test_a_step_without_a_compensation_is_repeated_past_its_timeout_even_without_its_letter(site, services):
     services.shipping.behave = lambda body: LOSE
     site.start()
     site.place(1)
     clock.sleep(70)
-    assert any("have no compensation: 1." in text for text in site.status()["warnings"])
+    (alert,) = [each for each in site.status()["alerts"] if each["subject"] == "checkout"]
+    assert "have no compensation: 1." in alert["text"]
     services.shipping.behave = lambda body: None
     letters.drop(site.store, [each["id"] for each in site.letters()])
     site.reaches(1, "completed", seconds=90)

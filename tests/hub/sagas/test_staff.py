@@ -6,6 +6,7 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations import Rejected, actions
+from crdtsync.hub.stages.sagas import pruning
 from crdtsync.hub.stages.sagas.storage import SagaRows
 from tests.hub.clock import clock
 from tests.hub.helpers import until
@@ -119,6 +120,55 @@ def test_an_order_that_gets_another_key_is_neither_charged_again_nor_refunded(si
     assert (set(services.payments.done), services.effects(1), site.letters()) == ({"1", "5"}, COMPLETED, [])
 
 
+def test_a_held_order_that_gets_another_key_stays_held(site, services):
+    site.start()
+    site.erp.run(f"INSERT INTO orders VALUES (1, 'placed', 500, '{'x' * 70_000}')")
+    site.reaches(1, "held")
+    site.edit(1, "id = 2")
+    assert [letter["key"] for letter in site.letters()] == ["2"]
+
+
+def test_an_order_that_is_deleted_and_created_under_another_key_is_held(site, services):
+    site.start()
+    site.place(1)
+    site.reaches(1, "completed")
+    site.erp.run("DELETE FROM orders")
+    site.place(2)
+    site.erp.run("INSERT INTO orders VALUES (3, 'placed', 700, 'bob@example.com')")
+    assert "has the values of 1" in site.reaches(2, "held")["reason"]
+    site.reaches(3, "completed")
+    assert set(services.payments.done) == {"1", "3"}
+
+
+def test_the_saga_of_a_deleted_order_is_pruned_and_does_not_start_again(site, services, monkeypatch):
+    monkeypatch.setattr(pruning, "DAY", 10)
+    monkeypatch.setattr(pruning, "KEPT_SECONDS", 30)
+    site.start()
+    site.place(1, 2)
+    for id in (1, 2):
+        site.reaches(id, "completed")
+    site.erp.run("DELETE FROM orders WHERE id = 1")
+    clock.sleep(2)
+    site.start()
+    assert site.counts() == {"completed": 2}
+    clock.sleep(40)
+    assert (site.counts(), site.saga(1)) == ({"completed": 1}, {})
+    assert list(SagaRows(site.store, "checkout").keys()) == ["2"]
+    site.place(1)
+    assert "no longer knows" in site.reaches(1, "held")["reason"]
+    assert services.effects(1) == COMPLETED
+    site.replay(*site.letters())
+    site.reaches(1, "completed")
+    assert services.effects(1) == (2, 2, 2)
+
+
+def test_an_old_draft_for_which_where_fails_starts_once_it_matches(site, services):
+    site.erp.run("INSERT INTO orders VALUES (1, NULL, 500, NULL)")
+    site.start(CHECKOUT.replace("status == 'placed'", "starts_with(status, 'pl')"))
+    site.edit(1, "status = 'placed'")
+    site.reaches(1, "completed")
+
+
 @pytest.mark.parametrize("has_run", [False, True], ids=["first start", "reload"])
 def test_old_orders_are_not_charged(site, services, has_run):
     site.place(*range(1, 301))
@@ -191,6 +241,41 @@ def test_old_orders_that_a_program_has_written_are_not_charged(site, services, h
 
 
 # -- the file
+
+
+def test_a_misspelt_name_in_where_is_a_warning_until_it_is_corrected(site, services):
+    site.start(CHECKOUT.replace("status ==", "stauts =="))
+    assert site.status()["warnings"] == []
+    site.erp.run("INSERT INTO orders VALUES (1, 'placed', 500, NULL)")
+    clock.sleep(2)
+    site.start(CHECKOUT.replace("status ==", "stauts =="))
+    assert ["uses `stauts`, which no record of orders" in text for text in site.status()["warnings"]] == [True]
+    site.reload(CHECKOUT.replace("'placed'", "'placed' && !email"))
+    assert site.status()["warnings"] == []
+
+
+def test_no_call_is_sent_while_a_name_in_fields_is_misspelt(site, services):
+    site.start(SAGA + 'fields = ["id", "cnets"]' + PAY)
+    site.place(1)
+    assert "uses `cnets`, which" in site.reaches(1, "held")["reason"]
+    site.reload(SAGA + 'fields = ["id", "cents"]' + PAY)
+    site.replay(*site.letters())
+    site.reaches(1, "completed")
+    assert ([body["record"] for body in services.payments.bodies(1)], site.status()["warnings"]) == (
+        [{"cents": 500}],
+        [],
+    )
+
+
+def test_a_replay_confirms_a_name_that_the_records_only_lack_so_far(site, services):
+    site.start(CHECKOUT.replace("'placed'", "'placed' && !gift"))
+    site.place(1)
+    site.reaches(1, "held")
+    site.replay(*site.letters())
+    site.reaches(1, "completed")
+    site.place(2)
+    site.reaches(2, "completed")
+    assert site.status()["warnings"] == []
 
 
 def test_a_wider_where_starts_no_old_order_and_misses_no_new_one(site, services):
@@ -348,3 +433,10 @@ def test_forget_leaves_a_step_that_cannot_be_taken_back_to_a_person(site, servic
     assert [site.replay(letter) for letter in site.letters()] == ["replayed", "replayed"]
     site.reaches(1, "compensated")
     assert services.effects(1) == COMPENSATED
+
+
+def test_forget_reports_a_first_step_that_may_have_been_done(site, services):
+    stuck_at(site, services.shipping, "ship", SAGA + SHIP)
+    actions.forget(site.store, "orders", "1")
+    site.reaches(1, "failed")
+    assert any("Ask shipping whether it was done" in text for text in site.status()["warnings"])

@@ -42,7 +42,7 @@ from crdtsync.hub.connectors.http.rest.resource import Resource
 from crdtsync.hub.connectors.http.rest.writer import Writer
 from crdtsync.hub.connectors.http.sender import one_by_one, send
 from crdtsync.hub.connectors.http.settings import HttpSettings
-from crdtsync.hub.connectors.http.steps import send_calls
+from crdtsync.hub.connectors.http.steps import StepCaller
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.spec import Flow, System
@@ -60,6 +60,7 @@ class Http(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdent
         self._pollers: dict[str, Poller] = {}
         self._readers: dict[str, Reader] = {}
         self._writers: dict[str, Writer] = {}
+        self._callers: dict[str, StepCaller] = {}
         self._pages_seen: list[tuple[Flow, str]] = []  # by `check`
 
     @classmethod
@@ -212,7 +213,9 @@ class Http(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdent
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         if flow.is_saga:
-            return send_calls(self.client, self.settings, flow, writes)
+            if flow.name not in self._callers:
+                self._callers[flow.name] = StepCaller(self, flow)
+            return self._callers[flow.name].send(writes)
         if not flow.options.is_rest:
             return send(self.client, self.settings, flow, writes)
         if flow.name not in self._writers:
@@ -221,6 +224,8 @@ class Http(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, CanIdent
         return one_by_one(self._writers[flow.name].write, writes)
 
     def close(self) -> None:
+        while self._callers:
+            self._callers.popitem()[1].close()
         if "client" in vars(self):
             self.client.close()
 

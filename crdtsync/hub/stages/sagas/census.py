@@ -29,6 +29,7 @@ class Census:
         self._clock, self._timeout = clock, timeout
         self._counts = Counter[str]()
         self._unfinished: dict[str, _Unfinished] = {}
+        self._no_timeout_until = 0.0
         self.counted_until = ""  # the last key of the last slice
         self.is_complete = False
 
@@ -54,8 +55,18 @@ class Census:
         if before is None or before._replace(deadline=now.deadline) != now:
             self._unfinished[key] = now
 
+    def note_pruned(self, run: Run) -> None:
+        """Call it only once the census is complete."""
+        self._counts[run.shown_state] -= 1
+
+    def postpone_deadlines(self) -> None:
+        """Each call gets its whole `timeout` again."""
+        self._no_timeout_until = self._clock.monotonic() + self._timeout
+
     def timed_out(self) -> list[str]:
         now = self._clock.monotonic()
+        if now < self._no_timeout_until:
+            return []
         return [key for key, each in self._unfinished.items() if each.deadline <= now]
 
     def report(self) -> dict[str, Any]:

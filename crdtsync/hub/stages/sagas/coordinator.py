@@ -26,6 +26,9 @@ from crdtsync.hub.stages.derived import records
 from crdtsync.hub.stages.derived.waiting import completeness
 from crdtsync.hub.stages.sagas import letters
 from crdtsync.hub.stages.sagas.census import Census
+from crdtsync.hub.stages.sagas.known_fields import KnownFields
+from crdtsync.hub.stages.sagas.lookalikes import Lookalikes
+from crdtsync.hub.stages.sagas.pruning import Pruner
 from crdtsync.hub.stages.sagas.runs import DELETED, Call, Run
 from crdtsync.hub.stages.sagas.storage import Answer, SagaRows, latest
 from crdtsync.hub.stages.sagas.triggers import Trigger, Verdict
@@ -60,7 +63,10 @@ class Coordinator:
         self._name, self._saga = saga, pipeline.config.sagas[saga]
         self._rows, self._trigger = SagaRows(pipeline.state, saga), Trigger(pipeline, saga)
         self._epoch, self._census = self._rows.take_epoch(), Census(pipeline.clock, self._saga.timeout)
-        self._flow = next(flow for flow in pipeline.config.flows_about(saga) if flow.is_saga)
+        self._flows = [flow for flow in pipeline.config.flows_about(saga) if flow.is_saga]
+        self._known_fields = KnownFields(pipeline.config, pipeline.state, saga)
+        self._lookalikes = Lookalikes(pipeline, self._saga.entity)
+        self._pruner = Pruner(self._rows, pipeline.clock)
         is_surveyed, progress = self._trigger.stored.is_surveyed, worker.context.progress
         self._checks = iter(()) if is_surveyed else completeness(pipeline, progress, self._saga.entity, [])
         self._check = next(self._checks, None)  # the first that the survey has yet to pass
@@ -115,17 +121,39 @@ class Coordinator:
         return not self._census.is_complete
 
     def _look(self) -> None:
-        """Time calls out, and bring the status up to date."""
+        """Time calls out, prune runs, and bring the status up to date."""
         if self._clock.monotonic() < self._next_look:
             return
+        if self._holds_calls_back():
+            self._census.postpone_deadlines()
         for key in (keys := self._census.timed_out()[:AT_ONCE]):
             self._time_out(key)
         self._commit()
+        self._prune()
         self._next_look = self._clock.monotonic() + (LOOK_SECONDS if len(keys) < AT_ONCE else 0)
         steps = [[step.name, step.system, bool(step.compensation)] for step in self._saga.steps]
-        self._worker.details = {"saga": self._census.report() | {"steps": steps}}
+        self._worker.details["saga"] = self._census.report() | {"steps": steps}
+        self._worker.warn([problem] if (problem := self._known_fields.problem) else [])
         if self._worker.failures:
             self._worker.succeeded()
+
+    def _holds_calls_back(self) -> bool:
+        """That is no fault of a service.  After a restore, a timeout could also refund an order that was shipped."""
+        pauses = self._store.rows.packed(state.PAUSED, [flow.name for flow in self._flows])
+        return any(pause is not None for pause in pauses) or self._why_calls_wait() is not None
+
+    def _why_calls_wait(self) -> Reason | None:
+        return why_writes_wait(self._pipeline, self._worker.context.witnesses, self._flows[0])
+
+    def _prune(self) -> None:
+        expired = self._pruner.take() if self._census.is_complete else {}
+        if not (expired := {key: run for key, run in expired.items() if not self._record(key).exists}):
+            return
+        records.write(self._pipeline, self._name, dict.fromkeys(expired))
+        require_current_term()
+        self._rows.remove_runs(expired)
+        for run in expired.values():
+            self._census.note_pruned(run)
 
     # -- answers and timeouts
 
@@ -191,8 +219,9 @@ class Coordinator:
         if found is None:
             return False
         self._follow_renames(found)
-        for key, record in found.items():
-            self._review(key, record)
+        self._known_fields.note(found.values())
+        for key in sorted(found, key=lambda key: found[key].exists):  # the deleted ones first, for their lookalikes
+            self._review(key, found[key])
         self._commit()
         consumer.commit()
         return bool(keys) or not self._trigger.stored.is_surveyed
@@ -202,7 +231,7 @@ class Coordinator:
             if reason := self._check():
                 return reason
             self._check = next(self._checks, None)
-        return why_writes_wait(self._pipeline, self._worker.context.witnesses, self._flow)
+        return self._why_calls_wait()
 
     def _whole_records(self, keys: list[str]) -> dict[str, Merged] | None:
         """None if one has changed in a transaction of which the hub has read only a part."""
@@ -222,8 +251,8 @@ class Coordinator:
             return
         changes = (entry.change for entry in change_log.entries(entity, mentioning=new))
         for key in {change.key for change in changes if change.kind == "rename"}.intersection(new):
-            if any(self._run_of(span.key) for span in change_log.spans(entity, key)[1:]):
-                self._runs[key] = Run(deleted_at=found[key].deleted_at)
+            if earlier := [run for span in change_log.spans(entity, key)[1:] if (run := self._run_of(span.key))]:
+                self._carry_out(key, found[key], Verdict(hold=earlier[0].hold))
 
     def _review(self, key: str, record: Merged) -> None:
         run, error = self._run_of(key), ""
@@ -236,24 +265,40 @@ class Coordinator:
         if run is not None and run.call is not None:
             run.matches = matches and not run.is_gone
         elif matches and (run is None or not run.matches):
-            verdict = self._trigger.judge(record, run)
-            self._carry_out(key, record, Verdict(hold=error) if error and verdict.starts else verdict)
+            self._note_match(key, record, run, error)
         elif run is not None and not matches:
             run.matches = False
             self._end_hold(key, run)
+        if (run := self._runs.get(key)) is not None:
+            run.fingerprint = self._lookalikes.fingerprint(record) if matches and not error else ""
+
+    def _note_match(self, key: str, record: Merged, run: Run | None, error: str) -> None:
+        """The record has begun to match, or `where` has failed for it with this `error`."""
+        verdict = self._trigger.judge(record, run)
+        if verdict.starts:
+            hold = error or self._known_fields.problem or self._lookalikes.reason_to_hold(record)
+            verdict = Verdict(starts=not hold, hold=hold)
+        if verdict.hold or not error:  # an old record that counted as a match could never begin to match
+            self._carry_out(key, record, verdict)
 
     def _note_gone(self, key: str, run: Run, record: Merged) -> None:
         call = run.call
         if call is not None and not call.is_compensation:
             if record.erased and not call.step.compensation:
-                reason = FORGOTTEN.format(step=call.step.name, system=call.step.system)
-                for each in run.abandon(DELETED):
-                    letter = letters.of_compensation(self._clock.time(), self._name, key, each, reason)
-                    self._note_letter(key, each, letter)
+                self._abandon(key, run, call)
             elif record.erased or (record.moved is None and not run.is_gone):
                 run.cancel(DELETED)
+        if run.fingerprint and record.moved is None and not run.is_taken_back:
+            self._lookalikes.note_deleted(key, run.fingerprint, record.deleted_at)
         run.is_gone, run.matches, run.deleted_at = True, False, record.deleted_at
         self._end_hold(key, run)
+
+    def _abandon(self, key: str, run: Run, call: Call) -> None:
+        now, reason = self._clock.time(), FORGOTTEN.format(step=call.step.name, system=call.step.system)
+        for each in (compensations := run.abandon(DELETED)):
+            self._note_letter(key, each, letters.of_compensation(now, self._name, key, each, reason))
+        if not compensations:
+            self._note_letter(key, call, letters.of_doubt(now, self._name, key, call, reason))
 
     def _carry_out(self, key: str, record: Merged, verdict: Verdict) -> None:
         hold = verdict.hold
@@ -277,6 +322,7 @@ class Coordinator:
     def _start_held(self, key: str, run: Run) -> None:
         record = self._record(key)
         if run.hold and record.exists:
+            self._known_fields.accept_missing()
             self._carry_out(key, record, Verdict(starts=True))
 
     def _record(self, key: str) -> Merged:
@@ -299,8 +345,11 @@ class Coordinator:
         before = self._run_of(key) or Run()
         self._end_hold(key, before)
         number = before.number + 1
-        id = str(uuid.uuid5(uuid.NAMESPACE_OID, state.digest(self._trigger.stored.salt, self._name, key, number)))
+        # The numbers begin again once a key's run is pruned, so the time of its deletion is a part of the id.
+        digest = state.digest(self._trigger.stored.salt, self._name, key, number, record.deleted_at)
+        id = str(uuid.uuid5(uuid.NAMESPACE_OID, digest))
         run = self._runs[key] = Run("running", id, number, saga.steps, deleted_at=record.deleted_at)
+        run.fingerprint = before.fingerprint
         run.values, run.personal = codec.pack(values), cipher.seal(personal, id) if cipher and personal else ""
         run.started = self._clock.time()
 

@@ -32,6 +32,11 @@ def of_hold(now: float, saga: str, key: str, system: str, reason: str) -> Letter
     return _letter(now, saga, key, None, system) | {"reason": f"{reason} {TO_START}"}
 
 
+def of_doubt(now: float, saga: str, key: str, call: Call, reason: str) -> Letter:
+    """A report about a step that may have been done, for a run that has nothing to compensate."""
+    return _letter(now, saga, key, call, call.step.system) | {"kind": "report", "reason": reason}
+
+
 def replayed_call(request: dict[str, Any]) -> Call | None:
     """For the request that the replay of such a letter makes.  None: a held record is to start."""
     call: Call | None = msgspec.convert(request["saga"]["call"], Call | None)

@@ -52,6 +52,7 @@ class Run(Struct, omit_defaults=True):
     personal: str = ""  # its personal fields, sealed
     reason: str = ""  # why it does not complete
     failed: list[str] = []  # the steps whose compensations have failed
+    kept: list[str] = []  # the steps that stay done although it does not complete, since they have no compensation
     timeouts: int = 0  # of a step that cannot be taken back
     started: float = 0
     updated: float = 0
@@ -59,12 +60,18 @@ class Run(Struct, omit_defaults=True):
     matches: bool = True  # it has matched `where` when it was last looked at
     deleted_at: float = NEVER  # its last deletion before the run
     is_gone: bool = False  # it was deleted or renamed, so a record with its key may be another
+    fingerprint: str = ""  # of its values, while it matches; see `lookalikes.py`
     hold: str = ""  # why a person has to say whether a further run starts
     epoch: tuple[int, str] = (0, "")  # of the coordinator that has stored it; see `storage.py`
 
     @property
     def shown_state(self) -> str:
         return "held" if self.hold else self.state
+
+    @property
+    def is_taken_back(self) -> bool:
+        """Whether none of its steps is in effect."""
+        return self.state == "compensated" and not self.kept
 
     @property
     def call(self) -> Call | None:
@@ -103,6 +110,7 @@ class Run(Struct, omit_defaults=True):
         """End it while it is running.  Returns the compensations that a person has to decide about."""
         calls = [Call(self.id, step, True) for step in self.steps[: self.position] if step.compensation]
         self.reason, self.failed = reason, [call.step.name for call in calls]
+        self._note_kept(self.position - 1)
         self._end("failed")
         return calls
 
@@ -114,12 +122,19 @@ class Run(Struct, omit_defaults=True):
 
     def _compensate(self, last: int) -> None:
         """Go on with the latest step up to this position that has a compensation."""
+        if self.state == "running":
+            self._note_kept(last)
         positions = [position for position in range(last + 1) if self.steps[position].compensation]
         if positions:
             self.state, self.position, self.timeouts = "compensating", positions[-1], 0
             self.values, self.personal = b"", ""
         else:
             self._end("failed" if self.failed else "compensated")
+
+    def _note_kept(self, last: int) -> None:
+        self.kept = [step.name for step in self.steps[: last + 1] if not step.compensation]
+        if self.kept:
+            self.reason += f" These steps stay done, since they have no compensation: {', '.join(self.kept)}."
 
     def _end(self, state: RunState) -> None:
         self.state, self.steps, self.position, self.timeouts = state, [], 0, 0

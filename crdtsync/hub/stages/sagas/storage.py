@@ -23,6 +23,7 @@ RUNS = state.ROOT + "saga-runs/"  # + saga/key of the record
 ANSWERS = state.ROOT + "saga-answers/"  # + saga/id, until the coordinator has applied it
 EPOCHS = state.ROOT + "saga-epochs/"  # + saga: [number, node] of its latest coordinator
 TRIGGERS = state.ROOT + "saga-triggers/"  # + saga: see `triggers.py`
+FIELDS = state.ROOT + "saga-fields/"  # + saga: see `known_fields.py`
 OUTLINES = state.ROOT + "saga-outlines/"  # + saga: see `changes.py`
 
 
@@ -55,6 +56,11 @@ class SagaRows:
 
     def put_run(self, key: str, run: Run) -> None:
         self._store.bucket.mvregister(self.runs_prefix + key).set(msgspec.msgpack.encode(run))
+
+    def remove_runs(self, keys: Iterable[str]) -> None:
+        with self._store.bucket.batch():
+            for key in keys:
+                self._store.bucket.mvregister(self.runs_prefix + key).clear()
 
     def keys(self, after: str = "") -> Iterator[str]:
         """Of the records that have a run, in order."""

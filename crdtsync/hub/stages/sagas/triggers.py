@@ -9,6 +9,8 @@ or another `where`, or its entity another source, the coordinator first looks at
 | found by the survey otherwise, unless it is certainly new: it may have matched before    | held       |
 | found later, with a cause that is old, undated, an undo, or from before a restore        | held       |
 | one that was skipped, or has the key of an earlier record with a run                     | held       |
+| one whose key may have had a run that is pruned                                          | held       |
+| one whose run was compensated, but for a step that has no compensation                   | held       |
 | one whose run has completed or failed                                                    | left alone |
 | new, or one whose run was compensated                                                    | started    |
 """
@@ -29,6 +31,7 @@ from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge.policies import RESOLUTION
+from crdtsync.hub.stages.sagas.pruning import may_be_pruned
 from crdtsync.hub.stages.sagas.runs import Run
 from crdtsync.hub.stages.sagas.storage import TRIGGERS
 from crdtsync.hub.store import codec, state
@@ -47,6 +50,8 @@ KEY_USED_AGAIN = (
     "An earlier record had this key, and its saga is {state}. This may be a new record, or that one after a restore, a "
     "reload or an undo."
 )
+KEY_FORGOTTEN = "An earlier record had this key, and the hub no longer knows whether it had a saga."
+STEPS_KEPT = "This record matches `where` again. A new saga would repeat steps that were never taken back: {steps}."
 
 
 class Rule(Struct, array_like=True):
@@ -113,6 +118,7 @@ class Trigger:
         stored = load_trigger(pipeline.state, saga)
         assert stored is not None
         self.stored, self._rows, self._row = stored, pipeline.state.rows, TRIGGERS + saga
+        self._clock = pipeline.clock
         self._fields, where = pipeline.mergers[pipeline.config.sagas[saga].entity].fields, stored.rule.where
         self._where = _predicate(where)
         self._former_where: Callable[[dict[str, Any]], bool] | None = None
@@ -139,11 +145,20 @@ class Trigger:
             return Verdict()
         if not (self.stored.is_surveyed or former or self._is_certainly_new(record)):
             return Verdict(hold="" if is_old else DURING_SURVEY)
-        if run is not None and (run.is_gone or run.state == "skipped"):
-            return Verdict(hold=KEY_USED_AGAIN.format(state=run.state) if run.is_gone else WAS_SKIPPED)
+        if hold := self._doubt_about_earlier_run(record, run):
+            return Verdict(hold=hold)
         if is_old or is_before_recovery(self._rows, cause.time):
             return Verdict(hold=MAY_BE_OLD)
         return Verdict(hold=FROM_UNDO) if cause.system == RESOLUTION else Verdict(starts=True)
+
+    def _doubt_about_earlier_run(self, record: Merged, run: Run | None) -> str:
+        if run is None:
+            return KEY_FORGOTTEN if may_be_pruned(record.deleted_at, self._clock.time()) else ""
+        if run.is_gone:
+            return KEY_USED_AGAIN.format(state=run.state)
+        if run.state == "skipped":
+            return WAS_SKIPPED
+        return STEPS_KEPT.format(steps=", ".join(run.kept)) if run.kept else ""
 
     def _is_certainly_new(self, record: Merged) -> bool:
         return self.stored.rule.knew_all and not _is_before(record.time_of(EXISTS), self.stored.rule.since)

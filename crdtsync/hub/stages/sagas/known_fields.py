@@ -1,0 +1,64 @@
+"""Finds the names in a saga's `where` and `fields` that no record has had.
+
+Such a name reads as null.  So a misspelt one would start no saga, or one for every record, or send a call without its
+amount.  Only the records can tell, since an entity need not list its fields.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.sagas.storage import FIELDS
+from crdtsync.hub.store.records.merged import Merged
+from crdtsync.hub.store.state import State
+
+
+class KnownFields:
+    def __init__(self, config: HubConfig, store: State, saga: str) -> None:
+        self._rows, self._name, self._entity = store.rows, saga, config.sagas[saga].entity
+        self._used = _used_names(config, saga)
+        known, missing = store.rows.get(FIELDS + saga, ([], []))
+        self._known, self._missing = self._used.intersection(known), self._used.intersection(missing)
+
+    @property
+    def problem(self) -> str:
+        """Empty if there is none."""
+        if not self._missing:
+            return ""
+        names = listed([f"`{name}`" for name in sorted(self._missing)])
+        return (
+            f"[sagas.{self._name}] uses {names}, which no record of {self._entity} has had as a field. If that is a "
+            "mistake, correct `where` or `fields`, and run `crdtsync hub reload`."
+        )
+
+    def note(self, records: Iterable[Merged]) -> None:
+        if self._known != self._used and (existing := [record for record in records if record.exists]):
+            self._save(self._known.union(*(self._used.intersection(record.values) for record in existing)))
+
+    def accept_missing(self) -> None:
+        """A person has started a saga all the same, so the records only lack these fields so far."""
+        if self._missing:
+            self._save(self._known | self._missing)
+
+    def _save(self, known: set[str]) -> None:
+        if (known, self._used - known) != (self._known, self._missing):
+            self._rows.put(FIELDS + self._name, (sorted(known), sorted(self._used - known)))
+            self._known, self._missing = known, self._used - known
+
+
+def key_fields(config: HubConfig, entity: str) -> set[str]:
+    """The names that the sources have for the parts of the key.  A record may or may not have them as fields."""
+    paths = (path for flow in config.flows_about(entity) if flow.inbound for path in flow.key_paths)
+    return {name for path in paths if path for name in expressions.roots(path)}
+
+
+def _used_names(config: HubConfig, name: str) -> set[str]:
+    """Without those that the entity lists.  The key may be among the `fields`, since each call has it anyway."""
+    saga = config.sagas[name]
+    is_expression = saga.where and not expressions.FUNCTION.fullmatch(saga.where)
+    in_where = expressions.roots(saga.where) - {"null"} if is_expression else set()
+    in_fields = set(saga.fields) - key_fields(config, saga.entity)
+    return (in_where | in_fields) - config.entities[saga.entity].fields.keys()
