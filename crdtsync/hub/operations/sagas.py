@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
 from crdtsync.hub.operations.description import Description
@@ -60,6 +61,17 @@ def warnings(sagas: list[Row], life_cycles: LifeCycles) -> Iterator[Alert]:
         if row["overdue"]:
             text = f"Steps of {row['name']} that have timed out, and have no compensation: {row['overdue']:,}."
             yield alerts.WAITING.alert(f"{text} {UNTIL_ANSWERED}", subject=row["name"], remedy=REPAIR_SERVICE)
+
+
+def awaiting_replay(letters: list[Row]) -> Iterator[Alert]:
+    """Each is a cause of its own, so that it is sent even while other dead letters wait."""
+    counts = Counter((row["entity"], row["saga"]["call"] is None) for row in letters if row["kind"] == "delivery")
+    for (name, is_held), count in counts.items():
+        if is_held:
+            yield alerts.DEAD_LETTERS.alert(f"Records that {name} holds for a person: {count:,}.", "", f"{name}/held")
+        else:
+            text = f"Compensations of {name} that have failed, so their steps may be in effect: {count:,}."
+            yield alerts.DEAD_LETTERS.alert(text, "", f"{name}/failed")
 
 
 def erasures(store: State, hub: Description, entity: str, key: str) -> Iterator[Row]:

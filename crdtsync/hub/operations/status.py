@@ -127,10 +127,12 @@ def status(store: State) -> Row:
     hub, beats, now = describe(store), heartbeats(store), store.clock.time()
     letters, by_system, losses = Counter[tuple[str, str]](), Counter[str](), []
     reports: dict[str, Row] = {}  # one of each flow
+    of_sagas: list[Row] = []
     for _, row in store.rows.items(state.DEAD_LETTERS):
         letters[row["flow"], row["kind"]] += 1
         by_system[row["system"]] += 1
         losses += [row] if row.get("lost") else []
+        of_sagas += [row] if "saga" in row else []
         if row["kind"] == "report":
             reports[row["flow"]] = row
     conflicts, disputed, undated, doubts = [], 0, 0, []
@@ -174,6 +176,7 @@ def status(store: State) -> Row:
     }
     wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows)]
     wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles, reported), *health.alerts_of_flows(flows)]
+    wrong += sagas.awaiting_replay(of_sagas)
     wrong += [*_outdated(store, hub), *(_setup(text) for text in hub.risks), *_undecided(disputed, undated)]
     early = _early_warnings(store, hub, beats)
     wrong += [each.alert for each in early if not each.is_note]

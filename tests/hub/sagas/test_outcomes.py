@@ -136,6 +136,7 @@ def test_a_refused_compensation_is_a_dead_letter_that_a_replay_sends(site, servi
     assert services.effects(1) == (0, 1, 0)
     (letter,) = site.letters()
     assert (letter["system"], letter["entity"], letter["key"]) == ("payments", "checkout", "1")
+    assert "checkout/failed" in [alert["subject"] for alert in site.status()["alerts"]]
     assert site.replay(letter) == "failed"
     services.payments.behave = lambda body: None
     assert site.replay(letter) == "replayed"
