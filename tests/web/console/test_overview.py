@@ -7,6 +7,7 @@ import pytest
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.runtime.lifecycle import alerts
 from crdtsync.hub.store.logs import trends
 from crdtsync.hub.store.logs.histogram import Histogram
 from crdtsync.hub.store.logs.trends import FlowStep, Level, Levels
@@ -85,6 +86,19 @@ def test_a_systems_page_is_short_on_a_phone_until_all_flows_are_asked_for(tab, u
     assert rows.count() == 3 and tab.page.locator("html").evaluate("page => page.scrollHeight") < 6 * PHONE["height"]
     tab.click("Show all 20", "button", within="[data-key=Flows]")
     rows.nth(len(TABLES) - 1).wait_for()
+
+
+def test_the_slow_flows_of_a_system_share_a_line_with_the_worst_figure(tab, url):
+    texts = [f"Changes take {seconds} s to arrive." for seconds in ("9.5", "1,200.0", "19.0")]
+    slow = [
+        alerts.SLOW.alert(f"branch.{table}.{table} is degraded. {text}", "branch").as_row()
+        for table, text in zip(TABLES, texts, strict=False)
+    ]
+    tab.page.route("**/hub/status*", lambda route: route.fulfill(json=route.fetch().json() | {"alerts": slow}))
+    tab.page.goto(url)
+    tab.see(texts[1], "table_00", "table_02", within=".findings")
+    assert tab.page.locator(".finding").count() == 1
+    tab.page.unroute_all(behavior="wait")
 
 
 def test_a_failure_is_on_a_phones_first_screen_once(tab, world, url):
