@@ -4,7 +4,13 @@ from collections import Counter
 
 import pytest
 
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.schema.tables import awaited_keys
+from crdtsync.hub.stages.commit import followers
+from crdtsync.hub.stages.outbound import backlog
+from crdtsync.hub.stages.outbound.ordered import whole_pages
+from crdtsync.hub.stages.outbound.page_creations import PageCreations
+from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.writer import Writer
 from crdtsync.hub.store import compiled
 from tests.hub.helpers import until
@@ -111,6 +117,61 @@ def test_a_row_that_somebody_has_put_into_the_target_is_not_overwritten(database
     assert target.run("SELECT note FROM orders WHERE id = 5") == [("theirs",)]
 
 
+@cases("postgres postgres two ways")
+def test_a_record_that_has_left_its_page_arrives_after_an_outage(databases, connect, options, monkeypatch):  # noqa: F811
+    """It was only read, so the change feed does not have it a second time."""
+    source, target = databases
+    fill(source)
+    plan, plan_records, outages = PageCreations.plan, TwoWay.plan, []
+
+    def plan_after_a_read(self, calls, records_max):
+        if self._route.flow.resource == "order_lines":
+            with self._pipeline.work() as work:
+                work.record("order_lines", next(iter(calls[0][0])))
+        return plan(self, calls, records_max)
+
+    def fail_to_plan_once(self, keys, **arguments):
+        if self._flow.resource == "order_lines" and not outages:
+            outages.append(keys)
+            raise Unavailable("It is down.")
+        return plan_records(self, keys, **arguments)
+
+    monkeypatch.setattr(PageCreations, "plan", plan_after_a_read)
+    monkeypatch.setattr(TwoWay, "plan", fail_to_plan_once)
+    connect(source, target, options=options)
+    become_equal(source, target)
+    assert outages
+
+
+@cases("postgres postgres two ways")
+def test_pages_whose_answer_is_lost_are_given_up_in_parts(databases, connect, options, pages, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(whole_pages, "UNIT_RECORDS_MAX", 100)
+    source, target = databases
+    fill(source)
+    unanswered, sizes = TwoWay.unanswered, []
+
+    def fail():
+        raise Unavailable("It is down.")
+
+    pages.before = fail
+    monkeypatch.setattr(TwoWay, "unanswered", lambda self, items: (sizes.append(len(items)), unanswered(self, items)))
+    running = connect(source, target, options=options)
+    become_equal(source, target)
+    assert sizes == [100] * 3
+    is_in_step(running)
+
+
+@cases("postgres postgres two ways")
+@pytest.mark.parametrize("limit", [(followers, "ALL_PAGES_MAX"), (backlog, "HANDED_MAX")], ids=["pages", "keys"])
+def test_no_page_is_kept_while_there_is_no_room(databases, connect, options, pages, monkeypatch, limit):  # noqa: F811
+    monkeypatch.setattr(*limit, 0)
+    source, target = databases
+    fill(source)
+    connect(source, target, options=options)
+    become_equal(source, target)
+    assert not pages
+
+
 FOREIGN_KEYS = "SELECT convalidated FROM pg_constraint WHERE contype = 'f' AND conrelid = to_regclass('order_lines')"
 
 
@@ -134,3 +195,18 @@ def test_a_large_table_gets_its_foreign_key_late(databases, connect, options, pa
     assert early == [[]]
     assert target.run("SELECT count(*) FROM pg_indexes WHERE tablename = 'order_lines'") == [(2,)]
     is_in_step(running)
+
+
+@cases("mariadb postgres one way")
+def test_a_large_table_gets_both_foreign_keys_of_one_column(databases, connect, options, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(awaited_keys, "ROWS_MIN", 1)
+    source, target = databases
+    fill(source)
+    source.run(
+        "CREATE TABLE invoices (id integer PRIMARY KEY)",
+        "INSERT INTO invoices SELECT id FROM orders",
+        "ALTER TABLE order_lines ADD FOREIGN KEY (order_id) REFERENCES invoices (id)",
+    )
+    connect(source, target, options=options)
+    become_equal(source, target)
+    has(target, FOREIGN_KEYS, [(True,), (True,)])

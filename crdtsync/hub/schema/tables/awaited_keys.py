@@ -32,13 +32,14 @@ def as_created(
 ) -> TableDefinition:
     """Return a new table without the keys that it is to get later, and note those.  `models` are by system.
 
-    The keys of a cycle stay, since its rows rely on their deferral.
+    The keys of a cycle stay, since its rows rely on their deferral.  So do those of a table that has two on the same
+    columns, since a key is noted by its columns.
     """
-    if not table.foreign_keys or any(key.deferrable for key in table.foreign_keys):
+    awaited = [key_id(flow, key.columns) for key in table.foreign_keys]
+    if not awaited or len(set(awaited)) < len(awaited) or any(key.deferrable for key in table.foreign_keys):
         return table
     if not _awaits_large_copy(config, store, flow, models[flow.table_like]):
         return table
-    awaited = [key_id(flow, key.columns) for key in table.foreign_keys]
     msgspec.structs.replace(Known.load(store, flow), awaited_keys=awaited).save(store, flow)
     store.node.sync()
     return replace(table, foreign_keys=())

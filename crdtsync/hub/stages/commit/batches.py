@@ -99,7 +99,7 @@ class Committer:
         is_copied = any(records.layout.copies for records in work.entities.values())
         try:
             for flow in flows:
-                flow.hand_over(work)
+                flow.hand_over(work, self._all_flow_followers())
             parts = parts_of(work, owns_records=owns_records)
             bytes_max = COPIED_BATCH_BYTES if is_copied else BATCH_BYTES
             batches = [list(parts)] if work.atomic else list(_batches(parts, bytes_max))
@@ -160,9 +160,12 @@ class Committer:
             return []
         if any(key.startswith(state.ENTITIES) for part in parts if not part.entity for key in part.rows):
             return []  # such as the accounts of a stock level
-        flows = [flow for some in list(self.flow_followers.values()) for flow in list(some.values())]
-        followers: list[MapFollower | FlowFollower] = [*self.map_followers.values(), *flows]
+        followers: list[MapFollower | FlowFollower] = [*self.map_followers.values(), *self._all_flow_followers()]
         return [follower.consumer for follower in followers if follower.entity not in work.entities]
+
+    def _all_flow_followers(self) -> Iterator[FlowFollower]:
+        for some in list(self.flow_followers.values()):
+            yield from list(some.values())
 
     def _write(self, parts: list[Part], ignored_by: list[Consumer]) -> None:
         """The store takes a batch more cheaply up to its first deletion, so the bulk calls come first."""

@@ -6,7 +6,7 @@ All this is kept in memory.  A consumer that is opened again reads those batches
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING
 
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from crdtsync import Consumer
 
 PAGES_MAX = 32  # that wait in memory for a two-way flow.  Each has about a megabyte
+ALL_PAGES_MAX = 128  # for all flows together
 
 Page = dict[str, bytes]  # by key, the rows of records that are as a backfill has created them
 
@@ -64,21 +65,35 @@ class FlowFollower:
     def has_work(self) -> bool:
         return bool(self.handed or self._waiting)
 
-    def hand_over(self, work: Work) -> None:
-        """Add the settled records that are due to `handed`, if there is room.  Call it before the work is written."""
+    @property
+    def pages_held(self) -> int:
+        return len(self._arriving) + len(self._waiting)
+
+    def hand_over(self, work: Work, followers: Iterable[FlowFollower]) -> None:
+        """Add the settled records that are due to `handed`, if there is room.  Call it before the work is written.
+
+        The `followers` of all entities share the room for pages.
+        """
         if (records := work.entities.get(self.entity)) is None:
             return
-        self._hand(self._take_changed(records))
+        self.hand(self._take_changed(records))
         due = [] if records.settled is None else records.settled.due[self._link]
         created = records.settled and records.settled.created
         pages = [each.rows for each in created.batches] if created and created.link != self._link else []
-        if self.takes_pages and len(self._waiting) + len(pages) <= PAGES_MAX:
+        if pages and self._has_room_for(len(pages), followers):
             self._arriving = list(map(dict, pages))
         elif pages:
             due = [*chain.from_iterable(pages), *due]
         self._has_all = not due or self._added - self._taken + len(due) <= self._handed_max
         if self._has_all:
-            self._hand(due)
+            self.hand(due)
+
+    def _has_room_for(self, pages: int, followers: Iterable[FlowFollower]) -> bool:
+        """The keys of any page may end up in `handed`, so that must not be full either."""
+        if not self.takes_pages or self._added - self._taken >= self._handed_max:
+            return False
+        held_by_all = sum(each.pages_held for each in followers)
+        return self.pages_held + pages <= PAGES_MAX and held_by_all + pages <= ALL_PAGES_MAX
 
     def end_unit(self, *, is_written: bool) -> None:
         """Call it after `hand_over`.  Unless all of the work is written, the store may lack rows of its pages."""
@@ -86,9 +101,10 @@ class FlowFollower:
         if is_written:
             self._waiting += pages
         else:
-            self._hand(list(chain.from_iterable(pages)))
+            self.hand(list(chain.from_iterable(pages)))
 
-    def _hand(self, keys: Collection[str]) -> None:
+    def hand(self, keys: Collection[str]) -> None:
+        """Add keys to `handed`, even if it is full.  Hold the pipeline's lock."""
         if keys:
             self.handed.append("\0".join(keys))
             self._added += len(keys)
@@ -113,7 +129,7 @@ class FlowFollower:
     def spread_pages(self) -> None:
         """Hand over the keys of the pages that are waiting, in place of those."""
         while self._waiting:
-            self._hand(self._waiting.pop(0))
+            self.hand(self._waiting.pop(0))
 
     def take_handed(self) -> list[str]:
         """The keys of the oldest unit of work in `handed`."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from crdtsync.hub.config.routes import Route, consumer_name
@@ -175,8 +175,11 @@ class ChangedRows:
         """See `FlowFollower`.  Deliver their records before `commit`, or else `put_back` their keys."""
         return self._follower.take_pages()
 
-    def put_back(self, keys: Iterable[str]) -> None:
-        self._keys.extend(keys)
+    def put_back(self, keys: Collection[str]) -> None:
+        """The consumer is not committed until these are delivered, and the records that have left their pages."""
+        with self._pipeline.lock:
+            self._follower.hand(keys)
+            self._handed = len(self._follower.handed)
 
     def take(self) -> Keys | None:
         self._follower.spread_pages()

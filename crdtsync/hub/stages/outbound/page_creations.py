@@ -69,8 +69,8 @@ class PageCreations:
         rows = compiled.native.NewRows(builder, creations.id, xxh3_64_hexdigest)
         return rows if all(map(rows.add_rows, pages)) else None
 
-    def confirm(self, planned: PlannedPages, pages: Sequence[Page]) -> list[Item]:
-        """The system has stored all records.  Returns the items of those that have to be confirmed one by one.
+    def confirm(self, planned: PlannedPages, pages: Sequence[Page]) -> list[str]:
+        """The system has stored all records.  Returns the keys of those that have to be confirmed one by one.
 
         A record that has got another key meanwhile is left unanswered, as after a crash.
         """
@@ -79,7 +79,7 @@ class PageCreations:
             left = [key for page in pages for key in (page if writer is None else writer.confirm_page(page, now))]
             if sum(map(len, pages)) < len(planned.creations.rows) and not self._pipeline.change_log.has_renames:
                 left += set(planned.creations.rows).difference(*pages)
-        return self.items(planned, sorted(left))
+        return sorted(left)
 
     def items(self, planned: PlannedPages, keys: Iterable[str]) -> list[Item]:
         """As `TwoWay.plan` would have made them."""

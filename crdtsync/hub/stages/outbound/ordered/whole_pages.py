@@ -17,17 +17,20 @@ from itertools import takewhile
 from typing import TypeVar
 
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Write
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.stages.outbound.backlog import ChangedRows
 from crdtsync.hub.stages.outbound.batches import is_for_migration
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import Due, DueRecords
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.ordered.window import RECORDS_USUAL, Share, is_whole_page, surviving_pages
+from crdtsync.hub.stages.outbound.page_creations import PlannedPages
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.cursors import Cursor, Ends
 
 CALL_PAGES_MAX = 4  # in one call of the connector.  A page has less than a megabyte
+UNIT_RECORDS_MAX = 5_000  # that are expanded in one unit of work, which holds the pipeline's lock
 
 T = TypeVar("T")
 
@@ -66,6 +69,7 @@ class HandedPages:
 
     def __init__(self, delivery: Delivery, planner: TwoWay, source: ChangedRows) -> None:
         self._delivery, self._planner, self._source, self._pages = delivery, planner, source, source.take_pages()
+        self._records = sum(map(len, self._pages))  # of which those that change leave their pages
 
     @classmethod
     def take(cls, delivery: Delivery) -> HandedPages | None:
@@ -79,24 +83,36 @@ class HandedPages:
         return taken if taken._pages else None
 
     def write(self, connector: Connector, due: Due) -> int:
-        delivery, planner = self._delivery, self._planner.pages
-        planned = planner.plan(list(_calls(self._pages, len, delivery.size)), delivery.size)
+        delivery = self._delivery
+        planned = self._planner.pages.plan(list(_calls(self._pages, len, delivery.size)), delivery.size)
         sent = planned.creations.rows
         try:
             is_written = not sent or _write_all(connector, delivery, planned.calls)
         except Exception as error:
-            delivery.unanswered(planner.items(planned, sent), is_undone=is_for_migration(error))
+            self._give_up(planned, is_undone=is_for_migration(error))
             raise
-        if not is_written:
-            delivery.unanswered(planner.items(planned, sent), is_undone=True)
+        if is_written:
+            self._confirm(planned)
+        else:
+            self._give_up(planned, is_undone=True)
             planned.left += sent
-        elif changed := planner.confirm(planned, self._pages):
-            self._planner.confirm(changed, [Result()] * len(changed), Counter())
         self._pages.clear()
-        if planned.left:
+        delivered = len(sent) if is_written else 0
+        if delivered < self._records:
             self._source.put_back(planned.left)
             due.is_all, due.has_more = False, True
-        return len(sent) if is_written else 0
+        return delivered
+
+    def _confirm(self, planned: PlannedPages) -> None:
+        for keys in chunks(self._planner.pages.confirm(planned, self._pages), UNIT_RECORDS_MAX):
+            items = self._planner.pages.items(planned, keys)
+            self._planner.confirm(items, [Result()] * len(items), Counter())
+
+    def _give_up(self, planned: PlannedPages, *, is_undone: bool) -> None:
+        """`is_undone`: the system is known not to have stored the records."""
+        self._pages.clear()  # or each of these units would hand its records over once more
+        for keys in chunks(planned.creations.rows, UNIT_RECORDS_MAX):
+            self._delivery.unanswered(self._planner.pages.items(planned, keys), is_undone=is_undone)
 
 
 def _write_all(connector: Connector, delivery: Delivery, calls: Iterable[Sequence[Write] | None]) -> bool:
