@@ -1,7 +1,7 @@
 """Fills the tables of the connector pages from each connector's `Settings` and `Options`.  `generate.py` calls it.
 
 The rest of a page is written by hand.  A table goes between `<!-- Settings: ... -->` or `<!-- Options: ... -->` and
-`<!-- end -->`.
+`<!-- end -->`.  Keys that two connectors share are listed on one page, to which the other links.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from crdtsync.hub import Seconds, Table
 from crdtsync.hub.connectors import BUILT_IN, connector_class
 
 FOLDER = Path(__file__).parent / "reference" / "connectors"
+SHARED_KEYS = {("debezium", "Settings"): "kafka", ("mysql", "Options"): "postgres"}  # to the page that lists them
 DURATION_UNITS = {"d": 86_400, "h": 3600, "m": 60}
 
 
@@ -32,19 +33,29 @@ def connector_pages() -> Iterator[tuple[Path, str]]:
         text = path.read_text()
         for label, keys in ("Settings", connector.Settings), ("Options", connector.Options):
             block = re.search(rf"<!-- {label}: .*?-->\n(.*?)<!-- end -->", text, re.DOTALL)
+            rows = own_rows(name, label, keys)
             if block:
-                text = text[: block.start(1)] + table(keys) + text[block.end(1) :]
-            elif keys.__struct_fields__:
+                text = text[: block.start(1)] + table(rows) + text[block.end(1) :]
+            elif rows:
                 raise ValueError(f"{path} has no place for its table. Add <!-- {label}: ... --> and <!-- end -->.")
         yield path, text
 
 
-def table(keys: type[Table]) -> str:
+def own_rows(name: str, label: str, keys: type[Table]) -> list[str]:
+    """Return the rows of a connector's keys, without those that the page it links to has."""
+    other = SHARED_KEYS.get((name, label))
+    shared = rows_of(getattr(connector_class(other), label)) if other else []
+    return [each for each in rows_of(keys) if each not in shared]
+
+
+def table(rows: list[str]) -> str:
+    return "\n".join(["", "| key | default | meaning |", "|---|---|---|", *rows, "\n"])
+
+
+def rows_of(keys: type[Table]) -> list[str]:
     """The keys that a class declares come before those that it inherits."""
     fields = sorted(msgspec.structs.fields(keys), key=lambda field: field.name not in keys.__annotations__)
-    return "\n".join(
-        ["", "| key | default | meaning |", "|---|---|---|", *(row(keys, field) for field in fields), "\n"]
-    )
+    return [row(keys, field) for field in fields]
 
 
 def row(keys: type[Table], field: FieldInfo) -> str:

@@ -97,7 +97,7 @@ class Connector(Defaults):
     Options: ClassVar[type[Table]] = Table
 
     coarse_versions: ClassVar[bool] = False  # two states of a record can share a version, as with whole seconds
-    never_reuses_refs: ClassVar[bool] = False  # so a read with the `ref` and version of a deletion was made before it
+    never_reuses_refs: ClassVar[bool] = False  # a deleted record never returns under its `ref`
     marks_own_writes: ClassVar[bool] = False  # `stream` reports the hub's writes too, in order and with `Event.own`
     counts_deliveries: ClassVar[bool] = False  # the system drops a message that `stream` takes and returns too often
     scans_cheaply: ClassVar[bool] = False  # reading it all costs no quota, so it is verified often and without pauses
