@@ -44,7 +44,9 @@ class UndatedEdits:
             return False
         if self._was_found_in_row(record, earlier, state_time):
             return self._may_repeat_hidden_edit(record, name, later, state_time)
-        return self._was_read_since(record, name, earlier, state_time)
+        if self._was_found_in_echo(record, name, earlier):  # a row that was read since is newer than any echo
+            return later.time > state_time and self._may_repeat_hidden_edit(record, name, later, state_time)
+        return self._was_read_since(record, earlier, state_time)
 
     def _was_found_in_row(self, record: Record, edit: Candidate, state_time: float) -> bool:
         """Whether only a verification or a backfill has shown an edit, which then loses to a later one from a log.
@@ -55,21 +57,29 @@ class UndatedEdits:
             return False
         return edit.after == NEVER or record.links[route.link_prefix].correlation == verifications.CORRELATION
 
+    def _was_found_in_echo(self, record: Record, name: str, edit: Candidate) -> bool:
+        """Whether only the echo of a forgotten write has shown a value.
+
+        That write may have set another field, and the value may be an edit in that database from the lost time.
+        """
+        if (route := self._databases.get(edit.link)) is None or edit.time <= COPIED:
+            return False
+        return record.links[route.link_prefix].is_forgotten_write(name)
+
     def _may_repeat_hidden_edit(self, record: Record, name: str, edit: Candidate, state_time: float) -> bool:
         """Whether a logged update may have set only another field, and shows this one as the lost time has left it."""
         link = record.links[self._databases[edit.link].link_prefix]
         has_other_edit = any(other != name and each.time >= edit.time for other, each in link.edits.items())
         return has_other_edit and edit.after < state_time and not link.is_forgotten_write(name)
 
-    def _was_read_since(self, record: Record, name: str, edit: Candidate, state_time: float) -> bool:
+    def _was_read_since(self, record: Record, edit: Candidate, state_time: float) -> bool:
         """Whether a log may have brought an edit only after the restore.  The hub's last heartbeat is no bound for it.
 
         The edit may have been unread then, or the restored hub may have run once without noticing its restore.
         """
         if (route := self._databases.get(edit.link)) is None or edit.time <= COPIED:
             return False
-        link = record.links[route.link_prefix]
-        return link.synced > state_time and not link.is_forgotten_write(name)
+        return record.links[route.link_prefix].synced > state_time
 
     def _may_be_older(self, record: Record, name: str, found: Candidate, rival: Candidate) -> bool:
         """Whether the hub has missed an edit, which may then have been made before its rival."""
