@@ -23,7 +23,7 @@ from tests.lengths import long_cases
 
 PLANS, ORDERS, PLANS_IN_A_TEST = long_cases(300, at_least=100), 3, 5
 SEEDS = 1000  # among which the plans for a bug are sought
-TRIES = 40  # of those plans
+TRIES = 100  # of those plans
 
 
 def drawn(scenario, is_wanted=lambda plan: True):
@@ -37,8 +37,9 @@ def with_fault(scenario, kind):
 
 
 def with_delays(*, of_source):
-    """Of `renames`, in which the branch's pages are read again."""
-    return drawn("renames", lambda plan: (delays := plan.setup["log_delays"]) and bool(delays["erp"]) == of_source)
+    """Of `renames`, in which the branch's pages are read again.  They are few, so each is tried in several orders."""
+    plans = drawn("renames", lambda plan: (delays := plan.setup["log_delays"]) and bool(delays["erp"]) == of_source)
+    return (replace(plan, order=order) for plan in plans for order in range(ORDERS))
 
 
 def repeating(pattern):

@@ -74,3 +74,14 @@ def test_a_rename_that_is_read_late_loses_to_a_later_one():
 @pytest.mark.long
 def test_a_restored_hub_leaves_a_product_that_it_has_forgotten_in_the_trash():
     assert_passes(load("restored-hub-meets-a-trashed-product"))
+
+
+@pytest.mark.long
+def test_a_restored_hub_asks_about_an_edit_that_only_the_echo_of_a_forgotten_write_shows():
+    """The other database's next update sets another column, and shows an older value of the edited one."""
+    assert_passes(load("echo-shows-an-edit-of-the-lost-time"))
+
+
+@pytest.mark.long
+def test_a_row_that_was_created_again_is_moved_if_the_echo_of_its_deletion_comes_after_a_rename():
+    assert_passes(replace(load("rename-overtakes-the-echo-of-a-deletion"), order=1))

@@ -16,7 +16,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.stages.core.pages import Arrival, Invalid, Reading
 from crdtsync.hub.stages.edits.overlaps import note_survivor
 from crdtsync.hub.stages.merge.renaming import Renamer
-from crdtsync.hub.store.links.edit import EXISTS, Snapshot
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.records.merged import is_parking_key, parking_key
 from crdtsync.hub.store.records.places import Places
@@ -143,6 +143,8 @@ class KeyChanges:
         places, locations = Places(work, self._route), []
         for key in located.keys:
             record, location = work.record(self._entity, key), places.system_key(key)
+            if reading.arrival.event.own and self._was_created_again(work, key):
+                continue
             if location is not None and not self._link(work, key).known.get(EXISTS):
                 places.release(key)
                 self.note_departure(work, location, reading.arrival)
@@ -154,6 +156,13 @@ class KeyChanges:
         work.flush(atomic=True)
         for location in locations:
             self._return_parked(work, location, reading.arrival)
+
+    def _was_created_again(self, work: Work, key: str) -> bool:
+        """Whether the hub has inserted the record's row again after deleting it, so that the row keeps its place."""
+        written = self._link(work, key).written.get(EXISTS)
+        if written is None or not written.value:
+            return False
+        return bool(NEVER < work.record(self._entity, key).merged.deleted_at < written.time)
 
     def _discard_if_ours(self, work: Work, key: str) -> None:
         parked = work.record(self._entity, key)
