@@ -118,7 +118,7 @@ class Snapshot:
         """The rows that fit, and whether more may follow.  Large rows lower the number that it asks for next."""
         limit = min(self._limit, most)
         rows = self._db.raw_row_groups(self._select(columns, after, until, limit))
-        page, is_cut = _take(rows)
+        page, is_cut = next(_pages(rows))
         if is_cut and len(page) < limit:
             self._db.close()  # which is cheaper than receiving the rest
         else:
@@ -133,8 +133,7 @@ class Snapshot:
             rows = db.raw_row_groups(
                 f"SELECT {self._source.format.sql} FROM {self._table.sql} WHERE {self._filter} {self._order_by}"
             )
-            while page := _take(rows)[0]:
-                yield self._events(page, version)
+            yield from (self._events(page, version) for page, _ in _pages(rows) if page)
 
     def _select(self, columns: str, after: Key | None, until: Key | None, limit: int) -> str:
         conditions = [self._filter]
@@ -189,16 +188,22 @@ def _hashed(column: Column) -> str:
     return f"IFNULL({f'HEX({value})' if is_short else f'SHA2({value}, 256)'}, '-')"
 
 
-def _take(groups: Iterator[tuple[list[RawRow], int]]) -> tuple[list[RawRow], bool]:
-    """A page of at least PAGE_ROWS rows if there are so many, and whether it has reached PAGE_BYTES first."""
+def _pages(groups: Iterator[tuple[list[RawRow], int]]) -> Iterator[tuple[list[RawRow], bool]]:
+    """Pages of rows, each with whether it has reached PAGE_BYTES.  The last one may be empty."""
     page: list[RawRow] = []
     size = 0
     for rows, group_bytes in groups:
-        page += rows
-        size += group_bytes
-        if size >= PAGE_BYTES or len(page) >= PAGE_ROWS:
-            break
-    return page, size >= PAGE_BYTES
+        if size + group_bytes < PAGE_BYTES and len(page) + len(rows) < PAGE_ROWS:
+            page += rows
+            size += group_bytes
+            continue
+        for row in rows:
+            page.append(row)
+            size += sum(map(len, filter(None, row)))
+            if size >= PAGE_BYTES or len(page) == PAGE_ROWS:
+                yield page, size >= PAGE_BYTES
+                page, size = [], 0
+    yield page, False
 
 
 def share_filter(flow: Flow, table: Relation) -> ShareFilter:
