@@ -70,8 +70,8 @@ def test_suite_has_every_target_with_its_goal() -> None:
     assert goals == {id: [f"{goal} of the peer"] for id, goal in ratios.items()} | {
         "E2": ["≥ 2 of the peer"] * 3, "H1": ["≥ 2 of the peer", "≥ 10,000/s"], "H2": ["≤ 100 ms"],
         "H8": ["≥ 0.95 of the peer", "≥ 20"], "S10": ["≥ 1 of the peer", "≤ 2 of the peer"],
-        "H12": ["≥ 0.3 of the peer"] * 2, "H13": ["≥ 0.7 of the peer", "≥ 0.5 of the peer"],
-        "H15": ["≥ 2 of the peer", "≥ 1 of the peer"], "H19": ["≤ 1.3 of the peer"] * 2 + ["≤ 500 MB"] * 2,
+        "H12": ["≥ 0.35 of the peer", "≥ 0.3 of the peer"], "H13": ["≥ 0.7 of the peer", "≥ 0.6 of the peer"],
+        "H15": ["≥ 1.5 of the peer"] * 2, "H19": ["≤ 1.3 of the peer"] * 2 + ["≤ 500 MB"] * 2,
         "S11": ["≥ 1.2 of the peer", "≤ 1.5 of the peer"],
         "R1": ["≥ 0.9 of the peer"] * 5, "R2": ["≥ 0.7 of the peer"] * 5,
         "H11": ["≥ 1.8 of the peer", "≥ 1.8 of the peer"],

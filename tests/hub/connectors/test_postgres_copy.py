@@ -21,7 +21,7 @@ from crdtsync.hub.connectors.postgres import copying, writer
 from crdtsync.hub.connectors.postgres.database import Column, Transaction
 from crdtsync.hub.kit import packed
 from crdtsync.hub.kit.json_null import JSON_NULL, JsonText
-from crdtsync.hub.kit.spelling import joined_key
+from crdtsync.hub.kit.spelling import EMPTY_KEY, joined_key
 from crdtsync.hub.stages.core.pages import Item, PackedItem
 from crdtsync.hub.store import codec, compiled
 from crdtsync.hub.store.records.settled import Settled
@@ -63,7 +63,7 @@ def new_rows(count=10):
 def packed_writes(keys, rows, correlation=""):
     types = Write, Item, packed.PackedWrite, PackedItem
     builder = compiled.native.ItemBuilder(
-        codec.COMPILED, codec.unpack, ("id", "part"), None, lambda name: name != "withheld", types, "undo-"
+        codec.COMPILED, codec.unpack, ("id", "part"), None, lambda name: name != "withheld", types, "undo-", EMPTY_KEY
     )
     stored = [Settled(1, 0.0, correlation, True, False, {"withheld": 1, **row}).pack() for row in rows]
     return [item and item.write for item in builder.packed_records(keys, stored, "flow", lambda _: "digest")]
