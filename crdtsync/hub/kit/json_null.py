@@ -15,7 +15,8 @@ from typing import Any
 
 from crdtsync.hub.kit import jsontext
 
-DEPTH_MAX = 24  # of the lists and dicts that a record can hold
+DEPTH_MAX = 24  # of the lists and dicts that a record can hold.  Its map may hold fewer; see `deep_values.py`
+CONTAINERS = frozenset({list, dict})
 SPACED_OBJECT = re.compile(r'\{"[^"\\]*": ')  # as most programs write one, and `jsontext.dumps` never does
 TRAILING_ZERO = re.compile(r"(?:\.\d+|\d{16}\.)0(?![^,}\]])")  # that a float would lose
 
@@ -79,13 +80,17 @@ def loads_with_null(text: str) -> Any:
 
 def is_too_deep(text: str, value: Any) -> bool:
     """Whether a record cannot hold the `value` that the text was parsed into."""
-    if text.count("{") + text.count("[") <= DEPTH_MAX:
+    return text.count("{") + text.count("[") > DEPTH_MAX and nests_deeper(value, DEPTH_MAX)
+
+
+def nests_deeper(value: Any, levels: int) -> bool:
+    """Return whether a value has more than so many levels of lists and dicts."""
+    if type(value) not in CONTAINERS:
         return False
-    level = [value]
-    for _ in range(DEPTH_MAX):
-        containers = (each.values() if type(each) is dict else each for each in level if type(each) in (list, dict))
-        level = [item for items in containers for item in items]
-    return any(type(each) in (list, dict) for each in level)
+    if not levels:
+        return True
+    items = value.values() if type(value) is dict else value
+    return not CONTAINERS.isdisjoint(map(type, items)) and any(nests_deeper(item, levels - 1) for item in items)
 
 
 def parsed(value: Any) -> Any:

@@ -1,6 +1,7 @@
 """Values at the edges of their types: exact between databases of one kind, and by a rule between kinds."""
 
 import datetime
+import json
 import math
 from decimal import Decimal
 
@@ -204,3 +205,40 @@ def test_what_the_others_get_from_postgresql(databases, connect, first, second, 
     }
     has(target, "SELECT weight, needed, share, due, code, grid FROM reading", [expected[second]])
     assert is_in_step(running)
+
+
+@cases("postgres postgres two ways", "postgres sqlite one way", "mysql postgres two ways")
+def test_a_document_that_is_too_deep_for_a_map_arrives(databases, connect, first, second, options):  # noqa: F811
+    """The store's default `depth_max` is 16, and the hub's own rows take 24 levels."""
+
+    def document(depth, leaf):
+        return '{"b":1,"a":' * (depth - 1) + f"[{leaf}]" + "}" * (depth - 1)
+
+    def insert(database, first_id, leaf):
+        rows = (f"({first_id + depth}, '{document(depth, leaf)}', 0)" for depth in depths)
+        database.run(f"INSERT INTO sample VALUES {', '.join(rows)}")
+
+    def documents(database):
+        return [json.loads(text) for (text,) in database.run(f"SELECT {as_text[database]} FROM sample ORDER BY id")]
+
+    source, target = databases
+    depths, as_text = (16, 17, 20, 21, 24), {source: "CONCAT(body)", target: "CAST(body AS text)"}
+    source.run(f"CREATE TABLE sample (id INT PRIMARY KEY, body {'jsonb' if first == 'postgres' else 'json'}, note INT)")
+    insert(source, 0, "1.5")
+    running = connect(source, target, options=options)
+    has(target, "SELECT count(*) FROM sample", [(5,)])
+    insert(source, 100, "1.50")  # a float would lose the zero, so this one is read as text
+    source.run(f"UPDATE sample SET body = '{document(18, 2)}' WHERE id = 20")
+    has(target, "SELECT count(*) FROM sample", [(10,)])
+    if options:
+        insert(target, 200, "3")
+        has(source, "SELECT count(*) FROM sample", [(15,)])
+        running.node.map("sample:17")["note"] = 1  # the merge then compares the map with what the hub wrote to it
+        has(source, "SELECT sum(note) FROM sample", [(1,)])
+    assert is_in_step(running)
+    assert documents(target) == documents(source)
+    assert documents(source)[:3] == [
+        json.loads(each) for each in (document(16, 1.5), document(17, 1.5), document(18, 2))
+    ]
+    assert running.node.get("sample:16")["body"] == json.loads(document(16, 1.5))
+    assert json.loads(running.node.get("sample:17")["body"]) == json.loads(document(17, 1.5))

@@ -9,7 +9,7 @@ from itertools import chain, repeat
 from typing import TYPE_CHECKING, TypeVar
 
 from crdtsync import errors
-from crdtsync.hub.kit.json_null import EXACT_FORMS, as_none
+from crdtsync.hub.kit.deep_values import MAY_NEST, for_map
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower
 from crdtsync.hub.stages.commit.rows import SETTLED_AT_ONCE, PackedRows, Part, Updates, parts_of
@@ -200,8 +200,9 @@ class Committer:
         updates: dict[str, Updates] = {}
         for part in parts:
             updates |= part.updates
-        if has_value_of(updates.values(), EXACT_FORMS):
-            updates = {name: each if isinstance(each, bytes) else as_none(each) for name, each in updates.items()}
+        if has_value_of(updates.values(), MAY_NEST):
+            depth = self._store.bucket.depth_max
+            updates = {key: each if isinstance(each, bytes) else for_map(each, depth) for key, each in updates.items()}
         if updates:
             self._store.bucket.update_many(updates, nested=False)
 

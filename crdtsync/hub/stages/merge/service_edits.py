@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from typing import Any
 
+from crdtsync.hub.kit.deep_values import is_text_of
 from crdtsync.hub.kit.json_null import EXACT_FORMS, parsed
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.mapping.fields import Fields
@@ -28,7 +29,7 @@ def comparable(stored: dict[str, Any], merged: dict[str, Any]) -> dict[str, Any]
     for name, value in stored.items():
         try:
             is_exact = type(merged.get(name)) in EXACT_FORMS and parsed(merged[name]) == value
-            values[name] = merged[name] if is_exact else plain(value)
+            values[name] = merged[name] if is_exact or is_text_of(value, merged.get(name)) else plain(value)
         except (TypeError, ValueError):
             values[name] = value
     return values
