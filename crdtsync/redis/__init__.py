@@ -19,7 +19,7 @@ The data model:
     names, text          how bytes become names and values of the store, and back
     hub_records          the keys that belong to a hub, which only explicit deletions may remove
 
-It adds no type and no row kind, so nodes of earlier releases replicate all of it. `cursors`, `patterns` and `watches`
+The model needs no new type or row kind, so earlier releases replicate its data. `cursors`, `patterns` and `watches`
 serve SCAN and WATCH, and `plain_hashes` makes large hashes fast. `limits` has the limits, and `settings` the checks.
 """
 

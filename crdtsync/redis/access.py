@@ -23,7 +23,7 @@ USE_AUTH = "Give the client a token from `crdtsync access token create USER` as 
 
 
 class Access:
-    """With `needs_login`, as beyond loopback, it serves nobody while access control is off."""
+    """With `needs_login`, which is set beyond loopback, it refuses every client while access control is off."""
 
     def __init__(self, node: Node, needs_login: bool) -> None:
         self.guard, self._needs_login = guard_of(node), needs_login
@@ -77,14 +77,14 @@ class Access:
     # -- authorization
 
     def permitted(self, session: Session, commands: Iterator[Command]) -> Iterator[Command]:
-        """Return the commands of the session's first requests, up to one that the checks may refuse."""
+        """Return the commands of the session's leading requests, and stop before one that may be refused."""
         if not self.guard.enabled or _has_expired(session):
             return iter(())
         database = session.database
         readable, writable = (self.guard.scope(session.who, database.name, action) for action in (READ, WRITE))
         if readable.allows("") and writable.allows(""):
             return commands
-        if not (readable.prefixes or writable.prefixes):  # as before AUTH. MULTI and EXEC have no key to refuse
+        if not (readable.prefixes or writable.prefixes):  # such as before AUTH, when MULTI must be refused too
             return iter(())
 
         def allows(scope: Scope, keys: list[bytes]) -> bool:

@@ -1,7 +1,7 @@
 """Selects the listener's compiled routines, `crdtsync.redis._native`, which are built from native/_redis.pyx.
 
-They take the usual cases, and leave all others to the Python code that is their reference. Without them, as with
-CRDTSYNC_KERNELS=pure, that code takes every case.
+They handle the common cases, and leave all others to the Python code, which is also their reference. Without them, as
+with CRDTSYNC_KERNELS=pure, the Python code handles every case.
 """
 
 from __future__ import annotations

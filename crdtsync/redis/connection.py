@@ -52,14 +52,14 @@ class Connection:
         self._tls = None if host.tls is None else Tls(host.tls)
         self._unsent = bytearray()  # what the socket has had no room for
         self._events = READABLE  # those that the poller reports
-        self._fault = b""  # the error that follows the replies to the requests before it
+        self._fault = b""  # a protocol error, which is sent after the replies to the earlier requests
         self._has_ended = False  # no more requests will come
         self._is_silent = False  # the client has closed its sending side
         self._is_stalled = False  # so many replies are unread that the requests wait
         self._is_closing = False  # no more replies will come
         self._is_lost = False  # the socket is closed
         self.received = 0  # bytes of the requests that wait in the session
-        self.buffered = 0  # bytes that the connection holds besides, when it was last measured
+        self.buffered = 0  # all other bytes that the connection held at the last `measure`
         self._poller.add(accepted, self)
         if self._tls is not None:
             self._poller.call_later(self, HANDSHAKE_SECONDS, partial(self._fail_tls, TimeoutError()))
@@ -99,7 +99,7 @@ class Connection:
 
     def _fail(self, error: ProtocolError) -> None:
         self._has_ended, self._fault = True, replies.error(f"Protocol error: {error}")
-        self._parser = Parser(self.session.requests, 0)  # frees what the other one holds
+        self._parser = Parser(self.session.requests, 0)  # frees the old parser's buffer
         refused = BadRequest(f"The Redis client at {self.session.address} broke the protocol: {error}.", hint="")
         self.session.shared.node.local.refused(refused)
 
@@ -145,7 +145,7 @@ class Connection:
     # -- writing
 
     def flush(self) -> None:
-        """Send the session's replies, and arrange for what comes next."""
+        """Send the session's replies, and then go on reading, wait for the socket, or close."""
         session = self.session
         if answered := session.replies:
             self._reply(b"".join(answered))

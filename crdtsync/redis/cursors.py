@@ -1,6 +1,6 @@
 """The cursors of SCAN, HSCAN and SSCAN.
 
-A scan resumes after a row key, but clients take a cursor for a number. So the server remembers the row key of each
+A scan resumes after a row key, but clients expect a cursor to be a number. So the server remembers the row key of each
 number. All connections share them, since a client's pool may continue a scan on another connection.
 """
 

@@ -1,11 +1,12 @@
 """Runs the requests of the sessions that are ready. It does no I/O.
 
-A transaction of the store costs many times what a command does. So the leading commands on keys of all sessions, their
-*runs*, share one transaction for each database, in which each sees the earlier ones. No reply leaves before it is
-committed. If it fails, nothing has changed, and each command runs again by itself, so that only the faulty one fails.
+A transaction of the store costs many times what a command does, so commands share one. A *run* is a session's leading
+commands that read or write keys. The runs of all sessions share one transaction for each database, in which each
+command sees the earlier ones. No reply is sent before the commit. If the transaction fails, nothing has changed, and
+each command is repeated by itself, so that only the faulty one fails.
 
-A run may have a whole MULTI, up to its EXEC, which is then atomic as the run is. Each command is first offered to the
-compiled `Shortcuts`.
+A run may include a whole MULTI with its EXEC, which the shared transaction makes atomic. Each command is first offered
+to the compiled `Shortcuts`.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from crdtsync.redis.session import Queue, Session, Shared
 
 log = logging.getLogger("crdtsync.redis")
 
-REPLY_BYTES_AT_ONCE = 4 << 20  # after so many, the other requests wait until these have been handed to the network
+REPLY_BYTES_AT_ONCE = 4 << 20  # further requests wait until so many bytes of replies have been sent
 MULTI, EXEC = COMMANDS[b"MULTI"], COMMANDS[b"EXEC"]
 IN_RUNS = {
     spelling: command
@@ -58,7 +59,7 @@ class Executor:
         self._shared, self._access, self._local = shared, shared.access, shared.node.local
         self._room = 0  # bytes of replies that the present call may still add
         self._is_open = False  # `Access.is_open`, for the present call
-        self._stall: Overloaded | None = None  # a write has waited for the disk in vain, so the others need not
+        self._stall: Overloaded | None = None  # a write has timed out on the disk, so the others fail at once
 
     def serve(self, sessions: Iterable[Session]) -> None:
         """Move some of each session's requests, usually all, to its replies. Call it again for the rest."""
@@ -66,7 +67,7 @@ class Executor:
         runs: defaultdict[Database, list[Run]] = defaultdict(list)
         for session in sessions:
             requests = session.requests
-            # Most clients wait for each reply. Their one request is a run without the search of `_advance`.
+            # Most clients send one request at a time, which is a run by itself and needs no `_advance`.
             is_single = len(requests) == 1 and self._is_open and session.steps is None and session.queue is None
             if commands := (is_single and ALONE.get(requests[0][0])) or self._advance(session):
                 runs[session.database].append((session, commands))
@@ -182,7 +183,7 @@ class Executor:
         try:
             command = self._admitted(session, request)
         except (ErrorReply, CrdtsyncError) as error:
-            if request[0].upper() == b"EXEC":  # the client takes the transaction for ended
+            if request[0].upper() == b"EXEC":  # the client assumes that its transaction has ended
                 session.queue = None
                 self._shared.watches.end(session.watch)
                 raise discarded(error) from None
@@ -233,7 +234,7 @@ class Executor:
 
 
 def _whole_transactions(session: Session, commands: list[Command]) -> int:
-    """Return how many of a session's first commands can be a run, in which each MULTI has to reach its EXEC."""
+    """Return how many of a session's first commands form a run that has no MULTI without its EXEC."""
     count, is_inside = 0, False
     for end, (command, request) in enumerate(zip(commands, session.requests, strict=False), 1):
         is_misplaced = command is MULTI if is_inside else command is EXEC

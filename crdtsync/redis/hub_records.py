@@ -2,7 +2,7 @@
 
 DEL and HDEL name what they remove, and are allowed as for any client. What would remove a record as a side effect is
 refused. The hub lists an entity in the records' bucket before it writes any of its records, and a bucket replicates in
-causal order. So every node that has a record knows it for one, whether or not it runs the hub.
+causal order. So every node that has a record knows that it is one, whether or not it runs the hub.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from crdtsync.redis.names import HUB_STATE
 from crdtsync.rows.txn import first_live
 
 ENTITIES = HUB_STATE + b"links/"  # + entity: a row for each that the hub has or had; see hub/store/state.py
-OPAQUE = ("pii:1:", "large:1:")  # how texts begin that stand for an encrypted or a large value of any type
+OPAQUE = ("pii:1:", "large:1:")  # the prefixes of the texts that replace encrypted or large values
 USE_ANOTHER = "Give caches and sessions a database of their own, such as redis://HOST:PORT/1."
 COLUMN_TYPES: dict[str, tuple[type, ...]] = {
     "integer": (int,),
@@ -39,7 +39,7 @@ COLUMN_TYPES: dict[str, tuple[type, ...]] = {
 
 
 def entity_of(space: Keyspace, head: bytes) -> bytes | None:
-    """Return the hub's entity for whose records this key is meant, or None."""
+    """Return the hub's entity whose name is this key's prefix, or None."""
     entity, colon, _ = head.partition(b":")
     return entity if colon and space.has(ENTITIES + entity + b"\0" + lwwregister.CODE) else None
 

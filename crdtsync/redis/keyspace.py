@@ -4,8 +4,7 @@ A *scope* is the prefix of all row keys of a key or of a hash's field, and the *
 after a scope is the type of an object in it. A map is a hash, an OR-set is a set, and all other objects together are a
 string.
 
-Concurrent writes can leave a key with several of those three. Each then stays readable and writable, as in a map's
-field.
+Concurrent writes can leave a key with a hash, a set and a string at once. Each of them stays readable and writable.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ PAGE_BYTES_MAX = 4 << 20
 ROWS_AT_ONCE = 128  # of unknown size
 ROW_OVERHEAD = 150  # bytes that Python needs for a row
 EXPIRY_MARGIN_US = 60_000_000  # longer than any command runs
-TILDE = ord("~")  # with which the hub's own keys begin
+TILDE = ord("~")  # the first byte of the hub's own keys
 WITNESSES_MAX, WITNESS_BYTES_MAX = 4096, 1024  # see `Keyspace.holds`
 
 
@@ -77,12 +76,12 @@ class Keyspace:
         self.get: Callable[[bytes], bytes | None] = (lambda rowkey: None) if bucket is None else bucket.get
         self.scan: Callable[[bytes, bytes, int], list[Row]] = partial(_scan_bucket, bucket)
         self.now_ms = database.now_ms()  # time stands still, so that no key expires in the middle of a command
-        self.has_read_much = False  # so that the store's lock should be released soon
+        self.has_read_much = False  # if so, the store's lock should be released soon
         self._name_max = database.name_max
         self._expiring = {} if bucket is None else bucket.expiring
         self._any_expired = bucket is not None and bool(self._expiring) and self.has_passed(bucket.deadlines.earliest())
-        self._expired: tuple[bytes, ...] = ()  # the scopes, of the keys used so far, whose rows only await removal
-        self._long_names: dict[bytes, bytes] = {}  # by scope, the bytes of those that are being written
+        self._expired: tuple[bytes, ...] = ()  # the expired scopes within the keys that have been used so far
+        self._long_names: dict[bytes, bytes] = {}  # by scope, the full bytes of the long names being written
 
     def shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
         """Return the compiled versions of the usual commands. `entity_of` is that of `hub_records`."""
@@ -107,9 +106,9 @@ class Keyspace:
         return head + b"m" + names.field_name(field, self._name_max) + b"\0"
 
     def original(self, scope: bytes, start: int) -> bytes | None:
-        """Return the key, or with the `start` of its name the field, that has this scope.
+        """Return the Redis key or field that has this scope. For a field, `start` is the offset of its name.
 
-        Returns None for a name that no bytes lead to, such as one of the hub's own keys.
+        Returns None for a name that Redis clients cannot address, such as one of the hub's own keys.
         """
         name = scope[start:-1]
         if MARK_START not in name:
@@ -269,7 +268,7 @@ class Keyspace:
     # -- listing
 
     def page(self, prefix: bytes, start: int, after: bytes, count: int) -> Page:
-        """Look at the next `count` keys, or with the `start` of their names in the row keys, at fields of a hash.
+        """List the next `count` keys, or a hash's fields if `start` is the offset of their names in the row keys.
 
         Those that have been deleted count too, so that the work is bounded.
         """

@@ -78,6 +78,6 @@ def unescaped(name: bytes) -> bytes:
 
 
 def common_start(start: bytes, most: int) -> bytes:
-    """Return bytes with which the name of every key begins that begins with `start`."""
+    """Return a prefix that the store's names share for all Redis keys that begin with `start`."""
     plain = re.match(rb"(?!~)[\x01-\x7f]*", start)
     return plain[0][: max(most - LONG_END_BYTES, 0)] if plain else b""

@@ -1,6 +1,6 @@
 """Knows which large hashes have only registers in their fields.
 
-To find all objects in a field, such as a counter beside its register, takes a range scan. In a key that is too large
+Finding all objects in a field, such as a counter beside its register, takes a range scan. In a key that is too large
 for the store's object cache, that costs ten times the lookup of one row. In a *plain* hash, the register is all there
 is.
 """
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 HASHES_MAX = 1024  # of one bucket
 ROWS_AT_ONCE = 200  # that each use of a hash examines, until all are known
-UNUSED_ROWS_MAX = 100_000  # changed since the last use. It then stops listening, which slows down every write
+UNUSED_ROWS_MAX = 100_000  # after so many changed rows without a use, stop listening, which slows down writes
 
 
 @dataclass(slots=True)
@@ -30,7 +30,7 @@ class Examined:
 
 
 class PlainHashes:
-    """Of one bucket. It follows the committed changes of all writers and nodes. Every call needs the store's lock."""
+    """Follows one bucket's committed changes, from all writers and nodes. Every call needs the store's lock."""
 
     def __init__(self, store: Store, name: str) -> None:
         self._store, self._name = store, name

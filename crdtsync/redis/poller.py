@@ -1,6 +1,6 @@
 """Waits for sockets and timers.
 
-It stands in for asyncio's loop, whose callbacks and handles cost more for each request than the command does.
+It replaces asyncio's loop, whose callbacks and handles cost more for each request than the command does.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from crdtsync.support.epoll import READABLE, open_epoll
 
 log = logging.getLogger("crdtsync.redis")
 
-TICK_SECONDS = 0.05  # timers are looked at no more often, so that many of them cost little
+TICK_SECONDS = 0.05  # the least time between two checks of the timers, so that many timers cost little
 
 
 class Handler(Protocol):

@@ -35,7 +35,7 @@ def error_of(failure: CrdtsyncError) -> bytes:
 
 
 def shown(argument: bytes) -> str:
-    """Return an argument as it is quoted in an error, which like Redis ends it at a NUL."""
+    """Return an argument for quoting in an error. As in Redis, it is cut at a NUL."""
     return argument[:128].partition(b"\0")[0].decode(errors="replace")
 
 

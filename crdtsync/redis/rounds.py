@@ -89,7 +89,7 @@ class Rounds:
                 accepted.send(replies.error("max number of clients reached"))
 
     def _make_room(self) -> bool:
-        """Close a connection that has not authenticated, so that strangers lock nobody out. False if there is none."""
+        """Close an unauthenticated connection, so that those cannot lock users out. Returns False without one."""
         stranger = next((each for each in self._connections if self.shared.access.is_stranger(each.session)), None)
         if stranger is not None:
             stranger.drop("it has not authenticated, and another client needs its place")
@@ -102,7 +102,7 @@ class Rounds:
     def note_buffered(self, change: int) -> None:
         self._buffered += change
         if self._buffered > BUFFERED_BYTES_MAX and change > 0:
-            self._buffered += sum(each.measure() for each in self._connections)  # some have sent or lost theirs
+            self._buffered += sum(each.measure() for each in self._connections)  # some buffers have been sent or freed
             while self._buffered > BUFFERED_BYTES_MAX:
                 largest = max(self._connections, key=attrgetter("buffered"))
                 largest.drop(f"all connections together may hold {BUFFERED_BYTES_MAX:,} bytes, and it holds the most")

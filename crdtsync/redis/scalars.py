@@ -87,7 +87,7 @@ def replace(space: Transaction, scope: bytes, payload: bytes, keeps_deadline: bo
 
 
 def only_register(space: Transaction, scope: bytes) -> bool:
-    """Return True only if a key or field holds nothing but a register, if that."""
+    """Return True only if a key or field is empty, or holds nothing but a register."""
     rows = space.scan(scope, b"", FEW)
     return not rows or (len(rows) == 1 and rows[0][0][len(scope)] == REGISTER)
 

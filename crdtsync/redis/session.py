@@ -1,4 +1,4 @@
-"""The state of one connection, and that which the connections of a server share."""
+"""The state of one connection, and the state that all connections of a server share."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Session:
         self.shared, self.id, self.address = shared, next(shared.ids), address
         self.requests: deque[Request] = deque()
         self.replies: list[bytes] = []
-        self.steps: Iterator[bytes | None] | None = None  # of a long command, for whose reply the requests wait
+        self.steps: Iterator[bytes | None] | None = None  # of a long command; later requests wait for it
         self.is_ending = False  # the connection closes once the replies are sent
         self.certified: Principal | None = None  # by the client's certificate
         self.certified_until = 0.0  # seconds since 1970

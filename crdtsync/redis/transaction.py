@@ -40,7 +40,7 @@ class Transaction(Keyspace):
         self._own_cell = pncounter.CODE + txn.actor.to_bytes(4, "big")
         self._stamp = txn.stamp(0)  # the earliest that a register can get
         self._counted: set[bytes] = set()  # the heads in which it has written a counter
-        self._timed: set[bytes] = set()  # the heads, among those to write, that have a deadline in them
+        self._timed: set[bytes] = set()  # the heads from `key_to_write` that contain a deadline
 
     def shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
         return Shortcuts(self, self._bucket, self._txn, entity_of)
@@ -174,7 +174,7 @@ class Transaction(Keyspace):
             verb.run(self._bounded, place, argument)
 
     def set_deadline(self, head: bytes, at_ms: int | None) -> None:
-        """Make a key that exists expire at a time since 1970, or with None never. A time that has passed removes it."""
+        """Set an existing key's deadline, in ms since 1970. None clears it, and a past time removes the key."""
         if at_ms is None:
             remove_if_live(self._txn, expiry.HEAD + head)
         elif at_ms <= self.now_ms:

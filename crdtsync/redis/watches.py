@@ -47,13 +47,13 @@ class Watches:
             self._watches.setdefault(watch.starts[-1], set()).add(watch)
 
     def holds(self, watch: Watch) -> bool:
-        """Return whether no key has changed. One that has expired has, although its rows may not have yet."""
+        """Return whether no watched key has changed. Expiry counts as a change, even before the rows are removed."""
         return not watch.is_broken and all(
             database.read(partial(_exists, key)) == existed for (database, key), existed in watch.existed.items()
         )
 
     def end(self, watch: Watch) -> None:
-        """Stop watching, and make `watch` as new."""
+        """Stop watching, and reset `watch`."""
         if not watch.starts:
             return
         with self._store.lock:

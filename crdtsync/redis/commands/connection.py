@@ -16,7 +16,7 @@ from crdtsync.redis.session import Session
 from crdtsync.version import __version__
 
 CONNECTION = Group("Connection")
-REDIS_VERSION = "7.0.0"  # whose commands these are. Clients choose commands by it
+REDIS_VERSION = "7.0.0"  # reported to clients, which choose their commands by it
 LABEL = re.compile(rb"[!-~]{0,256}")  # the name of a client, or of its library
 CLIENT_LENGTHS = {b"ID": 2, b"GETNAME": 2, b"INFO": 2, b"SETNAME": 3, b"SETINFO": 4}
 

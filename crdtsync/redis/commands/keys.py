@@ -154,7 +154,7 @@ def _member_row(head: bytes, element: bytes) -> bytes:
 
 
 def _copy_scalar(space: Transaction, rows: list[Row], start: int, scope: bytes) -> None:
-    """A counter's total goes into the register. In a counter it would count twice if two nodes copied it."""
+    """Copy a value into a register. A copy in a counter would count twice if two nodes made it at once."""
     scalars.check_plain(rows, start)
     if len(rows) == 1 and rows[0][0][start] == scalars.REGISTER:
         space.set_register(scope, space.encode(scalars.register_in(rows, start)))

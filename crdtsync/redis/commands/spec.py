@@ -60,7 +60,7 @@ class Command:
     writes: Keys = field(default_factory=lambda: NO_KEY)
     in_multi: InMulti = InMulti.QUEUED
     needs_user: bool = True  # false if it may precede authentication
-    in_steps: Callable[[Session, Request], Steps] | None = None  # runs instead if it is too large for one batch
+    in_steps: Callable[[Session, Request], Steps] | None = None  # used if the work is too large for one batch
     difference: str = ""  # from Redis, for the reference
     lengths: range = field(init=False)
 

@@ -1,8 +1,8 @@
 """Runs the sagas of a hub file.  docs/guide/hub-sagas.md has the promises.
 
 One saga for one record is a *run*.  The node that merges has a coordinator for each saga, which alone changes its runs
-and calls nobody.  Each system has a flow on the delivery loop, which makes the calls that the runs are waiting for, and
-stores the answers for the coordinator.
+and makes no calls.  Each system has a flow on the delivery loop, which makes the calls that the runs are waiting for,
+and stores the answers for the coordinator.  A record is *held* if a person has to decide whether it starts a run.
 
 | module         | job                                                                          |
 |----------------|------------------------------------------------------------------------------|
@@ -16,5 +16,5 @@ stores the answers for the coordinator.
 | `pruning`      | the runs of records that were deleted long ago                               |
 | `calls`        | what is due in a system's flow, and its plan and confirm stages              |
 | `letters`      | the dead letters of failed compensations and of held records                 |
-| `changes`      | refuses a hub file that would strand a run                                   |
+| `changes`      | refuses a hub file with which an unfinished run could not end                |
 """

@@ -50,7 +50,7 @@ class DueCalls:
         self._store, self._route, self._rows = pipeline.state, route, SagaRows(pipeline.state, route.flow.entity)
         self.measures_from = 0.0
         self.cursor: Cursor | None = None
-        self.replayed: Call | None = None  # the failed compensation for which this turn's forced key stands
+        self.replayed: Call | None = None  # the failed compensation that this turn replays
         self._consumer: Consumer | None = None
         self._queue: queues.Reader | None = None
         self._requests: Requests = []
@@ -64,7 +64,7 @@ class DueCalls:
             self._queue = queues.Reader(store, queues.outbox(self._route.flow.name), news)
 
     def take_requests(self, due: Due) -> None:
-        """One at a time, since a record can have several failed compensations."""
+        """Take one replay at a time, since a record can have several failed compensations."""
         assert self._queue is not None
         self._requests, self.replayed = self._queue.take(1), None
         due.has_more = bool(self._requests)
@@ -86,7 +86,7 @@ class DueCalls:
         due.has_more |= not due.is_all
 
     def waiting_run(self, key: str) -> Run | None:
-        """The record's run, if its next call goes to this system and has no answer yet."""
+        """Return the record's run, if its next call goes to this system and has no answer yet."""
         run = self._rows.run(key)
         if run is None or (call := run.call) is None or call.step.system != self._route.flow.system:
             return None
@@ -122,7 +122,7 @@ class CallPlanner:
         self.failures = Failures(pipeline.config, pipeline.state, route)
 
     def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
-        """`force` is the replay of a failed compensation."""
+        """Return the calls that are due.  With `force`, return the failed compensation that is being replayed."""
         if force:
             return Plan([item for key in keys if (item := self._replay(key)) is not None])
         runs = ((key, self._dues.waiting_run(key)) for key in keys)
@@ -131,11 +131,11 @@ class CallPlanner:
     def _replay(self, key: str) -> Item | None:
         call, run = self._dues.replayed, self._rows.run(key)
         if call is None or (run is not None and run.id == call.run and call.step.name not in run.failed):
-            return None  # the letter is outdated, as one from a node that was cut off
+            return None  # the letter is outdated, for example because it is from a node that was cut off
         return self._item(key, call, None)
 
     def _item(self, key: str, call: Call, run: Run | None) -> Item:
-        """A replay has no `run`."""
+        """Build the request for a call.  `run` is None for a replay."""
         step, now = call.step, self._pipeline.clock.time()
         write = Write(key, {}, {}, {}, id=call.id, time=run.updated if run else now, correlation=call.run)
         item = CallItem(write, {"step": step.name, "saga": call.run}, call=call, is_replay=run is None)
@@ -155,7 +155,7 @@ class CallPlanner:
         return item
 
     def _personal_values(self, run: Run) -> dict[str, Any]:
-        """Raises ValueError without the right key."""
+        """Decrypt the run's personal fields.  Raises ValueError without the right `pii_key`."""
         if not run.personal:
             return {}
         if self._pipeline.cipher is None:
@@ -164,11 +164,11 @@ class CallPlanner:
         return values
 
     def sending(self, items: list[Item]) -> None:
-        """A run that forgot why it has made a call could take the other way.  The loop also awaits a standby."""
+        """Make the runs durable first.  After a crash, one could otherwise repeat a step that it has compensated."""
         self._pipeline.state.node.sync()
 
     def unanswered(self, items: list[Item]) -> None:
-        """They are sent again with the same idempotency keys."""
+        """Do nothing: the calls are sent again with the same idempotency keys."""
 
     def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
         work = Work(self._pipeline.state)

@@ -1,6 +1,6 @@
 """What a coordinator knows of its runs in memory: how many have each state, and when each call times out.
 
-It goes through the stored runs in slices after each start, so that a long history delays no new saga.
+After each start it reads the stored runs in slices, so that a long history does not delay new runs.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class _Unfinished(NamedTuple):
 
 class Census:
     def __init__(self, clock: Clock, timeout: float) -> None:
-        """A call's `timeout` counts from when it is noted here, so the time without a hub is not held against it."""
+        """A call's `timeout` starts when the call is noted here, so the hub's downtime does not count."""
         self._clock, self._timeout = clock, timeout
         self._counts = Counter[str]()
         self._unfinished: dict[str, _Unfinished] = {}
@@ -34,13 +34,13 @@ class Census:
         self.is_complete = False
 
     def count(self, key: str, run: Run) -> None:
-        """Take the next of the stored runs."""
+        """Count a stored run.  Call it in the order of the keys."""
         self._counts[run.shown_state] += 1
         self.counted_until = key
         self._follow(key, run)
 
     def note(self, key: str, state_before: str | None, run: Run) -> None:
-        """A run has changed, or is new."""
+        """Update the counts for a run that has changed or is new."""
         if self.is_complete or key <= self.counted_until:
             self._counts[run.shown_state] += 1
             self._counts.subtract([state_before] if state_before else [])
@@ -70,7 +70,7 @@ class Census:
         return [key for key, each in self._unfinished.items() if each.deadline <= now]
 
     def report(self) -> dict[str, Any]:
-        """For the heartbeat."""
+        """Return the counts and the oldest unfinished runs, for the heartbeat."""
         oldest = heapq.nsmallest(LISTED_MAX, self._unfinished.items(), key=lambda item: item[1].started)
         at_steps = Counter((each.step, each.state) for each in self._unfinished.values())
         return {

@@ -37,7 +37,7 @@ def check(config: HubConfig, store: State) -> None:
 
 
 def _needing(rows: SagaRows, systems: set[str]) -> tuple[int, list[str]]:
-    """How many unfinished runs have a step in these systems, and in which of them."""
+    """Return how many unfinished runs have a step in these systems, and which of the systems they need."""
     count, needed = 0, set[str]()
     for run in filter(None, map(rows.run, rows.keys() if systems else ())):
         own = systems.intersection(step.system for step in run.steps)
@@ -46,7 +46,10 @@ def _needing(rows: SagaRows, systems: set[str]) -> tuple[int, list[str]]:
 
 
 def adopt(config: HubConfig, store: State) -> None:
-    """For the node that merges, before it reads any system.  A saga that returns takes what has come since for old."""
+    """Store the file's sagas.  The node that merges calls it before it reads any system.
+
+    A saga that has left the file loses its trigger.  If it returns, the records from the meantime count as old.
+    """
     sagas = {name: saga for name, saga in config.sagas.items() if name in config.entities}
     for name, outline in list(store.rows.items(OUTLINES)):
         if name not in sagas and outline["systems"]:

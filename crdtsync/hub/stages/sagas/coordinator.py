@@ -1,4 +1,4 @@
-"""The job that moves the runs of one saga on.  It runs on the node that merges, and makes no call itself."""
+"""The job that advances the runs of one saga.  It runs on the node that merges, and makes no call itself."""
 
 from __future__ import annotations
 
@@ -69,10 +69,10 @@ class Coordinator:
         self._pruner = Pruner(self._rows, pipeline.clock)
         is_surveyed, progress = self._trigger.stored.is_surveyed, worker.context.progress
         self._checks = iter(()) if is_surveyed else completeness(pipeline, progress, self._saga.entity, [])
-        self._check = next(self._checks, None)  # the first that the survey has yet to pass
-        self._postponed: list[str] | None = None  # the keys of the consumer's batch, while they cannot be looked at
+        self._check = next(self._checks, None)  # the next condition that must hold before the survey
+        self._postponed: list[str] | None = None  # the keys of a batch that waits for the rest of a transaction
         self._next_look, self._has_answers = 0.0, True
-        # Of the present turn, by key:
+        # The changes of the present turn, by key:
         self._loaded: dict[str, Run | None] = {}  # as they are stored
         self._runs: dict[str, Run] = {}
         self._letters: dict[str, dict[str, letters.Letter | None]] = {}  # by their rows; None removes one
@@ -99,7 +99,7 @@ class Coordinator:
                     yield LINGER
 
     def _has_late_rows(self, keys: list[str]) -> bool:
-        """Those of a former coordinator.  They may have replaced the published records, and they upset the census."""
+        """Return whether a former coordinator's rows have arrived.  The runs then need a new census."""
         if self._pipeline.layouts.standing.alone:
             return False
         return any(run.epoch != self._epoch for key in set(keys) for run in self._rows.versions(key))
@@ -138,7 +138,10 @@ class Coordinator:
             self._worker.succeeded()
 
     def _holds_calls_back(self) -> bool:
-        """That is no fault of a service.  After a restore, a timeout could also refund an order that was shipped."""
+        """Return whether the hub itself delays the calls, as in a pause.  No call may time out meanwhile.
+
+        After a restore, a timeout could otherwise refund an order that was shipped.
+        """
         pauses = self._store.rows.packed(state.PAUSED, [flow.name for flow in self._flows])
         return any(pause is not None for pause in pauses) or self._why_calls_wait() is not None
 
@@ -158,7 +161,7 @@ class Coordinator:
     # -- answers and timeouts
 
     def _take_answers(self) -> bool:
-        """Returns whether there are more."""
+        """Apply the next stored answers.  Returns whether there are more."""
         for answer in (answers := self._rows.answers(AT_ONCE) if self._has_answers else []):
             self._apply(answer)
         self._commit()
@@ -234,7 +237,7 @@ class Coordinator:
         return self._why_calls_wait()
 
     def _whole_records(self, keys: list[str]) -> dict[str, Merged] | None:
-        """None if one has changed in a transaction of which the hub has read only a part."""
+        """Load the records.  Returns None if one has changed in a transaction that the hub has only partly read."""
         entity, keys = self._saga.entity, [key for key in dict.fromkeys(keys) if not is_parking_key(key)]
         with self._pipeline.lock:
             rows = self._store.rows.packed(state.merged_prefix(entity), keys)
@@ -273,7 +276,7 @@ class Coordinator:
             run.fingerprint = self._lookalikes.fingerprint(record) if matches and not error else ""
 
     def _note_match(self, key: str, record: Merged, run: Run | None, error: str) -> None:
-        """The record has begun to match, or `where` has failed for it with this `error`."""
+        """Handle a record that has begun to match, or for which `where` has failed with `error`."""
         verdict = self._trigger.judge(record, run)
         if verdict.starts:
             hold = error or self._known_fields.problem or self._lookalikes.reason_to_hold(record)
@@ -329,7 +332,7 @@ class Coordinator:
         return read_merged(self._store.rows.packed(state.merged_prefix(self._saga.entity), [key])[0])
 
     def _start(self, key: str, record: Merged) -> None:
-        """Raises Invalid."""
+        """Start a run.  Raises Invalid if the record's values are too large or cannot be decrypted."""
         saga, cipher, fields = self._saga, self._pipeline.cipher, self._pipeline.mergers[self._saga.entity].fields
         names = [name for name in saga.fields or record.values if name in record.values]
         if not any(step.pii for step in saga.steps):
@@ -356,7 +359,7 @@ class Coordinator:
     # -- storing a turn's changes
 
     def _run_of(self, key: str) -> Run | None:
-        """The run as this turn has left it.  `_commit` stores what is changed in it."""
+        """Return the run with this turn's changes.  `_commit` stores any further changes to it."""
         if key not in self._loaded:
             stored = self._loaded[key] = self._rows.run(key)
             if stored is not None:

@@ -1,7 +1,7 @@
 """Finds the names in a saga's `where` and `fields` that no record has had.
 
 Such a name reads as null.  So a misspelt one would start no saga, or one for every record, or send a call without its
-amount.  Only the records can tell, since an entity need not list its fields.
+amount.  Only the records show which names exist, since an entity need not list its fields.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class KnownFields:
 
     @property
     def problem(self) -> str:
-        """Empty if there is none."""
+        """The warning about unknown names, or "" if there are none."""
         if not self._missing:
             return ""
         names = listed([f"`{name}`" for name in sorted(self._missing)])
@@ -39,7 +39,7 @@ class KnownFields:
             self._save(self._known.union(*(self._used.intersection(record.values) for record in existing)))
 
     def accept_missing(self) -> None:
-        """A person has started a saga all the same, so the records only lack these fields so far."""
+        """Count the missing names as known, since a person has started a run despite the warning."""
         if self._missing:
             self._save(self._known | self._missing)
 
@@ -50,13 +50,13 @@ class KnownFields:
 
 
 def key_fields(config: HubConfig, entity: str) -> set[str]:
-    """The names that the sources have for the parts of the key.  A record may or may not have them as fields."""
+    """Return the sources' names for the parts of the key.  A record may or may not have them as fields."""
     paths = (path for flow in config.flows_about(entity) if flow.inbound for path in flow.key_paths)
     return {name for path in paths if path for name in expressions.roots(path)}
 
 
 def _used_names(config: HubConfig, name: str) -> set[str]:
-    """Without those that the entity lists.  The key may be among the `fields`, since each call has it anyway."""
+    """Return the names in `where` and `fields` that the entity does not list.  `fields` may also name the key."""
     saga = config.sagas[name]
     is_expression = saga.where and not expressions.FUNCTION.fullmatch(saga.where)
     in_where = expressions.roots(saga.where) - {"null"} if is_expression else set()

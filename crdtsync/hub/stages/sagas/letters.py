@@ -1,4 +1,4 @@
-"""The dead letters of a saga.  Each has a `saga` with all that its replay needs, since the run may be gone by then."""
+"""Builds a saga's dead letters.  Their field `saga` has all that a replay needs, since the run may be gone by then."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TO_START = "Replay this letter to start the saga, or drop it."
 
 
 def row_of(saga: str, key: str, call: Call | None) -> str:
-    """The key of the letter about a compensation, or without one, about a held record."""
+    """Return the row key of the letter about a call, or about a held record if `call` is None."""
     return f"{state.DEAD_LETTERS}s{state.digest(saga, call.id if call else key)[:15]}"
 
 
@@ -28,17 +28,17 @@ def of_compensation(now: float, saga: str, key: str, call: Call, reason: str) ->
 
 
 def of_hold(now: float, saga: str, key: str, system: str, reason: str) -> Letter:
-    """`system` is that of the first step."""
+    """Return the letter about a held record.  `system` is that of the first step."""
     return _letter(now, saga, key, None, system) | {"reason": f"{reason} {TO_START}"}
 
 
 def of_doubt(now: float, saga: str, key: str, call: Call, reason: str) -> Letter:
-    """A report about a step that may have been done, for a run that has nothing to compensate."""
+    """Return a report about a step that may have been done, for a run that has nothing to compensate."""
     return _letter(now, saga, key, call, call.step.system) | {"kind": "report", "reason": reason}
 
 
 def replayed_call(request: dict[str, Any]) -> Call | None:
-    """For the request that the replay of such a letter makes.  None: a held record is to start."""
+    """Return the call that a letter's replay asks for, or None if it asks to start a held record."""
     call: Call | None = msgspec.convert(request["saga"]["call"], Call | None)
     return call
 

@@ -35,7 +35,7 @@ class Lookalikes:
             del self._deleted[next(iter(self._deleted))]
 
     def reason_to_hold(self, record: Merged) -> str:
-        """Empty unless the record may be a deleted one under another key."""
+        """Return a reason if the record may be a deleted one under another key, and otherwise an empty text."""
         if not self._deleted or (fingerprint := self.fingerprint(record)) not in self._deleted:
             return ""
         key, time = self._deleted[fingerprint]

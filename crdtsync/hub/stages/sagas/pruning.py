@@ -1,7 +1,8 @@
 """Finds the runs that the hub no longer needs.
 
 A run is what keeps its record from starting another, so it stays for as long as the record exists, and a while longer.
-If a record has its key after that, `triggers.py` holds it.  A failed run stays, since its steps may still be in effect.
+A record that uses the key after that is held; see `triggers.py`.  A failed run is never pruned, since its steps may
+still be in effect.
 """
 
 from __future__ import annotations

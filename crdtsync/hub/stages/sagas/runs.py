@@ -40,14 +40,14 @@ class Call(Struct, frozen=True):
 
 
 class Run(Struct, omit_defaults=True):
-    """The default one stands for an old record, for which no saga has run."""
+    """A `Run()` with the defaults marks an old record that was skipped."""
 
     state: RunState = "skipped"
     id: str = ""  # a UUID
-    number: int = 0  # of the runs that the record's key has had
+    number: int = 0  # 1 for the first run of the record's key, 2 for the second
     steps: list[Step] = []  # as the file had them at its start.  Empty once it has ended
     position: int = 0  # of the step that is being called or compensated
-    # The record at its start, since a repeated call must have the same body.  They go once no step needs them.
+    # The record at its start, since a repeated call must have the same body.  Cleared once no step needs it.
     values: bytes = b""  # packed
     personal: str = ""  # its personal fields, sealed
     reason: str = ""  # why it does not complete
@@ -75,13 +75,13 @@ class Run(Struct, omit_defaults=True):
 
     @property
     def call(self) -> Call | None:
-        """The one whose answer it is waiting for."""
+        """The call whose answer the run is waiting for, or None if it has ended."""
         if self.state not in ("running", "compensating"):
             return None
         return Call(self.id, self.steps[self.position], self.state == "compensating")
 
     def succeed(self) -> None:
-        """Its call is done."""
+        """Advance after the present call has succeeded."""
         if self.state == "compensating":
             self._compensate(self.position - 1)
         elif self.position == len(self.steps) - 1:
@@ -93,7 +93,7 @@ class Run(Struct, omit_defaults=True):
             self.position, self.timeouts = self.position + 1, 0
 
     def fail(self, reason: str) -> None:
-        """Its step was refused, or its compensation has failed."""
+        """Advance after the present step was refused, or its compensation has failed."""
         if self.state == "compensating":
             self.failed = [*self.failed, self.steps[self.position].name]
         else:
@@ -101,13 +101,13 @@ class Run(Struct, omit_defaults=True):
         self._compensate(self.position - 1)
 
     def cancel(self, reason: str) -> None:
-        """Take it back, while it is running.  Its present step may or may not have been done."""
+        """Begin to compensate a running run.  Its present step may or may not have been done."""
         self.reason = reason
         if self.steps[self.position].compensation:
             self._compensate(self.position)
 
     def abandon(self, reason: str) -> list[Call]:
-        """End it while it is running.  Returns the compensations that a person has to decide about."""
+        """End a running run as failed.  Returns the compensations that a person has to decide about."""
         calls = [Call(self.id, step, True) for step in self.steps[: self.position] if step.compensation]
         self.reason, self.failed = reason, [call.step.name for call in calls]
         self._note_kept(self.position - 1)
@@ -115,7 +115,7 @@ class Run(Struct, omit_defaults=True):
         return calls
 
     def make_up(self, step: str) -> None:
-        """A compensation that had failed is done after all."""
+        """Record that a failed compensation has succeeded in a replay."""
         self.failed = [name for name in self.failed if name != step]
         if self.state == "failed" and not self.failed:
             self.state = "compensated"

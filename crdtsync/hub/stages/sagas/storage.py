@@ -1,8 +1,8 @@
 """The rows of one saga.  They are in the records' bucket, so a node that has a flow's position has its answers too.
 
 A coordinator that is cut off can go on for a moment, and its rows arrive after those of its successor.  No call has
-followed from them, since a call waits for a standby.  So a run is a multi-value register, and the value of the later
-*epoch* counts, whatever the clocks say.
+followed from them, since a call waits for a standby.  So each coordinator takes a higher number, its *epoch*.  A run
+is a multi-value register, and the value with the highest epoch counts, whatever the clocks say.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ OUTLINES = state.ROOT + "saga-outlines/"  # + saga: see `changes.py`
 
 
 class Answer(Struct):
-    """A service's answer to a call.  Without a call, it is a person's: a held record is to start a run."""
+    """A service's answer to a call.  If `call` is None, it is a person's decision to start a held record."""
 
     key: str
     call: Call | None = None
@@ -48,7 +48,7 @@ class SagaRows:
         self.runs_prefix, self.answers_prefix = f"{RUNS}{saga}/", f"{ANSWERS}{saga}/"
 
     def versions(self, key: str) -> list[Run]:
-        """There are several if two coordinators have stored the run without knowing of each other."""
+        """Return a run's stored values.  There are several if two coordinators have written it concurrently."""
         return list(map(_decode_run, self._store.bucket.mvregister(self.runs_prefix + key).values))
 
     def run(self, key: str) -> Run | None:
@@ -63,7 +63,7 @@ class SagaRows:
                 self._store.bucket.mvregister(self.runs_prefix + key).clear()
 
     def keys(self, after: str = "") -> Iterator[str]:
-        """Of the records that have a run, in order."""
+        """Yield the keys of the records that have a run, in order."""
         names = self._store.bucket.keys(self.runs_prefix, self.runs_prefix + after if after else "")
         return (name.removeprefix(self.runs_prefix) for name in names)
 
@@ -71,7 +71,7 @@ class SagaRows:
         return [_decode_answer(item.value) for item in islice(self._store.bucket.items(self.answers_prefix), most)]
 
     def answer_row(self, answer: Answer) -> tuple[str, Any]:
-        """Its key and its value."""
+        """Return the key and the value of the row that stores an answer."""
         return self.answers_prefix + answer.id, msgspec.to_builtins(answer)
 
     def is_answered(self, call: Call) -> bool:
@@ -81,7 +81,7 @@ class SagaRows:
         self._store.rows.delete_all(self.answers_prefix + answer.id for answer in answers)
 
     def take_epoch(self) -> tuple[int, str]:
-        """Return this node's, which is above that of every coordinator whose runs it has."""
+        """Return this node's epoch, which is above that of every earlier coordinator that it knows of."""
         number, node = self._store.rows.get(EPOCHS + self._saga, (0, ""))
         if node != self._store.writer:
             number += 1

@@ -66,9 +66,9 @@ class StoredTrigger(Struct, array_like=True):
     rule: Rule
     sources: list[str]  # the links from which the entity is read
     salt: str  # of the runs' ids, so that two hubs which call one service have different idempotency keys
-    former: Rule | None = None  # what matches it too is no older for the change of `where`
+    former: Rule | None = None  # the previous rule.  A record that matches it too is judged by its `since`
     is_surveyed: bool = False
-    renames: str = ""  # the change log's mark, as of which the renamed records have their runs
+    renames: str = ""  # the change log's mark, up to which renames have been handled
 
     def consumer(self, saga: str) -> str:
         """A new consumer begins with all records, which is the survey."""
@@ -88,7 +88,7 @@ def load_trigger(store: State, saga: str) -> StoredTrigger | None:
 
 
 def note_trigger(config: HubConfig, store: State, saga: str) -> None:
-    """Call it before any system is read with this file."""
+    """Store the saga's `where` and sources.  Call it before any system is read with this file."""
     spec, before = config.sagas[saga], load_trigger(store, saga)
     flows = config.flows_about(spec.entity)
     sources = sorted({flow.link for flow in flows if flow.inbound and not (flow.dry_run or flow.movements)})
@@ -106,7 +106,7 @@ def note_trigger(config: HubConfig, store: State, saga: str) -> None:
 
 
 def _knows_all(config: HubConfig, store: State, entity: str) -> bool:
-    """The node that merges stores an entity's policies once it follows the writes through the API."""
+    """Return whether the hub has read all records.  Those from the API are read once the policies are stored."""
     if store.rows.get(state.POLICIES + entity) is None and next(store.bucket.keys(f"{entity}:"), None) is not None:
         return False
     readers = (flow for flow in config.flows_about(entity) if flow.inbound and not flow.dry_run)
@@ -128,17 +128,17 @@ class Trigger:
         self._names = None if expressions.FUNCTION.fullmatch(where) else expressions.roots(where) if where else set()
 
     def note_caught_up(self, renames: str) -> None:
-        """The survey is over, and the coordinator has seen the renames up to this mark of the change log."""
+        """Record that the survey is over, and that renames are handled up to this mark of the change log."""
         if not self.stored.is_surveyed or self.stored.renames != renames:
             self.stored.is_surveyed, self.stored.renames = True, renames
             self._rows.put(self._row, self.stored)
 
     def matches(self, record: Merged) -> bool:
-        """Raises Invalid."""
+        """Return whether a record matches `where`.  Raises Invalid if that fails."""
         return record.exists and not record.withdrawn and self._evaluate(self._where, record)
 
     def judge(self, record: Merged, run: Run | None) -> Verdict:
-        """For a record that has begun to match, and whose run has ended if it has one."""
+        """Apply the module's table to a record that has begun to match.  Its run, if it has one, has ended."""
         cause, former = self._cause(record), self._former_rule(record)
         is_old = _is_before(cause.time, (former or self.stored.rule).since)
         if run is not None and not run.is_gone and run.state in ("completed", "failed"):
