@@ -198,7 +198,7 @@ def alerts_of_flows(rows: list[Row]) -> list[Alert]:
             line = f"{first} is degraded. {text}" + (
                 f" Further flows with this reason: {len(others)}." if others else ""
             )
-            found[line] = replace(alert, text=line)
+            found[line] = replace(alert, text=line, flow=alert.flow if alert.kind is alerts.WAITING else first)
     return list(found.values())
 
 

@@ -51,13 +51,15 @@ class LifeCycles:
         row["waiting_for"] = self._described(waiting)
         row["phase"] = phase_of(self._facts(row, flow), waiting.reason.condition.phase if waiting else None).value
         if waiting is not None and row["waiting_for"]["overdue"]:
-            row["degraded"].append(self.overdue("It", row["waiting_for"], flow.system))
+            row["degraded"].append(self.overdue("It", row["waiting_for"], flow))
 
-    def overdue(self, who: str, wait: Row, system: str = "") -> Alert:
-        """Return the alert for a `waiting_for`.  It is about the awaited system, where the cause is."""
-        systems = {name: name for name in self._hub.systems} | {flow.name: flow.system for flow in self._hub.flows}
+    def overdue(self, who: str, wait: Row, waiting: FlowInfo | None = None) -> Alert:
+        """Return the alert for a `waiting_for`.  It is about the awaited system or flow, where the cause is."""
         text = f"{who} has waited since {wait['since']}. {wait['reason']}"
-        return alerts.WAITING.alert(text, systems.get(wait["subject"], system))
+        if wait["subject"] in self._hub.systems:
+            return alerts.WAITING.alert(text, wait["subject"])
+        flow = next((flow for flow in self._hub.flows if flow.name == wait["subject"]), waiting)
+        return alerts.WAITING.alert(text, flow.system, flow=flow.name) if flow else alerts.WAITING.alert(text)
 
     def derived(self) -> list[Row]:
         """Return a row for each derived entity, with what its computation waits for."""

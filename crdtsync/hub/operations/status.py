@@ -249,7 +249,7 @@ def _add_shared_streams(found: Row, hub: Description, beats: dict[str, Row], now
             row["waiting_for"] = (waiting := Waiting.of_task(stream)) and describe_wait(waiting, now, 0)
         if stream["state"] in FAILING:
             found["alerts"].append(
-                alerts.FAILING.alert(f"{row['name']} (in): {stream['error']}", row["system"]).as_row()
+                alerts.FAILING.alert(f"{row['name']} (in): {stream['error']}", row["system"], flow=row["name"]).as_row()
             )
 
 
@@ -386,7 +386,9 @@ def _problems(hub: Description, beats: dict[str, Row], flows: list[Row]) -> Iter
     if not runner_of(beats, MERGE):
         yield alerts.NOT_RUN.alert("No node merges.")
     for row in (row for row in flows if row["state"] in FAILING):
-        yield alerts.FAILING.alert(f"{row['name']} ({row['direction']}): {row['error']}", row["system"])
+        yield alerts.FAILING.alert(
+            f"{row['name']} ({row['direction']}): {row['error']}", row["system"], flow=row["name"]
+        )
     for node, beat in running.items():
         for name, worker in beat["workers"].items():
             if worker["state"] in FAILING and name.partition("/")[0] not in ("stream", "poll", "scan", "inbox", "out"):

@@ -22,7 +22,7 @@ FILE = (
     f'[hub]\npii_key = "{KEY}"\n[entities.item]\n[entities.person.fields]\nemail = {{ pii = true }}\n'
     + system("erp") + system("crm") + flow("erp", "in") + flow("crm", "in", entity="person")
 )  # fmt: skip
-DOWN = [alerts.FAILING.alert(f"erp.{name} (in): refused", "erp") for name in "abcdefg"]
+DOWN = [alerts.FAILING.alert(f"erp.{name} (in): refused", "erp", flow=f"erp.{name}") for name in "abcdefg"]
 FAILS, ENDED = "[problem] erp: a flow or a task fails", "[ended] erp: a flow or a task fails"
 
 
@@ -38,13 +38,14 @@ class HandClock(Clock):
 class Watch:
     def __init__(self, store, config):
         self.store, self.config, self.causes = store, config, Causes(store)
+        self.flows = []
 
     def look(self, present, seconds, every=10):
         """Return the messages that a working receiver gets meanwhile."""
         messages = []
         for _ in range(seconds // every):
             self.store.clock.now += every
-            self.causes.observe(self.config, present)
+            self.causes.observe(self.config, present, self.flows)
             messages += self.messages("up")
         return messages
 
@@ -53,7 +54,7 @@ class Watch:
         while due := self.causes.due(receiver):
             given_up = self.causes.given_up(receiver)
             found.append(message_about(due, receiver, "node", given_up))
-            self.causes.note_told(receiver, due, given_up)
+            self.causes.note_sent(receiver, due, given_up)
         return found
 
     def titles(self, present, seconds):
@@ -80,6 +81,34 @@ def test_an_outage_is_one_message_whatever_follows_from_it(watch):
     assert watch.titles(DOWN, 100) == [FAILS]
 
 
+FOLLOWING = [kind for kind in alerts.KINDS.values() if kind.follows_outage]
+
+
+def reading(state):
+    return [{"name": "erp.z", "system": "erp", "direction": "in", "state": state}]
+
+
+@pytest.mark.parametrize("kind", FOLLOWING, ids=lambda kind: kind.name)
+@pytest.mark.parametrize("flows", [reading("running"), []], ids=["a source", "only a target"])
+def test_a_failing_flow_holds_back_only_its_own_consequences(watch, kind, flows):
+    watch.flows = flows
+    consequences = [kind.alert("Of a.", "erp", flow="erp.a"), kind.alert("Also refused.", "erp", flow="erp.y")]
+    assert watch.titles([DOWN[0], *consequences], 1000) == [FAILS]
+    (message,) = watch.look([DOWN[0], *consequences, kind.alert("Of z.", "erp", flow="erp.z")], 1000)
+    assert (message.title, message.details) == (f"[warning] erp: {kind.title}", ["Of z."])
+    assert watch.titles(DOWN[:1], 100) == [f"[ended] erp: {kind.title}"]
+
+
+def test_a_wait_for_a_system_is_sent_if_that_answers_and_none_of_its_tasks_fails(watch):
+    wait, task = alerts.WAITING.alert("It waits.", "erp"), alerts.FAILING.alert("tables/erp on a: refused", "erp")
+    watch.flows = reading("retrying")
+    unverified = alerts.UNVERIFIED.alert("No answer.", "erp", flow="erp.y")
+    assert watch.titles([DOWN[0], wait, unverified], 1000) == [FAILS]
+    watch.flows = reading("running")
+    assert watch.titles([DOWN[0], task, wait], 200) == []
+    assert watch.titles([DOWN[0], wait], 200) == [f"[warning] erp: {alerts.WAITING.title}"]
+
+
 @pytest.mark.parametrize("prefix", ["", "Partition 0: "])
 def test_an_old_failure_does_not_hide_that_of_another_flow(watch, prefix):
     def failure(name, error):
@@ -98,7 +127,7 @@ def test_a_message_that_was_under_way_does_not_count_for_a_further_failure(watch
     watch.look(DOWN, 1000)
     under_way = watch.causes.due("down")
     watch.look([*DOWN, alerts.FAILING.alert("erp.z (out): read-only", "erp")], 100)
-    watch.causes.note_told("down", under_way, 0)
+    watch.causes.note_sent("down", under_way, 0)
     assert [message.details[0] for message in watch.messages("down")] == ["erp.z (out): read-only"]
 
 
@@ -159,6 +188,6 @@ def test_the_guide_lists_each_condition_with_its_delay():
     assert listed == {name: kind.delay for name, kind in alerts.KINDS.items()}
 
 
-def test_only_the_others_are_told_of_a_receiver_that_is_down(watch):
+def test_only_the_others_are_notified_of_a_receiver_that_is_down(watch):
     assert len(watch.look([alerts.RECEIVER.alert("It does not answer.", "", "down")], 400)) == 1
     assert watch.messages("down") == []

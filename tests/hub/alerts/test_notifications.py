@@ -1,12 +1,15 @@
-"""A running hub tells real receivers."""
+"""A running hub notifies real receivers."""
 
 import sys
+import threading
 
 import pytest
 
 import crdtsync
 import crdtsync.hub
 from crdtsync.errors import ConfigError
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.operations import health
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.alerts import causes, sender, watcher
@@ -60,6 +63,31 @@ def test_one_outage_is_two_messages_across_a_restart_and_a_reload(hub, systems, 
     systems["erp"].down = False
     until(lambda: not load_causes(running.pipeline.state), 60)
     assert webhook.titles == added.titles == [mail["subject"] for mail in mailbox.received] == [FAILS, ENDED]
+
+
+def test_a_flow_that_stalls_is_reported_while_another_of_its_system_fails(hub, systems, webhooks, monkeypatch):
+    monkeypatch.setitem(alerts.KINDS, "slow", alerts.SLOW._replace(delay=0.3))
+    monkeypatch.setattr(health, "STALLED_SECONDS", 0)
+    webhook, released = webhooks(), threading.Event()
+
+    def answer(write):
+        if "name" in write.data:
+            raise Unavailable("the table is gone")
+        released.wait(60)
+
+    other = '[entities.note.fields]\ntext = "lww"\n' + system("crm") + flow("crm", "in", entity="note")
+    running = ready(hub(file_with(chat=webhook.url) + other + flow("cache", "out", entity="note")))
+    systems["cache"].answer = answer
+    try:
+        systems["erp"].put("A", name="Kettle")
+        until(lambda: webhook.received)
+        systems["crm"].put("N", text="Call back")
+        until(lambda: len(webhook.received) == 2, 60)
+        assert webhook.titles == ["[problem] cache: a flow or a task fails", "[warning] cache: changes arrive late"]
+    finally:
+        released.set()
+    until(lambda: systems["cache"].get("N"))
+    assert not status(running.pipeline.state)["healthy"]
 
 
 def test_a_receiver_that_hangs_or_refuses_delays_nothing_and_shows_in_the_status(hub, systems, webhooks, caplog):

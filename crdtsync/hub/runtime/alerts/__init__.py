@@ -8,9 +8,11 @@
 | `sampler`   | adds those and the flows' lag to the history, once a minute               |
 | `forecasts` | warns of what will be full                                                |
 | `unusual`   | warns of flows that are unlike earlier days, by `volumes` and `emptiness` |
-| `causes`    | follows the alerts of the status, and keeps what each receiver knows      |
-| `messages`  | words the notifications                                                   |
+| `causes`    | follows the alerts of the status, and records what each receiver was sent |
+| `outages`   | holds back the alerts that only follow from a failure                     |
+| `messages`  | writes the text of the notifications                                      |
 | `sender`    | sends them to one receiver                                                |
 
-An early warning is stored, and the status shows it like any other.  Notifications know only the status.
+The history is kept in *steps* of 15 minutes.  An early warning is stored, and the status shows it like any other
+warning.  Notifications are made from the status alone.
 """

@@ -1,11 +1,11 @@
-"""Follows the alerts of the status over time, and keeps what each receiver has been told.
+"""Follows the alerts of the status over time, and records what has been sent to each receiver.
 
-There is no queue of messages.  A cause is stored when its alert has lasted, and stays until all receivers know that it
-has ended.  So a restart, a reload or another node goes on from the same rows.  A message is sent before it is noted: a
-crash between the two repeats it.
+There is no queue of messages.  A cause is stored once its alert has lasted for its delay, and is removed once its end
+has been sent to all receivers.  So a restart, a reload or another node continues from the same rows.  A message is
+recorded after it is sent, so a crash between the two repeats it.
 
-All failures of a system are one cause, since its flows notice an outage one by one.  Receivers hear of that cause again
-only if a further flow fails with a further error.
+All failures of a system are one cause, since its flows notice an outage one by one.  That cause is *widened*, and sent
+again, only if another flow fails with another error.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ from collections.abc import Sequence, Set
 from msgspec.structs import replace
 
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.runtime.alerts.messages import Failure, outward_lines
+from crdtsync.hub.runtime.alerts.outages import Outages
 from crdtsync.hub.runtime.lifecycle import alerts
 from crdtsync.hub.runtime.lifecycle.alerts import Alert
 from crdtsync.hub.spec import HubConfig
@@ -27,25 +29,25 @@ from crdtsync.hub.store.state import State, short_digest
 
 log = logging.getLogger("crdtsync.hub")
 
-CLEAR_SECONDS = 60.0  # for which an alert has to be gone before its cause has ended
-FLAPPING_SECONDS = 3600.0  # the same for a cause that has come back within this time
-WIDEN_SECONDS = 900.0  # at least, between two messages about the failures of one system
-START_SECONDS = 120.0  # and after a start, when the tasks have yet to find what is wrong
-BREAK_SECONDS = 15.0  # for which an alert may be gone while its delay runs
-GIVE_UP_SECONDS = 86_400.0  # after the end of a cause
+CLEAR_SECONDS = 60.0  # a cause ends when its alert has been gone for this long
+FLAPPING_SECONDS = 3600.0  # replaces CLEAR_SECONDS for a cause that has returned within this time
+WIDEN_SECONDS = 900.0  # the least time between two messages about the failures of one system
+START_SECONDS = 120.0  # no cause ends this soon after a start, since the tasks may not have found it again yet
+BREAK_SECONDS = 15.0  # an alert may be absent for this long without restarting its delay
+GIVE_UP_SECONDS = 86_400.0  # an unsent cause is dropped this long after its end
 CAUSES_MAX = 200  # further warnings wait until there is room
-FURTHER = "further/"  # + cause: stands for its further failures while their delay runs
-FOUND_BY_TASKS = (alerts.FAILING, alerts.SETUP, alerts.SLOT, alerts.IDS)
+FURTHER = "further/"  # + cause: the key under which the delay of its further failures is timed
 
 
 class Causes:
-    """It lasts through reloads.  Any thread may call."""
+    """One instance outlives the hub's reloads.  Its methods are thread-safe."""
 
     def __init__(self, store: State) -> None:
         self._store, self._lock = store, threading.Lock()
-        self._first_seen: dict[str, float] = {}  # by cause and by `clock.monotonic`, like the next
+        # Times of `clock.monotonic`, by cause:
+        self._first_seen: dict[str, float] = {}
         self._last_seen: dict[str, float] = {}
-        self._ended: dict[str, float] = {}  # the same, of those that have ended lately
+        self._ended: dict[str, float] = {}  # only those that have ended within FLAPPING_SECONDS
         self._started = store.clock.monotonic()
 
     def start(self) -> None:
@@ -53,15 +55,14 @@ class Causes:
         with self._lock:
             self._started, self._first_seen, self._last_seen = self._store.clock.monotonic(), {}, {}
 
-    def observe(self, config: HubConfig, present: Sequence[Alert]) -> None:
-        """Begin and end causes by the alerts that the status has now."""
-        by_cause = grouped(present, lambda alert: alert.cause)
-        down = {alert.system for alert in present if alert.kind.is_outage and alert.system}
+    def observe(self, config: HubConfig, present: Sequence[Alert], flows: Sequence[Row]) -> None:
+        """Begin and end causes according to the alerts and the flows that the status has now."""
+        outages = Outages(present, flows)
         with self._lock:
             lasting = {cause.alert.cause: cause for cause in load_causes(self._store) if cause.ended is None}
-            seen = {key for key, some in by_cause.items() if key in lasting or not _follows(some[0], down)}
-            is_blind = any(alert.kind is alerts.NOT_RUN and not alert.system for alert in present)
-            hidden = {key for key, cause in lasting.items() if _is_hidden(cause.alert, down, is_blind=is_blind)}
+            counted = [alert for alert in present if alert.cause in lasting or not outages.explains(alert)]
+            by_cause = grouped(counted, lambda alert: alert.cause)
+            seen, hidden = set(by_cause), {key for key, cause in lasting.items() if outages.may_hide(cause.alert)}
             further = {key: _further_failures(lasting[key], by_cause[key]) for key in lasting.keys() & seen}
             self._note_seen(seen | hidden | {FURTHER + key for key, some in further.items() if some}, lasting.keys())
             for key in (key for key, some in further.items() if some):
@@ -69,7 +70,7 @@ class Causes:
             for key in lasting.keys() - seen - hidden:
                 self._end_if_clear(lasting[key])
             room = CAUSES_MAX - len(lasting)
-            for key in (key for key in by_cause if key in seen and key not in lasting):
+            for key in (key for key in by_cause if key not in lasting):
                 age, first = self._store.clock.monotonic() - self._first_seen[key], by_cause[key][0]
                 if age >= first.kind.delay and (room > 0 or first.level == "problem"):
                     self._begin(config, by_cause[key], age)
@@ -85,19 +86,19 @@ class Causes:
         """Return the number of causes that the receiver has missed since its last message."""
         return int(self._store.rows.get(GIVEN_UP + receiver, 0))
 
-    def note_told(self, receiver: str, causes: Sequence[Cause], given_up: int) -> None:
-        """`causes` and `given_up` are as the message had them."""
+    def note_sent(self, receiver: str, causes: Sequence[Cause], given_up: int) -> None:
+        """Record that a message was delivered.  `causes` and `given_up` are the values that it was made from."""
         sent = {cause.id: cause for cause in causes}
         with self._lock:
             for cause in (cause for cause in load_causes(self._store) if cause.id in sent):
                 if cause.widened == sent[cause.id].widened:  # or else the message is outdated
-                    cause.told[receiver] = "begin" if sent[cause.id].ended is None else "end"
+                    cause.sent[receiver] = "begin" if sent[cause.id].ended is None else "end"
                     save_cause(self._store, cause)
             if given_up:
                 self._store.rows.put(GIVEN_UP + receiver, self.given_up(receiver) - given_up)
 
     def forget_all(self) -> None:
-        """For a file without receivers."""
+        """Remove all stored causes, for a hub file that has no receivers."""
         self._store.rows.delete_all([key for prefix in (CAUSES, GIVEN_UP) for key in self._store.bucket.keys(prefix)])
 
     def _note_seen(self, seen: Set[str], lasting: Set[str]) -> None:
@@ -125,7 +126,7 @@ class Causes:
         has_lasted = clock.monotonic() - self._first_seen[key] >= cause.alert.kind.delay
         if has_lasted and clock.time() - (cause.widened or cause.began) >= WIDEN_SECONDS:
             lines = outward_lines(config, list(dict.fromkeys([*further, *present])))
-            save_cause(self._store, _with_failures(replace(cause, lines=lines, told={}, widened=clock.time()), present))
+            save_cause(self._store, _with_failures(replace(cause, lines=lines, sent={}, widened=clock.time()), present))
             self._forget(key)
 
     def _end_if_clear(self, cause: Cause) -> None:
@@ -137,14 +138,14 @@ class Causes:
             self._ended[cause.alert.cause] = clock.monotonic()
 
     def _trim(self, receivers: list[str]) -> None:
-        """Remove the ended causes that all receivers know of, and the oldest that some still do not."""
+        """Remove the ended causes that were sent to all receivers, and the unsent ones that are too old or too many."""
         stored = load_causes(self._store)
         excess, cutoff = len(stored) - CAUSES_MAX, self._store.clock.time() - GIVE_UP_SECONDS
         ended = [(cause, list(filter(cause.is_due, receivers))) for cause in stored if cause.ended is not None]
-        for cause, untold in sorted(ended, key=lambda each: (bool(each[1]), _last_event(each[0]))):
-            if not untold or excess > 0 or _last_event(cause) < cutoff:
-                for receiver in untold:
-                    log.warning("The hub gives up telling %s of %s, which has ended.", receiver, cause.alert.cause)
+        for cause, unsent in sorted(ended, key=lambda each: (bool(each[1]), _last_event(each[0]))):
+            if not unsent or excess > 0 or _last_event(cause) < cutoff:
+                for receiver in unsent:
+                    log.warning("The hub gives up notifying %s of %s, which has ended.", receiver, cause.alert.cause)
                     self._store.rows.put(GIVEN_UP + receiver, self.given_up(receiver) + 1)
                 self._store.rows.delete(CAUSES + cause.id)
                 excess -= 1
@@ -164,19 +165,9 @@ def _with_failures(cause: Cause, some: list[Alert]) -> Cause:
 
 
 def _further_failures(cause: Cause, some: list[Alert]) -> list[Alert]:
-    """Return those of whose flow and error no message has told."""
+    """Return the failures whose flow and whose error have both been in no message yet."""
     failures = ((alert, *_failure(alert)) for alert in some if cause.failing)
     return [alert for alert, name, error in failures if name not in cause.failing and error not in cause.errors]
-
-
-def _follows(alert: Alert, down: set[str]) -> bool:
-    return alert.kind.follows_outage and alert.system in down
-
-
-def _is_hidden(alert: Alert, down: set[str], *, is_blind: bool) -> bool:
-    """Whether it may hold without being shown.  The hub `is_blind` while a partition does not report."""
-    needs_task = alert.kind.follows_outage or alert.kind in FOUND_BY_TASKS
-    return (is_blind and alert.kind.group != alerts.NOT_RUN.group) or (needs_task and alert.system in down)
 
 
 def _last_event(cause: Cause) -> float:
@@ -184,6 +175,6 @@ def _last_event(cause: Cause) -> float:
 
 
 def _heading(cause: Cause, receiver: str) -> tuple[object, ...]:
-    """The causes that agree in this share a message."""
+    """Return a key that is equal for the causes which share a message."""
     alert = cause.alert
-    return alert.kind.group or (alert.condition, alert.system), cause.ended is None, receiver in cause.told
+    return alert.kind.group or (alert.condition, alert.system), cause.ended is None, receiver in cause.sent

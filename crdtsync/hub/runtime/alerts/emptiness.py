@@ -9,10 +9,10 @@ from typing import NamedTuple
 from crdtsync.hub.runtime.alerts.volumes import DAY, HOUR
 from crdtsync.hub.store.logs.trends import FIELDS_MAX, FlowStep
 
-PERIODS = (HOUR, 6 * HOUR, DAY)  # in steps.  The shortest that has enough records counts
+PERIODS = (HOUR, 6 * HOUR, DAY)  # in steps.  The shortest one with enough records is used
 RECORDS_MIN = 50
-DAYS_MIN = 3  # with enough records
-RISE = 0.3  # above the highest share of an earlier day
+DAYS_MIN = 3  # earlier days that must have enough records
+RISE = 0.3  # a share is unusual if it is this far above the highest of the earlier days
 
 
 class Rise(NamedTuple):
@@ -57,7 +57,7 @@ class Emptiness:
         return {}
 
     def has_recovered(self, name: str, usual: float) -> bool:
-        """Whether a field is near the share that it had before its rise, which later days no longer show."""
+        """Return whether a field is back near `usual`, its share before the rise.  The history has the rise by now."""
         samples = (self._samples[period, 0] for period in PERIODS)
         today = next((sample for sample in samples if sample.records >= RECORDS_MIN), None)
         return today is not None and today.empty_share(name) < usual + RISE / 2

@@ -1,4 +1,4 @@
-"""Reads the figures for the history from what the hub stores anyway, so that a change costs nothing more.
+"""Reads the figures for the history from what the hub stores anyway, so that they add no cost to a change.
 
 The main hub also calls these functions in its partitions, so they take and return plain values.
 """
@@ -42,17 +42,19 @@ def counts_of_step(store: State, start: int) -> list[Any]:
 
 
 def sample_fields(store: State, ends: dict[str, int] | None) -> tuple[dict[str, int], list[Any]]:
-    """Look at some of the records that have changed since the change log had these `ends`, or at none without them.
+    """Sample the records that have changed since the previous call, which returned `ends`.  None samples nothing.
 
-    Returns its present ends, and for each sample the entity, the system that made the changes, the number of records,
-    and by field how many of them have a value.
+    Returns the present end of each segment of the change log, and the samples.  A sample has the entity, the system
+    that made the changes, the number of records, and for each field how many of them have a value.
     """
     log = ChangeLog(store)
     present = {f"{entity}/{segment}": end.count for entity, segment, end in log.segments()}
     if ends is None:
         return present, []
     grown = [name for name, count in present.items() if count > ends.get(name, 0)]
-    grown.sort(key=lambda name: state.digest(name, present[name]))  # so that all get their turns
+    grown.sort(
+        key=lambda name: state.digest(name, present[name])
+    )  # shuffled, so that every segment is sampled at times
     keys: dict[tuple[str, str], set[str]] = defaultdict(set)
     for name in grown[:SEGMENTS_SAMPLED]:
         entity, _, segment = name.partition("/")

@@ -1,7 +1,7 @@
 """Warns of a slot, a disk or a range of ids that will be full.
 
-The room has to have shrunk in both halves of a period, and the slower half gives the pace.  So one burst, such as a
-migration, predicts nothing.  The longer the growth has lasted, the further ahead the warning looks.
+The free space must have shrunk in both halves of a period, and the slower half gives the rate.  So one burst, such as
+a migration, predicts nothing.  The longer the growth has lasted, the further ahead the warning looks.
 """
 
 from __future__ import annotations
@@ -16,17 +16,22 @@ from crdtsync.hub.runtime.lifecycle.conditions import HOUR
 from crdtsync.hub.store.logs.trends import STEP, Level, Levels
 
 DAY = 24 * HOUR
-HORIZONS = {STEP: 2 * HOUR, HOUR: 12 * HOUR, 12 * HOUR: 3 * DAY, 3 * DAY: 30 * DAY}  # by half of the period
-NEARLY_FULL = {"slot": 0.75, "disk": 0.9, "ids": 1.0}  # which needs no growth.  A range has an earlier warning too
-LOG_BYTES_ASSUMED = 10 << 30  # as the limit of a slot that has none; `hub check` recommends this one
-LASTING_FACTOR = 2  # a warning that has begun ends only at so many times the horizon
-LASTING_MARGIN = 0.05  # and only so far below NEARLY_FULL
+HORIZONS = {
+    STEP: 2 * HOUR,
+    HOUR: 12 * HOUR,
+    12 * HOUR: 3 * DAY,
+    3 * DAY: 30 * DAY,
+}  # half of the period: how far to look
+NEARLY_FULL = {"slot": 0.75, "disk": 0.9, "ids": 1.0}  # the share that warns even without growth
+LOG_BYTES_ASSUMED = 10 << 30  # for a slot without a limit; `hub check` recommends this limit
+LASTING_FACTOR = 2  # a warning ends only once the forecast is this many times the horizon
+LASTING_MARGIN = 0.05  # and once the share is this far below NEARLY_FULL
 
-History = Callable[[float], Levels | None]  # returns those of the step that has a time
+History = Callable[[float], Levels | None]  # returns the levels of the step that contains a time
 
 
 def forecast(gauge: Gauge, now: float, history: History, *, has_begun: bool) -> Alert | None:
-    """`has_begun`: the last look has warned of this gauge."""
+    """Return the gauge's warning, if any.  `has_begun` says that the previous forecast was a warning."""
     if not gauge.remedy:
         return None
     level = Level(gauge.used, gauge.limit)

@@ -17,7 +17,7 @@ from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.checks import known_connector
 from crdtsync.hub.store.state import State
 
-FIRST_SECONDS = 45.0  # a start has enough to do.  The sampler's first look comes a little later
+FIRST_SECONDS = 45.0  # before the first measurement, to spare the start.  The sampler reads it a little later
 LOOK_SECONDS = 60.0
 CALM_SECONDS = 300.0  # between two looks at a log that is nearly empty, since each takes a new connection
 CALM_SHARE = 0.05  # of its limit
@@ -26,7 +26,7 @@ DISK_REMEDY = "Enlarge the volume, or shorten the periods in [hub.retention]."
 
 
 def reported_gauges(beats: dict[str, dict[str, Any]]) -> Iterator[Gauge]:
-    """Yield those of the running hubs.  `beats` are from `status.heartbeats`."""
+    """Yield the gauges of the running hubs.  `beats` are from `status.heartbeats`."""
     for beat in (beat for beat in beats.values() if beat["state"] == "running"):
         for part in (beat, *beat["workers"].values()):
             yield from msgspec.convert(part.get("gauges", []), list[Gauge])
@@ -50,7 +50,7 @@ class DiskMeter:
 
 
 def log_meters(context: WorkerContext, system: str) -> list[Worker]:
-    """Return one if the system retains a log.  It is not the stream's job, since the log grows while that stands."""
+    """Return a task if the system retains a log.  A separate task also runs while the stream fails."""
     config = context.config.whole
     is_read = any(flow.inbound for flow in config.flows_of(system))
     if context.config.partition is not None or not (is_read and connector_can(config, system, "retained_log")):
@@ -59,7 +59,7 @@ def log_meters(context: WorkerContext, system: str) -> list[Worker]:
 
 
 def _measure_log(worker: Worker) -> Steps[None]:
-    """The tasks that need the database report that it is down, so this one keeps its last figure."""
+    """If the database is down, keep the last figure.  The other tasks report the outage."""
     config, store = worker.context.config.whole, worker.context.store
     yield FIRST_SECONDS
     while not worker.stopping:

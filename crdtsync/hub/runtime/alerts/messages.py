@@ -1,4 +1,4 @@
-"""Words the notifications.  They leave the hub for good, where `hub forget` cannot follow."""
+"""Writes the text of notifications.  It has no personal data, since `hub forget` cannot erase a message once sent."""
 
 from __future__ import annotations
 
@@ -44,14 +44,14 @@ def outward_lines(config: HubConfig, alerts: Sequence[Alert]) -> list[str]:
 
 
 def _by_error(texts: list[str]) -> list[str]:
-    """Name the flows and tasks that have the same error before that error."""
+    """Return one line for each error, which begins with the flows and tasks that have it."""
     by_error = grouped(map(Failure.of, texts), lambda failure: failure.error)
     names = {error: listed([failure.name for failure in some], NAMES_MAX) for error, some in by_error.items()}
     return [f"{name}: {error}" if error else name for error, name in names.items()]
 
 
 def message_about(causes: Sequence[Cause], receiver: str, node: str, given_up: int) -> Message:
-    """The causes are from `Causes.due`.  A title has only the hub's own words, and the name of a system."""
+    """Build the message for the result of `Causes.due`.  Its title quotes nothing but the name of a system."""
     first = min(causes, key=lambda cause: cause.alert.level != "problem")
     systems = {cause.alert.system for cause in causes} - {""}
     title = f"{systems.pop() if len(systems) == 1 else 'hub'}: {first.alert.kind.title}"
@@ -62,7 +62,7 @@ def message_about(causes: Sequence[Cause], receiver: str, node: str, given_up: i
         closing += [*dict.fromkeys(cause.alert.remedy for cause in causes), f"Since {began}."][-LINES_MAX:]
     else:
         closing.append(f"It lasted from {began} to {_shown(max(cause.ended or 0 for cause in causes))}.")
-        closing += [] if receiver in first.told else ["The message about its beginning could not be delivered."]
+        closing += [] if receiver in first.sent else ["The message about its beginning could not be delivered."]
     closing += [f"Earlier alerts that could not be delivered: {given_up:,}."] if given_up else []
     closing.append(f"Sent by the crdtsync hub on {node}.")
     if first.ended is None:

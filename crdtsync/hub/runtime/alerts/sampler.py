@@ -26,7 +26,7 @@ Steps = dict[tuple[str, str], FlowStep]  # by flow and direction
 
 
 class Sampler:
-    """It keeps nothing of a step in memory, so another node or a later run can go on with it."""
+    """Stores a step after each sample, so that another node or a restarted hub can continue that step."""
 
     def __init__(self, config: HubConfig, store: State) -> None:
         """`config` is the whole file."""
@@ -35,12 +35,12 @@ class Sampler:
         self._parts: list[int | None] = [None, *range(count)]
         readers = (flow for flow in config.flows if flow.inbound and not flow.movements)
         self._readers = {(flow.entity, flow.system): flow.name for flow in readers}
-        self._ends: dict[int | None, dict[str, int]] = {}  # by partition, of its change log at the last look
+        self._ends: dict[int | None, dict[str, int]] = {}  # by partition, where its change log ended last time
         self._start = max(trends.recorded_steps(store), default=None)
         self._calm_since: float | None = None  # the time of the last look at the flows, if none was behind
 
     def record(self, gauges: Iterable[Gauge]) -> bool:
-        """Add a look to the present step.  Returns whether a new step has begun."""
+        """Add a sample to the present step.  Returns whether a new step has begun."""
         store, now = self._store, self._store.clock.time()
         start, before = trends.step_of(now), self._start
         if before is not None and before != start:
@@ -65,7 +65,7 @@ class Sampler:
             trends.save_levels(self._store, levels)
 
     def _is_idle(self) -> bool:
-        """Whether nothing has happened since the last look.  Telling that costs far less than the status."""
+        """Return whether nothing has happened since the last sample.  This check costs far less than the status."""
         if self._calm_since is None or len(self._parts) > 1:
             return False
         return not (any(metrics.minutes(self._store, self._calm_since)) or any(self._store.bucket.keys(PAUSED)))
@@ -109,7 +109,7 @@ class Sampler:
                 yield from found[1]
 
     def _ask(self, partition: int | None, function: Callable[..., T], argument: Any) -> T | None:
-        """None if a partition does not answer, which the status reports."""
+        """Call a function in a partition.  Returns None if that does not answer, which the status reports."""
         if partition is None:
             return function(self._store, argument)
         try:
@@ -125,6 +125,6 @@ def _step(steps: Steps, flow: str, direction: Any) -> FlowStep:
 
 
 def _seconds_behind(row: Row) -> float:
-    """The time since a source was read counts only if something waits there, or if the hub cannot read it."""
+    """Return a flow's delay.  The time since the last read counts only with a backlog, or if the flow does not run."""
     has_backlog = row["lag"] or (row["source_backlog"] or {}).get("size")
     return float(row["freshness"] or 0) if has_backlog or row["state"] != "running" else 0

@@ -1,4 +1,4 @@
-"""Tells one receiver of `[[hub.notify]]` what it does not know yet."""
+"""Sends the pending notifications to one receiver of `[[hub.notify]]`."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ APART_SECONDS = 1.0  # between two messages, which is what Slack allows a webhoo
 RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 5.0, 300.0
 IDLE_SECONDS = 3600.0
 SLOW_SECONDS = 60.0  # after which an attempt that is still under way is reported
-STOP_SECONDS = 1.0  # for which a stop waits for an attempt, so that the next hub does not repeat it
+STOP_SECONDS = 1.0  # a stopping hub waits this long for an attempt, so that the next hub does not repeat it
 
 
 class Attempt:
-    """One message on its way.  It has a thread of its own, since a reload and a handover wait for the hub's tasks."""
+    """Sends one message in its own thread.  In a task, a slow receiver would delay a reload or a handover."""
 
     def __init__(self, causes: Causes, spec: Notify, node: str, due: list[Cause]) -> None:
         self.error, self.ended = "", Signal()
@@ -37,7 +37,7 @@ class Attempt:
             with suppress(errors.CrdtsyncError):
                 given_up = causes.given_up(spec.label)
                 Messenger(spec.url).send(message_about(due, spec.label, node, given_up))
-                causes.note_told(spec.label, due, given_up)
+                causes.note_sent(spec.label, due, given_up)
                 self.error = ""
         except Unavailable as error:
             self.error = str(error)
@@ -47,7 +47,7 @@ class Attempt:
 
 class Sender:
     def __init__(self, causes: Causes, spec: Notify, attempts: dict[str, Attempt]) -> None:
-        """`attempts` are by receiver, and last through reloads, so that one under way is not made again."""
+        """`attempts` has the running attempt of each receiver.  It outlives a reload, so that none is repeated."""
         self._causes, self._spec, self._attempts, self._name = causes, spec, attempts, spec.label
         self._pause = RETRY_SECONDS_MIN  # after the next failure
         self.looked = Signal()  # set it after each look at the status
@@ -77,7 +77,7 @@ class Sender:
             yield APART_SECONDS
 
     def _begin(self, worker: Worker) -> bool:
-        """Return whether a message is due."""
+        """Start an attempt if a message is due, and return whether one is."""
         if due := self._causes.due(self._name):
             attempt = self._attempts[self._name] = Attempt(self._causes, self._spec, worker.context.store.writer, due)
             attempt.thread.start()

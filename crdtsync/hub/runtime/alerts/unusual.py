@@ -1,7 +1,7 @@
 """Warns of the inbound flows whose last hours are unlike the same hours of earlier days.
 
-A warning lasts until the flow is seen to be as before, since the earlier days soon have the fault too.
-After a week the change counts as normal.
+A warning lasts until the flow is back at its former level, since a lasting fault soon becomes part of the history that
+it is compared with.  After a week the change counts as normal.
 
 These are guesses about a business, and a holiday or an import sets them off.  So they are only notes unless the file
 asks for them, with a receiver or with `[hub.unusual]`.
@@ -26,7 +26,7 @@ from crdtsync.hub.store.logs.alerts import EarlyWarning
 from crdtsync.hub.store.logs.trends import STEP
 from crdtsync.hub.store.state import State
 
-STALLED_SECONDS = 300  # of lag, from which a step says nothing about its source
+STALLED_SECONDS = 300  # a step with more lag than this says nothing about its source
 NORMAL_SECONDS = 7 * 86_400
 FIELDS_NAMED_MAX = 5  # of one flow
 
@@ -106,14 +106,15 @@ class _Judge:
         self._now, self._before = now, before
 
     def volume(self, name: str, system: str, volumes: Volumes) -> Iterator[tuple[str, EarlyWarning]]:
-        """`name` is of a flow or of its system.  Either way the cause is the system's, whose flows fail together."""
+        """`name` is that of a flow or of its system.  All flows of a system share a cause, since they fail together."""
         low, high = (f"{kind.name}/{name}" for kind in (alerts.LOW_VOLUME, alerts.HIGH_VOLUME))
         if found := volumes.too_few():
-            yield low, self._warning(low, alerts.LOW_VOLUME.alert(_told(name, found, "at least"), system))
+            text, flow = _described(name, found, "at least"), "" if name == system else name
+            yield low, self._warning(low, alerts.LOW_VOLUME.alert(text, system, flow=flow))
         elif low in self._before and not volumes.has_recovered():
             yield low, self._before[low]
         elif found := volumes.too_many():
-            yield high, self._warning(high, alerts.HIGH_VOLUME.alert(_told(name, found, "at most"), system))
+            yield high, self._warning(high, alerts.HIGH_VOLUME.alert(_described(name, found, "at most"), system))
 
     def empty_values(
         self, flow: Flow, emptiness: Emptiness, columns: set[str] | None
@@ -137,6 +138,6 @@ class _Judge:
         return EarlyWarning(alert, self._before[key].since if key in self._before else self._now)
 
 
-def _told(name: str, found: Deviation, bound: str) -> str:
+def _described(name: str, found: Deviation, bound: str) -> str:
     period = "an hour" if found.hours == 1 else f"{found.hours} hours"
     return f"{name} has had {found.changes:,} changes in {period}. At that time it usually has {bound} {found.usual:,}."

@@ -1,7 +1,8 @@
 """Compares the number of a source's changes with the same hours of the last seven days.
 
-Nights and weekends are quiet, and clocks change.  So the usual number is the lower of the same weekday and the median
-day, and of each day the quietest of three periods that are an hour apart.  Nothing is judged before a week is known.
+Nights and weekends are quiet, and clocks change.  So each earlier day counts with the quietest of three periods that
+are an hour apart.  The usual number is that of the same weekday or that of the median day, whichever is lower.  Nothing
+is judged before the history has a week.
 """
 
 from __future__ import annotations
@@ -14,13 +15,14 @@ from crdtsync.hub.store.logs.trends import STEP
 
 HOUR = 3600 // STEP  # in steps, like all periods here
 DAY = 24 * HOUR
-LONGEST = 26 * HOUR  # it has a run of a nightly job, even of one that is late
+LONGEST = 26 * HOUR  # so that it includes a nightly job, even a late one
 PERIODS = (HOUR, 2 * HOUR, 4 * HOUR, 8 * HOUR, LONGEST)
 STEPS_NEEDED = 7 * DAY + LONGEST + HOUR
-DAYS_MIN = 4  # of the seven
-FACTOR = 10  # by which a number has to differ
-BUSY_MINUTES_MIN = 20  # that a period usually has.  The number of changes says less, since one sale makes dozens
-DAILY_CHANGES_MIN = 1000  # in their place, for the longest period
+DAYS_MIN = 4  # known days, of the last seven
+FACTOR = 10  # a number is unusual if it differs by this factor
+# A period is judged only if it usually has this many minutes with a change.  One sale can make dozens of changes.
+BUSY_MINUTES_MIN = 20
+DAILY_CHANGES_MIN = 1000  # the longest period is also judged if it usually has this many changes
 HIGH_MIN = 1000  # changes in an hour
 RECOVERED_SHARE = 0.25  # of the usual number
 
@@ -56,7 +58,7 @@ class Volumes:
         return changes > RECOVERED_SHARE * self._usual(self._changes, HOUR) and self.too_few() is None
 
     def too_many(self) -> Deviation | None:
-        """Of the last hour.  What has piled up during an outage does not count, and neither does a holiday."""
+        """Judge the last hour.  What has piled up during an outage does not count, and neither does a holiday."""
         changes = self._sum(self._changes, HOUR)
         if changes is None or changes < HIGH_MIN or self._sum(self._changes, 3 * HOUR) is None:
             return None
@@ -83,6 +85,6 @@ class Volumes:
         return days if len(days) >= DAYS_MIN else []
 
     def _sum(self, sums: list[int], period: int, back: int = 0) -> int | None:
-        """Of the period that ended so many steps ago.  None if one of its steps is unknown."""
+        """Sum up the period that ended `back` steps ago.  Returns None if one of its steps is unknown."""
         end = len(sums) - 1 - back
         return sums[end] - sums[end - period] if self._unknown[end] == self._unknown[end - period] else None

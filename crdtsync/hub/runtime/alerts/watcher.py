@@ -22,14 +22,14 @@ from crdtsync.hub.store.logs.alerts import EarlyWarning, load_early_warnings, sa
 from crdtsync.hub.store.state import State
 
 SAMPLE_SECONDS = 60.0
-LOOK_SECONDS = 10.0  # for notifications
+LOOK_SECONDS = 10.0  # between two readings of the status for notifications
 REST_FACTOR = 50  # with very many flows or dead letters, each task takes at most a fiftieth of the time
-WARNINGS_MAX = 200  # early ones
-OF_GAUGES = ("slot/", "disk/", "ids/")  # how the keys of their warnings begin
+WARNINGS_MAX = 200  # early warnings that are stored
+OF_GAUGES = ("slot/", "disk/", "ids/")  # the prefixes of the keys of the warnings about gauges
 
 
 class Watcher:
-    """It lasts as long as the hub, and builds its tasks anew for each file."""
+    """One instance lasts as long as the hub, and builds new tasks after each reload."""
 
     def __init__(self, context: WorkerContext) -> None:
         self._context, self._causes = context, Causes(context.store)
@@ -50,8 +50,8 @@ class Watcher:
 
     def _look(self, senders: list[Sender], worker: Worker) -> Steps[None]:
         began = worker.clock.processor_time()
-        present = msgspec.convert(status(self._context.store)["alerts"], list[Alert])
-        self._causes.observe(self._context.config.whole, present)
+        found = status(self._context.store)
+        self._causes.observe(self._context.config.whole, msgspec.convert(found["alerts"], list[Alert]), found["flows"])
         for sender in senders:
             sender.looked.set()
         worker.succeeded()

@@ -23,9 +23,10 @@ class Alert(Struct, frozen=True):
     condition: str
     level: Level
     system: str  # empty if it concerns the whole hub
-    subject: str  # tells the causes with this condition and system apart
+    subject: str  # distinguishes the causes that have this condition and system
     text: str
     remedy: str
+    flow: str = ""  # the flow that fails, is degraded or is awaited; empty if it concerns the whole system
 
     @property
     def cause(self) -> str:
@@ -47,12 +48,12 @@ class Kind(NamedTuple):
     title: str
     remedy: str
     quotes: bool = False  # its text may quote a record, or the error of a system
-    is_outage: bool = False  # it stops its system
-    follows_outage: bool = False  # so it needs no message of its own during one
+    stops_system: bool = False
+    follows_outage: bool = False  # a failure in its system can cause it; see `runtime/alerts/outages.py`
     group: str = ""  # the kinds of a group that begin together share a message, whatever their systems
 
-    def alert(self, text: str, system: str = "", subject: str = "", remedy: str = "") -> Alert:
-        return Alert(self.name, self.level, system, subject, text, remedy or self.remedy)
+    def alert(self, text: str, system: str = "", subject: str = "", remedy: str = "", flow: str = "") -> Alert:
+        return Alert(self.name, self.level, system, subject, text, remedy or self.remedy, flow)
 
 
 KINDS: dict[str, Kind] = {}
@@ -79,10 +80,10 @@ LETTERS = "Remove the cause, and then replay or drop them. See: crdtsync hub dlq
 
 FAILING = _problem(
     "failing", MINUTE, "a flow or a task fails",
-    f"Remove the cause of the error. The hub then goes on by itself. {SEE_STATUS}", quotes=True, is_outage=True,
+    f"Remove the cause of the error. The hub then goes on by itself. {SEE_STATUS}", quotes=True,
 )  # fmt: skip
-IDENTITY = _problem("identity", 0, "another system answers at its address", DECIDE, is_outage=True)
-NOT_RUN = _problem("not_run", MINUTE, "no node does some of the work", START_NODE, is_outage=True, group="nodes")
+IDENTITY = _problem("identity", 0, "another system answers at its address", DECIDE, stops_system=True)
+NOT_RUN = _problem("not_run", MINUTE, "no node does some of the work", START_NODE, stops_system=True, group="nodes")
 TOO_OLD = _problem("too_old", MINUTE, "a node is too old", "Upgrade crdtsync on that node.")
 REMOVED = _problem("removed", MINUTE, "the hub has been removed", "Stop it.")
 

@@ -1,6 +1,6 @@
-"""The early warnings that hold now, and the causes of which receivers have been told or have yet to be.
+"""Stores the current early warnings, and the causes that have been sent to receivers or are still to be sent.
 
-They are in the records' bucket, like the heartbeats, so a node that takes the merging over has them.
+They are in the records' bucket, like the heartbeats, so a node that takes over the merging has them.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from crdtsync.hub.store.state import State
 
 EARLY_WARNINGS = state.ROOT + "alerts/early"
 CAUSES = state.ROOT + "alerts/causes/"  # + id
-GIVEN_UP = state.ROOT + "alerts/given-up/"  # + receiver: the number of causes of which it was never told the end
+GIVEN_UP = state.ROOT + "alerts/given-up/"  # + receiver: the number of causes that were dropped unsent
 
 
 class EarlyWarning(Struct, frozen=True):
-    """It is stored as a dict."""
+    """A warning from the history, which is stored as a dict."""
 
     alert: Alert
     since: float
@@ -29,28 +29,28 @@ class EarlyWarning(Struct, frozen=True):
 
 
 class Cause(Struct):
-    """It is stored as a dict."""
+    """One thing that is wrong, from its first alert to its end.  It is stored as a dict."""
 
     id: str
-    alert: Alert  # its first
-    lines: list[str]  # fit to leave the hub
+    alert: Alert  # the first one, without its text
+    lines: list[str]  # the text for messages, without secrets or personal data
     began: float
     ended: float | None = None
-    told: dict[str, Literal["begin", "end"]] = {}  # by receiver
+    sent: dict[str, Literal["begin", "end"]] = {}  # the last message that each receiver got
     is_back: bool = False  # it has begun soon after the same cause had ended
-    failing: list[str] = []  # digests of the flows and tasks that `lines` have been about
-    errors: list[str] = []  # and of their errors
+    failing: list[str] = []  # digests of the flows and tasks that have been reported
+    errors: list[str] = []  # digests of their errors
     widened: float | None = None  # when `lines` were last replaced, since more had failed
 
     def is_due(self, receiver: str) -> bool:
-        """A receiver needs no message about its own outage."""
+        """Return whether the receiver has yet to get a message.  It gets none about its own outage."""
         if self.alert.kind is RECEIVER and self.alert.subject == receiver:
             return False
-        return self.told.get(receiver) != ("begin" if self.ended is None else "end")
+        return self.sent.get(receiver) != ("begin" if self.ended is None else "end")
 
 
 def load_early_warnings(store: State) -> dict[str, EarlyWarning]:
-    """Return them by what they are about."""
+    """Return the warnings by their keys, such as `slot/...`."""
     return msgspec.convert(store.rows.get(EARLY_WARNINGS, {}), dict[str, EarlyWarning])
 
 
