@@ -67,6 +67,11 @@ class Side:
                 patches.enter_context(mock.patch.object(txn, "Draft", Draft))
             yield self
 
+    def state(self) -> tuple[Any, ...]:
+        """A horizon lists its actors as a collection met them, in a memtable or in the table, so it is sorted."""
+        rows, clock, horizon, *rest = state_of(self.store)
+        return rows, clock, sorted(horizon.items()), rest, sorted(self.notified)
+
     def packed(self) -> int:
         rows = bucket_of(self.store)
         return sum(len(layer.records) for layer in (rows.active, rows.frozen) if layer is not None)
@@ -99,7 +104,7 @@ class History:
             self.met[step.__name__] += self.sides[0].packed() > 0
             self.now += self.rng.choice((0, 1, 700))
             step()
-        self.both(lambda side: (state_of(side.store), sorted(side.notified)))
+        self.both(Side.state)
         check_invariants(self.sides[0].store)
 
     def key(self) -> str:
@@ -158,7 +163,12 @@ class History:
         self.both(lambda side: side.store.gc.collect("default", side.store.buckets.clock("default"), 2**63).rows)
 
     def checkpoint(self) -> None:
-        self.both(lambda side: side.store.checkpoint() and None)
+        packing, plain = (side.store for side in self.sides)
+        if packing.checkpointer.error and not plain.checkpointer.error:  # `freeze` hit a step; only a disk has those
+            assert packing.checkpoint()
+            plain.checkpoint()
+        else:
+            self.both(lambda side: side.store.checkpoint())
 
     def freeze(self) -> None:
         """Let a checkpoint fail: at its first commit, or between two steps."""
