@@ -90,7 +90,9 @@ def test_the_error_of_the_standard_encoder_names_the_one_to_use():
 def test_the_connector_passes_the_contracts(project):
     (project / "test_stockroom.py").write_text(TESTS)
     output = run_pytest(project)
-    assert "15 passed, 7 skipped" in output, output  # the example has no gaps, ranges, epochs, identity or look-up
+    # The example has no gaps, ranges, epochs, identity or look-up. Its server has one kind of item, ignores no value,
+    # and has no login that expires.
+    assert "17 passed, 11 skipped" in output, output
 
 
 @pytest.mark.slow

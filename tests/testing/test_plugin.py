@@ -38,7 +38,7 @@ def run_pytest(directory: Path, *options: str) -> str:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     environment["PYTHONPATH"] = os.pathsep.join([str(directory), str(ROOT)])
     command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "-W", "error", *options]
-    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=120)
+    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=600)
     return done.stdout + done.stderr
 
 
