@@ -28,7 +28,7 @@ class PastValuesUnfit(SchemaRefused):
 class Alterations:
     """Each method may raise SchemaRefused and Unavailable.  Dropping what is missing does nothing."""
 
-    completes_foreign_keys = False  # it has `complete_foreign_key`
+    completes_keys = False  # it has `complete_foreign_key` and `complete_unique_key`
 
     def rename_table(self, table: str, name: str) -> None:
         raise SchemaRefused("the hub renames nothing in this kind of system")
@@ -48,6 +48,9 @@ class Alterations:
 
         The key holds for new rows even if this raises because a present row breaks it.
         """
+
+    def complete_unique_key(self, table: str, columns: tuple[str, ...]) -> None:
+        """Give a filled table the key, unless it has one on these columns.  It raises if two rows break it."""
 
     def drop_foreign_key(self, table: str, key: ForeignKey) -> None:
         """Drop all that have its columns and its parent."""

@@ -10,7 +10,7 @@ from crdtsync.hub.operations.health import verified_flow
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.runtime.lifecycle import alerts
 from crdtsync.hub.runtime.lifecycle.alerts import Alert
-from crdtsync.hub.runtime.lifecycle.copies import COPIED, is_read
+from crdtsync.hub.runtime.lifecycle.copies import COPIED, INCOMPLETE, is_read
 from crdtsync.hub.runtime.lifecycle.phases import Facts, phase_of
 from crdtsync.hub.runtime.lifecycle.waits import Waiting
 from crdtsync.hub.runtime.roles import MERGE
@@ -90,6 +90,9 @@ class LifeCycles:
         copied_as: str = self._store.rows.get(COPIED + flow.name, flow.fingerprint)
         return copied_as != flow.fingerprint
 
+    def _awaits_keys(self, flow: FlowInfo) -> bool:
+        return flow.name in self._tasks[flow.system].get(f"tables/{flow.system}", {}).get(INCOMPLETE, ())
+
     def _wait_of(self, flow: FlowInfo, direction: str) -> Waiting | None:
         """The oldest among the flow's tasks.  A flow that delivers a derived entity also waits with that."""
         tasks = self._tasks[flow.system]
@@ -124,7 +127,7 @@ class LifeCycles:
         else:
             lacks_copy = self._lacks_first_copy(flow)
             has_begun = self._has_begun_to_write(row, flow) if lacks_copy else not self._is_new(row, flow)
-            has_backlog, is_copying = row["lag"], is_copying or lacks_copy
+            has_backlog, is_copying = row["lag"], is_copying or lacks_copy or self._awaits_keys(flow)
         return Facts(
             has_question=flow.name in self._asked or verification == "decision",
             has_gap=verification == "gap" or self._store.rows.get(OUTDATED + flow.name) is not None,

@@ -31,7 +31,7 @@ LAST_NAME = re.compile(r'(?:"(?:[^"]|"")*"|[^." ]+)$')
 
 
 class PostgresAlterations(Alterations):
-    completes_foreign_keys = True
+    completes_keys = True
 
     def __init__(
         self, db: Database, writer: SchemaWriter, dialect: ddl.Dialect, table: Callable[[str], TableDefinition | None]
@@ -77,8 +77,20 @@ class PostgresAlterations(Alterations):
         if not self._names_of(table, key):
             self.add_foreign_key(table, key)
         for name in self._names_of(table, key):
-            validation = f"ALTER TABLE {table_name(table)} VALIDATE CONSTRAINT {quote(name)}"
-            self._writer.create(PostgresObject(ObjectId(VALIDATION, ""), (validation,)))
+            self._validate(f"ALTER TABLE {table_name(table)} VALIDATE CONSTRAINT {quote(name)}")
+
+    def complete_unique_key(self, table: str, columns: tuple[str, ...]) -> None:
+        """The table can be read while the index is built, which a plain ADD UNIQUE would prevent.
+
+        If the hub ends before the index has become a constraint, it stays an index, which refuses the same rows.
+        """
+        if (found := self._table(table)) is not None and set(columns) not in map(set, found.keys):
+            name = self._dialect.later_unique_key_name(table, columns)
+            self._validate(f"CREATE UNIQUE INDEX {name} ON {table_name(table)} ({quoted(columns)})")
+            self._run(f"ALTER TABLE {table_name(table)} ADD UNIQUE USING INDEX {name}")
+
+    def _validate(self, statement: str) -> None:
+        self._writer.create(PostgresObject(ObjectId(VALIDATION, ""), (statement,)))
 
     def _names_of(self, table: str, key: ForeignKey) -> list[str]:
         return [name for name, columns in self._query(FOREIGN_KEYS, table, key.table) if tuple(columns) == key.columns]

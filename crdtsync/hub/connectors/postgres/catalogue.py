@@ -72,8 +72,9 @@ ENUM_LABEL_MAX = 63
 INDEXED_CHARACTERS = 600  # of four bytes each, that always fit into an index
 # The type citext, and whether the role could create it.  Unlike a collation that ignores case, it works with LIKE.
 CITEXT = """
-    SELECT to_regtype('citext') IS NOT NULL, has_database_privilege(current_database(), 'CREATE') AND EXISTS (
+    SELECT has_type, NOT has_type AND has_database_privilege(current_database(), 'CREATE') AND EXISTS (
         SELECT FROM pg_available_extensions WHERE name = 'citext' AND installed_version IS NULL)
+    FROM (SELECT to_regtype('citext') IS NOT NULL) found (has_type)
 """
 CAST = re.compile(r"::[\w .\"]+$")
 # The snapshot changes whenever a transaction that has written ends, anywhere on the server.  A restore restarts that.

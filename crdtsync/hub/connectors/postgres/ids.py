@@ -1,7 +1,8 @@
 """Sequences: takes local ids from them, and moves them past the keys that the hub inserts.
 
 `setval` can move a sequence back, if somebody takes numbers between reading and setting it.  So the hub takes the
-numbers in its way one by one, and jumps only across more than anybody could take in that moment.
+numbers in its way one by one, and jumps only across more than anybody could take in that moment.  Only a
+sequence that nobody has used yet is locked for a jump, since a lock would hold up the application's inserts.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import dataclasses
 from bisect import bisect_right
 from collections import abc
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import psycopg2
@@ -19,12 +21,13 @@ from crdtsync.hub.connector import Problem, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import Drawn, Numbering
 from crdtsync.hub.connectors.postgres.advice import Advisor
-from crdtsync.hub.connectors.postgres.database import Database, table_name, unavailable_on_error
+from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Transaction, table_name, unavailable_on_error
 from crdtsync.hub.connectors.postgres.rows import version_at
 from crdtsync.hub.kit.packed import column_values, plain_numbers
 from crdtsync.hub.spec import Flow
 
 STEPS_MAX = 200_000  # take about 50 ms
+LOCKED_STEPS_MIN = 1000  # fewer are cheaper than an ALTER
 RANGE_GAP_MIN = 50_000  # unused numbers, beyond which those of a two-way table are taken for another database's range
 # The sequence that a column's default names, or that of its identity.
 SEQUENCES = """
@@ -101,6 +104,18 @@ class Sequence(NamedTuple):
             foreign = foreign if highest == present + steps * self.step else highest
             present = highest
         return foreign
+
+    def advance_under_lock(self, db: Database, past: int) -> int:
+        """Like `advance`, in one step.  It takes single steps if the role is not the owner, or the lock is not free."""
+        if self.start + LOCKED_STEPS_MIN * self.step < past <= self.maximum - self.step:
+            with suppress(errors.InsufficientPrivilege, errors.LockNotAvailable), Transaction(db) as transaction:
+                # Any ALTER keeps `nextval` out until the commit.
+                transaction.query(f"{PATIENCE}; ALTER SEQUENCE {self.name} INCREMENT {self.step}")
+                (present,) = self.take(db, 1)
+                if (steps := (past - present) // self.step) > 0:
+                    transaction.add(f"SELECT setval({self.oid}, {present + steps * self.step})")
+                return present - self.step
+        return self.advance(db, past)
 
     def _jump(self, db: Database, present: int, past: int, foreign: int) -> tuple[int, int]:
         """Returns the new values of `present` and `foreign`."""
@@ -216,7 +231,7 @@ class PostgresNumbering(Numbering):
             if not (sequence.may_set or sequence.is_near(self._db, highest)):
                 return highest
             was_unused = self._db.one(f"SELECT pg_sequence_last_value({sequence.oid})") is None
-            given = sequence.advance(self._db, highest)
+            given = (sequence.advance_under_lock if was_unused else sequence.advance)(self._db, highest)
             # A sequence with START 1000 has not handed out the numbers below that.
             return 0 if was_unused and (given < sequence.start or highest < sequence.start) else max(given, 0)
 

@@ -217,6 +217,9 @@ class Dialect(ABC):
         """The definition of one that is added to an existing table."""
         return f"CONSTRAINT {self.quote(_name_for(table, (*key.columns, 'fk')))} {self._foreign_key(key)}"
 
+    def later_unique_key_name(self, table: str, columns: Sequence[str]) -> str:
+        return self.quote(_name_for(table, (*columns, "key")))
+
     def _foreign_key(self, key: ForeignKey) -> str:
         text = f"FOREIGN KEY ({self._names(key.columns)}) "
         text += f"REFERENCES {self.table_name(key.table)} ({self._names(key.referenced)})"

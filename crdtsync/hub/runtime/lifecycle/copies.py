@@ -9,6 +9,7 @@ from crdtsync.hub.store.state import State
 
 COPIED = state.ROOT + "copied/"  # + flow: its fingerprint, once it has delivered what its sources had at first
 BEGUN = ""  # in its place until then
+INCOMPLETE = "incomplete"  # in the status of the task tables/SYSTEM: the flows whose tables await keys or indexes
 COMPUTED = state.ROOT + "computed/"  # + derived entity: true, once its query has been computed for all records
 
 

@@ -26,7 +26,7 @@ MEANINGS = {
     ),
     Phase.RECOVERING: "a gap in a log, or a restore, has not been verified yet",
     Phase.PREPARING: "it has not begun its first copy, or the hub is still getting its system ready",
-    Phase.COPYING: "its first copy or a later backfill is under way",
+    Phase.COPYING: "its first copy or a later backfill is under way, or its new table still lacks keys or indexes",
     Phase.CATCHING_UP: "it has a backlog that is more than 10 s old, or waits for a log to be read",
     Phase.FOLLOWING: "it passes changes on as they come",
 }

@@ -30,6 +30,7 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `loose`      | writes such references, and those that outlast their rows            |
 | `undeclared` | finds the columns that look like references without being declared   |
 | `ranges`     | the alternative between PostgreSQL databases: shared keys in ranges  |
+| `new_copies` | lets a new table count on after the ids that it is about to get      |
 | `checks`     | `crdtsync hub check`                                                 |
 
 Three modules are for a file that changes.  `new_references` notes the columns that become references, whose values have

@@ -1,12 +1,12 @@
-"""Adds the foreign keys of a large table that is no exact copy only after its first copy.
+"""Adds the unique and foreign keys of a large table that is no exact copy only after its first copy.
 
-A database checks a key for all rows at once many times faster than for each row as it comes.  An exact copy gets its
-keys late in any case; see `copier.py`.
+A database checks a key for all rows at once much faster than for each row as it comes.  An exact copy gets its foreign
+keys late in any case; see `copier.py`.  A key that the rows break is a warning until they are corrected.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -14,7 +14,6 @@ import msgspec
 
 from crdtsync.hub.config.ids import has_local_ids
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
 from crdtsync.hub.schema.tables.copies import Copies
@@ -27,25 +26,7 @@ from crdtsync.hub.store.state import State
 ROWS_MIN = 10_000  # in the model.  A smaller table gains next to nothing, and so has its keys from the start
 
 
-def as_created(
-    config: HubConfig, store: State, flow: Flow, table: TableDefinition, models: Mapping[str, Connector]
-) -> TableDefinition:
-    """Return a new table without the keys that it is to get later, and note those.  `models` are by system.
-
-    The keys of a cycle stay, since its rows rely on their deferral.  So do those of a table that has two on the same
-    columns, since a key is noted by its columns.
-    """
-    awaited = [key_id(flow, key.columns) for key in table.foreign_keys]
-    if not awaited or len(set(awaited)) < len(awaited) or any(key.deferrable for key in table.foreign_keys):
-        return table
-    if not _awaits_large_copy(config, store, flow, models[flow.table_like]):
-        return table
-    msgspec.structs.replace(Known.load(store, flow), awaited_keys=awaited).save(store, flow)
-    store.node.sync()
-    return replace(table, foreign_keys=())
-
-
-def _awaits_large_copy(config: HubConfig, store: State, flow: Flow, model: Connector) -> bool:
+def awaits_large_copy(config: HubConfig, store: State, flow: Flow, model: Connector) -> bool:
     """Whether a one-way first copy will bring many rows, which may come in any order."""
     reader = config.model_of(flow)
     if reader is None or flow.inbound or flow.schema != "whole":
@@ -57,21 +38,90 @@ def _awaits_large_copy(config: HubConfig, store: State, flow: Flow, model: Conne
     return False
 
 
+def without_awaited_keys(
+    config: HubConfig, store: State, large: Collection[Likeness], planned: Sequence[TableDefinition]
+) -> list[TableDefinition]:
+    """Return the new tables without the keys that the `large` ones are to get later, and note those."""
+    referenced = {(key.table, frozenset(key.referenced)) for table in planned for key in table.foreign_keys}
+    tables = {table.name: table for table in planned}
+    for likeness in large:
+        flow, table = likeness.flow, tables[likeness.flow.resource]
+        foreign = _awaited_foreign_keys(flow, table)
+        unique = [key for key in table.unique_keys if (table.name, frozenset(key)) not in referenced]
+        unique = unique if _has_only_rows_of_model(config, likeness) else []
+        known, ids = Known.load(store, flow), [key_id(flow, key) for key in unique]
+        msgspec.structs.replace(known, awaited_keys=foreign, awaited_unique_keys=ids).save(store, flow)
+        kept = tuple(key for key in table.unique_keys if key not in unique)
+        tables[table.name] = replace(table, unique_keys=kept, foreign_keys=() if foreign else table.foreign_keys)
+    if large:
+        store.node.sync()
+    return list(tables.values())
+
+
+def _awaited_foreign_keys(flow: Flow, table: TableDefinition) -> list[str]:
+    """All or none.
+
+    The keys of a cycle stay, since its rows rely on their deferral.  So do those of a table that has two on the same
+    columns, since a key is noted by its columns.
+    """
+    ids = [key_id(flow, key.columns) for key in table.foreign_keys]
+    return [] if len(set(ids)) < len(ids) or any(key.deferrable for key in table.foreign_keys) else ids
+
+
+def _has_only_rows_of_model(config: HubConfig, likeness: Likeness) -> bool:
+    """Whether the model's unique keys have checked all rows that will come.  Otherwise the copy's have to."""
+    readers = [flow for flow in config.flows_about(likeness.flow.entity) if flow.inbound]
+    keeps_deleted_rows = not (likeness.flow.deletes and likeness.model_flow.deletes)
+    return len(readers) == 1 and not (likeness.changes_values() or keeps_deleted_rows)
+
+
 def add_awaited_keys(
     store: State, copies: Copies, child: Likeness, others: Sequence[Likeness], tables: Mapping[str, TableDefinition]
-) -> None:
-    """Add those whose tables have both had their first copy.  One that is refused is tried again at a later look."""
+) -> bool:
+    """Add those whose tables have had their first copy.  Returns False if one is refused; a later look tries again."""
+    if not has_had_first_copy(store, child.flow):
+        return True
+    has_unique_keys = add_unique_keys(store, copies, child)
+    return _add_foreign_keys(store, copies, child, others, tables) and has_unique_keys
+
+
+def add_unique_keys(store: State, copies: Copies, likeness: Likeness) -> bool:
+    """Add the awaited ones that the model still has.  Returns False if one is refused."""
+    flow, known, refused = likeness.flow, Known.load(store, likeness.flow), []
+    if not known.awaited_unique_keys:
+        return True
+    for key in likeness.table().unique_keys:
+        if (id := key_id(flow, key)) in known.awaited_unique_keys:
+            refused.append(id)
+            failure = f"The table {flow.resource} in {flow.system} cannot get its unique key on {', '.join(key)}"
+            advice = f"Find the rows whose values are equal in {flow.system}, and correct them in {flow.table_like}."
+            with copies.refusals.attempt(failure, advice):
+                copies.alterations.complete_unique_key(flow.resource, key)
+                refused.pop()
+    _note_progress(store, copies, flow, msgspec.structs.replace(known, awaited_unique_keys=refused))
+    return not refused
+
+
+def _add_foreign_keys(
+    store: State, copies: Copies, child: Likeness, others: Sequence[Likeness], tables: Mapping[str, TableDefinition]
+) -> bool:
     flow, known = child.flow, Known.load(store, child.flow)
-    if not (known.awaited_keys and has_had_first_copy(store, flow)):
-        return
-    awaited = set(known.awaited_keys)
-    for key in foreign_keys_for(child, [each for each in others if has_had_first_copy(store, each.flow)], tables):
-        if (id := key_id(flow, key.columns)) in awaited:
-            failure = f"The table {flow.resource} in {flow.system} cannot get its foreign key to {key.table}"
-            with copies.refusals.attempt(failure, f"Correct the rows in {flow.table_like}."):
-                alterations_of(copies.catalogue).complete_foreign_key(flow.resource, key)
-                awaited.remove(id)
-    if len(awaited) < len(known.awaited_keys):
+    if not known.awaited_keys:
+        return True
+    filled = [each for each in others if has_had_first_copy(store, each.flow)]
+    due = {key_id(flow, key.columns): key for key in foreign_keys_for(child, filled, tables)}
+    awaited = list(known.awaited_keys)
+    for id in (each for each in known.awaited_keys if each in due):
+        failure = f"The table {flow.resource} in {flow.system} cannot get its foreign key to {due[id].table}"
+        with copies.refusals.attempt(failure, f"Correct the rows in {flow.table_like}."):
+            copies.alterations.complete_foreign_key(flow.resource, due[id])
+            awaited.remove(id)
+    _note_progress(store, copies, flow, msgspec.structs.replace(known, awaited_keys=awaited))
+    return due.keys().isdisjoint(awaited)
+
+
+def _note_progress(store: State, copies: Copies, flow: Flow, known: Known) -> None:
+    if known != Known.load(store, flow):
         copies.catalogue.forget()
-        copies.changed.append(flow)
-        msgspec.structs.replace(known, awaited_keys=sorted(awaited)).save(store, flow)
+        copies.changed += [flow] * (flow not in copies.changed)
+        known.save(store, flow)

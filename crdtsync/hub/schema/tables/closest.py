@@ -19,8 +19,10 @@ from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, Column, SchemaRefused, TableDefinition
 from crdtsync.hub.kit.rules import Rule
 from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
+from crdtsync.hub.schema.tables.keys import key_id
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -102,7 +104,11 @@ class Rules:
             exact = [rule for rule in present if known.is_exact and rule.name not in known.rules]
             for name, rule in wanted.items():
                 is_due = (is_filled or rule.kind not in WAITING) and all(map(table.column, rule.columns()))
-                if not is_due or added.get(name) == (digest := state.digest(repr(rule))):
+                if (
+                    not is_due
+                    or _is_awaited(rule, flow, known)
+                    or added.get(name) == (digest := state.digest(repr(rule)))
+                ):
                     continue
                 is_there = name not in added and (_is_there(rule, table) or _is_among(rule, exact))
                 if is_there or self._put(catalogue, likeness, rule, now):
@@ -141,6 +147,11 @@ class Rules:
         log.debug("%s: gave the table %s %s", flow.system, flow.resource, rule)
         now.has_changed_table = True
         return True
+
+
+def _is_awaited(rule: Rule, flow: Flow, known: Known) -> bool:
+    """Whether it is a unique key that `awaited_keys` is yet to add."""
+    return rule.kind == "unique index" and key_id(flow, rule.plain_columns) in known.awaited_unique_keys
 
 
 def _is_there(rule: Rule, table: TableDefinition) -> bool:

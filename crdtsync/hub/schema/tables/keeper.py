@@ -24,7 +24,7 @@ from crdtsync.hub.kit.data_versions import data_version
 from crdtsync.hub.operations import actions
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.runtime.lifecycle.copies import COPIED, has_had_first_copy
+from crdtsync.hub.runtime.lifecycle.copies import COPIED, INCOMPLETE, has_had_first_copy
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
@@ -32,7 +32,12 @@ from crdtsync.hub.safety.identity.checks import require_known
 from crdtsync.hub.schema.migrations.changes import holds_all_of
 from crdtsync.hub.schema.migrations.holds import HOLDS, HoldReader
 from crdtsync.hub.schema.tables import declared, dropped_columns, dropped_tables
-from crdtsync.hub.schema.tables.awaited_keys import add_awaited_keys, as_created
+from crdtsync.hub.schema.tables.awaited_keys import (
+    add_awaited_keys,
+    add_unique_keys,
+    awaits_large_copy,
+    without_awaited_keys,
+)
 from crdtsync.hub.schema.tables.choice import Scope
 from crdtsync.hub.schema.tables.closest import Rules, detailed, without_triggers
 from crdtsync.hub.schema.tables.conversions import Conversions
@@ -47,7 +52,7 @@ from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
 from crdtsync.hub.schema.tables.new_keys import NewKeys
 from crdtsync.hub.schema.tables.questions import Cases
 from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted, returning_columns
-from crdtsync.hub.schema.tables.sequences import interleave_new_tables, set_new_sequences
+from crdtsync.hub.schema.tables.sequences import interleave_new_tables, set_new_sequences, skip_ids_of_model
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
@@ -111,6 +116,7 @@ class TableKeeper:
         self._last_read: tuple[str, dict[str, TableDefinition | None]] = "", {}  # see `_definitions`
         self._rules = Rules(self._store)
         self._unfilled = [flow for flow in flows if flow.schema == "whole"]  # before their first copy
+        self.worker.details[INCOMPLETE] = [flow.name for flow in self._unfilled if self._is_incomplete(flow)]
         self._tracker, self._holds, self._migrated = context.tracker(system), HoldReader(self._store), Signal()
         self._models = sorted({flow.table_like for flow in flows} - {""})
         self._earlier_changes = {model: EarlierChanges(context, model) for model in self._models}
@@ -143,7 +149,7 @@ class TableKeeper:
                     self._look(catalogue)
                     self._begin()
                     seen, spent = now, clock.monotonic() - started
-                    look_at, rest = clock.monotonic() + self._pause(spent, now[0]), BUSY_REST_FACTOR * spent
+                    look_at, rest = clock.monotonic() + self._pause(spent, now[0]), self._busy_rest(spent)
                 for model, (due, flows) in list(self._second_retries.items()):
                     if due <= started:
                         self._retry_refused(flows)
@@ -177,6 +183,11 @@ class TableKeeper:
                 if not waiting:
                     return
                 yield Wait(copied, deadline - clock.monotonic())
+
+    def _busy_rest(self, spent: float) -> float:
+        """During a first copy a long look has built indexes, and those of the next table should not wait for that."""
+        rest = BUSY_REST_FACTOR * spent
+        return min(rest, SECONDS_PER_TABLE * len(self._flows)) if self._unfilled else rest
 
     def _pause(self, spent: float, glance: Glance | None) -> float:
         """Until the next look.  It is long if a glance would notice all that can give the keeper work."""
@@ -220,6 +231,7 @@ class TableKeeper:
         if not self.has_begun:
             self._tracker.release_if_unread()
             declared.create_tables(self._pipeline.config, self._store, self._system, catalogue)
+        incomplete = {flow.name for flow in self._unfilled if not has_had_first_copy(self._store, flow)}
         tables = self._take_all(self._flows, self._definitions(catalogue))
         # The tables that exist need no model, so they do not wait for one that is down.
         if not self.has_begun and any(self._known(flow).copied for flow in self._flows if flow.resource in tables):
@@ -236,12 +248,13 @@ class TableKeeper:
         exact = self._copy_exactly(catalogue, likenesses, tables)
         present = [each for each in likenesses if each.flow.resource in tables]
         if missing := [each for each in likenesses if each.flow.resource not in tables and each.flow.name not in exact]:
-            tables |= self._create(catalogue, missing, present, tables)
+            tables |= self._create(copies, missing, present, tables)
         interleave_new_tables(self._pipeline.config, self._store, self._system, absent)
         self._is_blocked = keys.refusals.has_any
         for each in present:
             keys.restore(each, [] if each.flow.name in exact else present, tables)
-            add_awaited_keys(self._store, copies, each, present, tables)
+            if not add_awaited_keys(self._store, copies, each, present, tables):
+                incomplete.add(each.flow.name)
             warnings += self._follow(copies, each, tables[each.flow.resource], is_exact=each.flow.name in exact)
         for copier in self._copiers.values():
             copier.converted = copies.converted
@@ -256,7 +269,17 @@ class TableKeeper:
         warnings = [*keys.refusals.warnings, *keys.warnings, *warnings, *copies.refusals.warnings]
         self.worker.warn([*warnings, *self._retained.warnings()][:WARNINGS_MAX])
         self._retry_after_migration(catalogue, exact)
+        self._note_complete([each.flow for each in present], incomplete)
         self._finish(copies, {each: revisions[each] for each in revisions.keys() - unsettled - copies.waiting})
+
+    def _note_complete(self, present: list[Flow], incomplete: set[str]) -> None:
+        """Until a look has given its table all keys and indexes, the status shows a flow as copying."""
+        complete = {flow.name for flow in present if flow.name not in incomplete or not self._known(flow).is_ours}
+        self.worker.details[INCOMPLETE] = [name for name in self.worker.details[INCOMPLETE] if name not in complete]
+
+    def _is_incomplete(self, flow: Flow) -> bool:
+        known = self._known(flow)
+        return bool(known.awaited_keys or known.awaited_unique_keys) or not has_had_first_copy(self._store, flow)
 
     def _finish(self, copies: Copies, revisions: dict[str, int]) -> None:
         self._is_unfinished |= self._is_blocked or copies.is_unfinished or copies.refusals.has_any
@@ -578,22 +601,36 @@ class TableKeeper:
         return flow.follow_renames and not self._known(flow).is_ours and has_had_first_copy(self._store, flow)
 
     def _create(
-        self, catalogue: Catalogue, missing: list[Likeness], present: list[Likeness], tables: dict[str, TableDefinition]
+        self, copies: Copies, missing: list[Likeness], present: list[Likeness], tables: dict[str, TableDefinition]
     ) -> dict[str, TableDefinition]:
+        config, catalogue, models = self._pipeline.config, copies.catalogue, self._model_systems
         fitted: list[Likeness] = []
-        for name, model in self._model_systems.items():
+        for name, model in models.items():
             fitted += without_triggers([self._fitted(each) for each in missing if each.flow.table_like == name], model)
-        # A foreign key needs the collation of its parent.
-        referenced = {key.table for each in fitted for key in each.model.foreign_keys}
-        parents = {each.flow.resource for each in present if each.model.name in referenced}
-        planned = new_tables(fitted, present, tables | {name: catalogue.detailed(tables[name]) for name in parents})
+        planned = new_tables(fitted, present, tables | self._ready_parents(copies, fitted, present, tables))
         self._note_creation(missing, is_exact=False)
-        if alterations_of(catalogue).completes_foreign_keys:
-            config, flows = self._pipeline.config, {each.flow.resource: each.flow for each in missing}
-            planned = [as_created(config, self._store, flows[each.name], each, self._model_systems) for each in planned]
-        catalogue.create_tables(planned)
+        candidates = missing if copies.alterations.completes_keys else []
+        large = [
+            each
+            for each in candidates
+            if awaits_large_copy(config, self._store, each.flow, models[each.flow.table_like])
+        ]
+        catalogue.create_tables(without_awaited_keys(config, self._store, large, planned))
+        for flow in (each.flow for each in large):
+            skip_ids_of_model(config, flow, self.worker.connector, models[flow.table_like])
         log.info("%s: created the tables %s", self._system, ", ".join(table.name for table in planned))
         return self._read_tables(catalogue, [likeness.flow for likeness in missing])
+
+    def _ready_parents(
+        self, copies: Copies, children: list[Likeness], present: list[Likeness], tables: dict[str, TableDefinition]
+    ) -> dict[str, TableDefinition]:
+        """A foreign key needs the collation of its parent, and a unique key that the parent may still await."""
+        referenced = {key.table for each in children for key in each.model.foreign_keys}
+        parents = [each for each in present if each.model.name in referenced]
+        for each in parents:
+            add_unique_keys(self._store, copies, each)
+        tables |= self._read_tables(copies.catalogue, copies.changed)
+        return {each.flow.resource: copies.catalogue.detailed(tables[each.flow.resource]) for each in parents}
 
     def _note_creation(self, missing: list[Likeness], *, is_exact: bool) -> None:
         for likeness in missing:

@@ -24,6 +24,7 @@ class Known(Struct):
     foreign_keys: dict[str, str] = {}  # those of its model, by their columns, with what they do; see `keys.py`
     unique_keys: list[str] = []  # likewise
     awaited_keys: list[str] = []  # the foreign keys that it gets after the first copy, by their columns
+    awaited_unique_keys: list[str] = []  # likewise
 
     @classmethod
     def load(cls, store: State, flow: Flow) -> Known:

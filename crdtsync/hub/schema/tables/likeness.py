@@ -70,7 +70,7 @@ class Likeness:
                 columns[name] = _column_of_field(name, self.flow.fields.get(field, Field()))
         keys = [tuple(names[name] for name in each) for each in self.model.keys if set(each) <= names.keys()]
         unique = tuple(each for each in keys if set(each) != set(key))
-        kept = (rule for rule in self.model.rules if rule.kind == "index" or not self._changes_values())
+        kept = (rule for rule in self.model.rules if rule.kind == "index" or not self.changes_values())
         rules = tuple(rule.renamed(names) for rule in kept if rule.columns() <= names.keys())
         return TableDefinition(self.flow.resource, tuple(columns.values()), key, unique, rules=rules)
 
@@ -79,7 +79,7 @@ class Likeness:
             return column
         return Column(column.name, "text", column.declared, nullable=column.nullable)
 
-    def _changes_values(self) -> bool:
+    def changes_values(self) -> bool:
         """Then the rows need not keep to the rules of the model."""
         return bool(self.flow.transform or self.flow.transform_out or self.model_flow.transform)
 
@@ -107,12 +107,12 @@ class Likeness:
     def _as_written(self, column: Column, key: tuple[str, ...]) -> Column:
         """The hub writes the values of a computed column, which a row that is made in this table cannot have."""
         flow = self.flow
-        may_lack = bool(flow.read_only) or self._changes_values()
+        may_lack = bool(flow.read_only) or self.changes_values()
         is_personal = any(field.pii for field in flow.fields.values()) and flow.inbound and not flow.pii
         is_personal |= self.may_be_blanked(column.name) or flow.first_name(column.name) in flow.withheld
         is_generated_there = column.computed or (column.generated and column.name not in key)
         is_optional = column.name not in key and (may_lack or is_personal or is_generated_there)
-        labels = () if self._changes_values() else column.labels
+        labels = () if self.changes_values() else column.labels
         return replace(column, computed=False, labels=labels, nullable=column.nullable or is_optional)
 
     def may_be_blanked(self, column: str) -> bool:

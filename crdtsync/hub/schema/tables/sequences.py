@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.ids import interleaved_systems, interleaves
-from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors.sequences import Busy, HasSequences
 from crdtsync.hub.connectors.series import ServerSeries
 from crdtsync.hub.kit.batching import grouped
@@ -22,9 +22,9 @@ from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.checks import known_connector
-from crdtsync.hub.schema.ids.interleaving.new_copies import count_past_model
 from crdtsync.hub.schema.ids.interleaving.servers import ServerWatch
 from crdtsync.hub.schema.ids.interleaving.stepper import Stepper, stepped_flows
+from crdtsync.hub.schema.ids.new_copies import count_past_model
 from crdtsync.hub.schema.ids.ranges.claims import Claims
 from crdtsync.hub.schema.ids.ranges.copies import Follower, copied_flows
 from crdtsync.hub.schema.ids.ranges.setter import Setter, ranged_flows
@@ -80,6 +80,17 @@ def interleave_new_tables(config: HubConfig, store: State, system: str, flows: I
         log.warning(
             "%s: new tables may hand out ids of rows that are yet to arrive. %s", system, config.redact(str(error))
         )
+
+
+def skip_ids_of_model(config: HubConfig, flow: Flow, copy: Connector, model: Connector) -> None:
+    """Call it once the table of a large one-way copy is created.
+
+    Its writes then find their ids behind the sequence, which they would otherwise have to take one by one.  They still
+    do that for any higher id, so a failure here costs only time.
+    """
+    if not _keeps_ids_apart(config.whole, flow.system):
+        with suppress(Unavailable):
+            count_past_model(config, flow, copy, model)
 
 
 def _keeps_ids_apart(config: HubConfig, system: str) -> bool:

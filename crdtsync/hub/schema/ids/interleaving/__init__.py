@@ -14,7 +14,6 @@
 | `servers`    | notes the series of a MySQL server, and warns if it is wrong          |
 | `strays`     | notices the rows of a connection that does not follow its server      |
 | `stepper`    | keeps PostgreSQL's sequences in their series                          |
-| `new_copies` | lets a new table count on after the ids that it is about to get       |
 | `preview`    | the series in `hub plan` and `hub check`                              |
 
 `crdtsync.hub.schema.tables.sequences` has the task that calls them.

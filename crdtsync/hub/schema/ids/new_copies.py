@@ -1,7 +1,7 @@
 """Lets a table that the hub has created count on after the ids of its model.
 
-The model's rows from before the interleaving have ids of every series.  An application that starts on the copy while
-those are still arriving would get them a second time.
+An application that starts on the copy while the model's rows are still arriving would get their ids a second time.
+That holds for interleaved ids too, since the rows from before the interleaving have ids of every series.
 """
 
 from __future__ import annotations
@@ -15,9 +15,10 @@ from crdtsync.hub.spec import Flow, HubConfig
 def count_past_model(config: HubConfig, flow: Flow, copy: Connector, model: Connector) -> None:
     """It does nothing unless the flow's table exists, and generates its key.  Raises Unavailable."""
     model_flow = config.model_of(flow)
-    if model_flow is None or not _is_numbered(flow, copy):
+    if model_flow is None or not (isinstance(copy, NumbersRows) and isinstance(model, NumbersRows)):
         return
-    assert isinstance(copy, NumbersRows) and isinstance(model, NumbersRows)
+    if not _is_numbered(flow, copy):
+        return
     db = model.numbering()
     ((highest,),) = db.query(f"SELECT max({db.quote(key_columns(model_flow)[0])}) FROM {db.table(model_flow.resource)}")
     if highest is not None and int(highest) > 0:

@@ -1,0 +1,192 @@
+"""A large table that is no exact copy gets its unique keys after its first copy, and its ids are skipped before it."""
+
+import threading
+from contextlib import closing
+
+import psycopg2
+import pytest
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.postgres import Postgres, ids
+from crdtsync.hub.connectors.postgres.alterations import PostgresAlterations
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.settings import Settings
+from crdtsync.hub.schema.tables import awaited_keys
+from tests.hub.helpers import until
+from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step, owned  # noqa: F401
+from tests.hub.whole_databases.databases import has, status_of
+
+pytestmark = pytest.mark.long
+
+KEYS = """
+    SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 'customers'::regclass AND contype = 'u'
+    ORDER BY 1"""
+INDEXES = "SELECT count(*) FROM pg_indexes WHERE tablename = 'customers'"
+BOTH = [("UNIQUE (email)",), ("UNIQUE (region, number)",)]
+HIGHEST = 70_000
+
+
+@pytest.fixture(autouse=True)
+def _every_table_is_large(monkeypatch):
+    monkeypatch.setattr(awaited_keys, "ROWS_MIN", 1)
+
+
+@pytest.fixture
+def copy_may_begin(monkeypatch):
+    """No row is written until it is set."""
+    allowed, write = threading.Event(), Postgres.write
+
+    def held(*arguments):
+        if not allowed.is_set():
+            raise Unavailable("The test holds the rows back.")
+        return write(*arguments)
+
+    monkeypatch.setattr(Postgres, "write", held)
+    return allowed
+
+
+def fill(source, first):
+    id = "integer PRIMARY KEY AUTO_INCREMENT" if first == "mariadb" else "integer PRIMARY KEY AUTOINCREMENT"
+    source.run(
+        f"""CREATE TABLE customers (
+            id {id}, email varchar(60) NOT NULL UNIQUE, region varchar(4), number integer, UNIQUE (region, number))""",
+        f"INSERT INTO customers VALUES (1, 'a@example.com', 'N', 1), ({HIGHEST}, 'b@example.com', 'N', 2)",
+    )
+
+
+def phase(running):
+    return next(row["phase"] for row in status_of(running)["flows"] if row["direction"] == "out")
+
+
+@cases("mariadb postgres one way", "sqlite postgres one way")
+def test_keys_come_late_and_ids_are_skipped_early(databases, connect, first, options, copy_may_begin):  # noqa: F811
+    source, target = databases
+    fill(source, first)
+    running = connect(source, target, options=options)
+    has(target, "SELECT last_value FROM customers_id_seq", [(HIGHEST,)])
+    assert target.run(INDEXES) == [(1,)]
+    copy_may_begin.set()
+    until(lambda: phase(running) == "following")
+    assert (target.run(KEYS), target.run(INDEXES)) == (BOTH, [(3,)])
+    become_equal(source, target)
+    is_in_step(running)
+    assert target.run("INSERT INTO customers (email) VALUES ('c@example.com') RETURNING id") == [(HIGHEST + 1,)]
+
+
+@cases("mariadb postgres one way")
+def test_rows_that_break_a_key_are_a_warning_until_they_are_corrected(databases, connect, hub, first, options):  # noqa: F811
+    """PostgreSQL has no NUL in its texts, so the two addresses are equal there."""
+    source, target = databases
+    fill(source, first)
+    source.run(
+        "ALTER TABLE customers MODIFY email varchar(60) COLLATE utf8mb4_bin NOT NULL",
+        "INSERT INTO customers (id, email) VALUES (2, concat('c', char(0))), (3, concat('c', x'efbfbd'))",
+    )
+    running = connect(source, target, options=options)
+    for _ in range(2):
+        until(lambda: "cannot get its unique key on email" in str(status_of(running)["warnings"]))  # noqa: B023
+        until(lambda: phase(running) == "copying")  # noqa: B023
+        assert (target.run(KEYS), target.run("SELECT count(*) FROM customers")) == (BOTH[1:], [(4,)])
+        running.stop()
+        running = hub(running.config)
+    source.run("UPDATE customers SET email = 'd@example.com' WHERE id = 2")
+    has(target, KEYS, BOTH)
+    until(lambda: phase(running) == "following" and not status_of(running)["warnings"])
+    running.stop()
+
+
+@cases("mariadb postgres one way")
+@pytest.mark.parametrize("has_added", [False, True])
+def test_a_restart_adds_the_keys_that_are_left(databases, connect, hub, first, options, monkeypatch, has_added):  # noqa: F811
+    source, target = databases
+    fill(source, first)
+    complete, was_cut = PostgresAlterations.complete_unique_key, threading.Event()
+
+    def cut_short(*arguments):
+        if has_added:
+            complete(*arguments)
+        was_cut.set()
+        raise Unavailable("The connection is lost.")
+
+    monkeypatch.setattr(PostgresAlterations, "complete_unique_key", cut_short)
+    running = connect(source, target, options=options)
+    until(was_cut.is_set)
+    until(lambda: phase(running) == "copying")
+    running.stop()
+    monkeypatch.setattr(PostgresAlterations, "complete_unique_key", complete)
+    with hub(running.config) as running:
+        until(lambda: phase(running) == "following")
+        assert (target.run(KEYS), target.run(INDEXES)) == (BOTH, [(3,)])
+
+
+@cases("mariadb postgres one way")
+def test_a_key_that_the_model_drops_meanwhile_is_not_added(databases, connect, first, options, copy_may_begin):  # noqa: F811
+    source, target = databases
+    fill(source, first)
+    running = connect(source, target, options=options)
+    has(target, INDEXES, [(1,)])
+    source.run("ALTER TABLE customers DROP KEY email", "INSERT INTO customers (id, email) VALUES (2, 'a@example.com')")
+    copy_may_begin.set()
+    become_equal(source, target)
+    until(lambda: phase(running) == "following")
+    assert target.run(KEYS) == BOTH[1:]
+
+
+@cases("mariadb postgres one way")
+@pytest.mark.parametrize("is_later", [False, True])
+def test_a_key_is_there_for_a_table_that_refers_to_it(databases, connect, first, options, copy_may_begin, is_later):  # noqa: F811
+    source, target = databases
+    fill(source, first)
+    letters = """CREATE TABLE letters (
+        id integer PRIMARY KEY, email varchar(60), FOREIGN KEY (email) REFERENCES customers (email))"""
+    if not is_later:
+        source.run(letters)
+    connect(source, target, options=options)
+    if is_later:
+        has(target, INDEXES, [(1,)])
+        source.run(letters)
+    has(target, "SELECT count(*) FROM pg_constraint WHERE contype = 'f'", [(1,)])
+    copy_may_begin.set()
+    become_equal(source, target)
+    has(target, KEYS, BOTH)
+
+
+@pytest.fixture
+def counted(request):
+    """A table with a sequence, and the hub's connection to it."""
+    with owned(request, "postgres", None) as target, closing(Database(Settings(dsn=target.url))) as db:
+        target.run("CREATE TABLE t (id bigint GENERATED BY DEFAULT AS IDENTITY (INCREMENT 3))")
+        yield target, db, ids.sequences_of(db, "t")["id"]
+
+
+def test_a_jump_hands_out_no_number_twice_while_the_application_inserts(counted):
+    target, db, sequence = counted
+    is_done, taken = threading.Event(), []
+
+    def insert():
+        with target.cursor() as cursor:
+            while not is_done.is_set():
+                cursor.execute("INSERT INTO t DEFAULT VALUES RETURNING id")
+                taken.append(cursor.fetchone()[0])
+
+    application, ours = threading.Thread(target=insert), []
+    application.start()
+    try:
+        until(lambda: taken)
+        for distance in [-50, 0, 5, 30, 4000] * 20:
+            past = max(sequence.last(db), 5000) + distance
+            ours.append(range(sequence.advance_under_lock(db, past) + 1, past + 1))
+            assert sequence.take(db, 1)[0] > past
+    finally:
+        is_done.set()
+        application.join()
+    assert taken == sorted(set(taken)) and {id % 3 for id in taken} == {1}
+    assert not [id for id in taken for span in ours if id in span]
+
+
+def test_a_sequence_whose_lock_is_taken_is_advanced_in_steps(counted):
+    target, db, sequence = counted
+    with closing(psycopg2.connect(target.url)) as application:
+        application.cursor().execute("INSERT INTO t DEFAULT VALUES")
+        sequence.advance_under_lock(db, 9000)
+    assert sequence.take(db, 1) == [9001]
