@@ -17,7 +17,7 @@ from crdtsync.hub.store.records.work import EntityWork, Work
 if TYPE_CHECKING:
     from crdtsync import Consumer
 
-PAGES_MAX = 32  # that wait in memory for a two-way flow.  Each has about a megabyte
+PAGES_MAX = 96  # that wait in memory for a two-way flow.  Each has about a megabyte
 ALL_PAGES_MAX = 128  # for all flows together
 
 Page = dict[str, bytes]  # by key, the rows of records that are as a backfill has created them
