@@ -188,7 +188,7 @@ long-pure: $(VENV)/.kernels $(DATA)
 # Build the kernels with AddressSanitizer and UBSan in a copy of the tree, and feed them valid and invalid bytes.
 SANITIZED := .sanitized
 PRELOAD = $(shell $(CC) -print-file-name=libasan.so) $(shell $(CC) -print-file-name=libubsan.so)
-HUB_ROUTINES := $(foreach name,codec compiled_stages packed settled,tests/hub/test_$(name).py) \
+HUB_ROUTINES := $(foreach name,codec compiled_json compiled_stages packed settled,tests/hub/test_$(name).py) \
 	$(foreach name,pgoutput postgres_arrays redis_packing,tests/hub/connectors/test_$(name).py)
 PAGES := $(foreach name,encoded_writes packed_records page_writes,tests/node/test_$(name).py)
 REDIS_ROUTINES := tests/redis/test_bad_input.py tests/redis/test_shortcuts.py

@@ -14,7 +14,8 @@ from cpython.list cimport PyList_GET_ITEM
 from cpython.long cimport PyLong_AsLongLongAndOverflow
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from cpython.object cimport PyObject, PyObject_GenericSetAttr, PyObject_TypeCheck, PyTypeObject
-from cpython.ref cimport Py_INCREF, Py_XDECREF
+from cpython.ref cimport Py_INCREF, Py_XDECREF, Py_XINCREF
+from cpython.tuple cimport PyTuple_GET_ITEM
 from cpython.unicode cimport PyUnicode_DecodeASCII, PyUnicode_DecodeUTF8
 from libc.math cimport INFINITY, isfinite
 from libc.stdint cimport int64_t, uint32_t, uint64_t
@@ -55,6 +56,7 @@ include "hub_spans.pxi"
 include "hub_postgres.pxi"
 include "hub_postgres_packed.pxi"
 include "hub_settled_row.pxi"
+include "hub_json.pxi"
 include "hub_json_text.pxi"
 include "hub_canonical.pxi"
 include "hub_created.pxi"

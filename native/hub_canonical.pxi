@@ -42,7 +42,7 @@ cdef bint put_canonical_values(Buffer* out, Row row) except -1:
         value = row.fields[index].value
         if find_extension(value, &code, &text) and (code == JSON_NULL_CODE or code == JSON_TEXT_CODE):
             try:
-                value = row.packed(document_of(row, value))
+                value = row.keep(packed_document(row, value))
             except ValueError:  # text that is not Unicode, or a document that is nested too deeply
                 return False
         members[index] = Member(row.fields[index].name, value)

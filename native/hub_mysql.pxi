@@ -7,7 +7,7 @@
 cdef enum:
     # As in `values.Form`.
     FORM_OTHER, FORM_SIGNED, FORM_UNSIGNED, FORM_BOOLEAN, FORM_TEXT, FORM_DECIMAL, FORM_DATE, FORM_DATETIME, FORM_TIMESTAMP
-    FORM_DATETIME_IN_UTC
+    FORM_DATETIME_IN_UTC, FORM_JSON, FORM_EXACT_JSON
 
 cdef enum:
     MYSQL_PACKET_MAX = 0xFFFFFF  # a packet of this size is continued in the next
@@ -53,18 +53,18 @@ cdef inline bint take_packet(Span* rest, Span* packet, uint64_t* sequence) noexc
     return skip_bytes(rest, size)
 
 
-def mysql_result_rows(bytes data not None, Py_ssize_t columns, uint64_t sequence):
+def mysql_result_rows(bytes data not None, Py_ssize_t columns, uint64_t sequence, MySQLColumns packer=None):
     """The rows in the first packets of `data`, as PyMySQL reads them without converters, and the bytes that they take.
 
-    `sequence` is the number that the first packet must have.
+    `sequence` is the number that the first packet must have. A row that the `packer` can pack is returned as bytes.
     """
     cdef Span rest = span_of(data), packet
     cdef uint64_t number
     cdef Py_ssize_t used = 0
     cdef list rows = []
-    while take_packet(&rest, &packet, &number) and number == (sequence + len(rows)) % 256:
-        row = None if packet.data[0] >= MYSQL_END else mysql_result_row(packet, columns)
-        if row is None:
+    while take_packet(&rest, &packet, &number) and number == (sequence + len(rows)) % 256 and packet.data[0] < MYSQL_END:
+        row = None if packer is None or packer.count != columns else packer.packed_packet(packet)
+        if row is None and (row := mysql_result_row(packet, columns)) is None:
             break
         rows.append(row)
         used = len(data) - rest.size
@@ -73,21 +73,26 @@ def mysql_result_rows(bytes data not None, Py_ssize_t columns, uint64_t sequence
 
 cdef tuple mysql_result_row(Span rest, Py_ssize_t columns):
     cdef list cells = []
-    cdef uint64_t size
-    cdef const unsigned char* start
+    cdef Span raw
     for _ in range(columns):
-        if not take_little(&rest, 1, &size) or size >= MYSQL_END:
+        if not take_result_cell(&rest, &raw):
             return None
-        if size == MYSQL_NULL:
-            cells.append(None)
-            continue
-        if size > MYSQL_NULL and not take_little(&rest, 2 if size == MYSQL_NULL + 1 else 3, &size):
-            return None
-        start = rest.data
-        if not skip_bytes(&rest, size):
-            return None
-        cells.append(PyBytes_FromStringAndSize(<const char*>start, size))
+        cells.append(None if raw.data == NULL else bytes_of(raw))
     return tuple(cells)
+
+
+cdef inline bint take_result_cell(Span* rest, Span* raw) noexcept:
+    """Read the next value of a row. NULL has no data."""
+    cdef uint64_t size
+    if not take_little(rest, 1, &size) or size >= MYSQL_END:
+        return False
+    if size == MYSQL_NULL:
+        raw[0] = Span(NULL, 0)
+        return True
+    if size > MYSQL_NULL and not take_little(rest, 2 if size == MYSQL_NULL + 1 else 3, &size):
+        return False
+    raw[0] = Span(rest.data, size)
+    return skip_bytes(rest, size)
 
 
 def mysql_log_events(bytes data not None, Py_ssize_t at, crc32):
@@ -156,38 +161,63 @@ cdef class MySQLColumns:
         cdef Buffer out
         cdef Py_ssize_t index, size = 0
         cdef bytes raw
+        if type(row) is bytes:
+            return row
         if len(row) < self.count or self.parsed != self.count:
             return None
         open_buffer(&out)
         try:
             put_container(&out, MAP, self.count)
             for index in range(self.count):
-                put_span(&out, span_of(self.names[index]))
                 raw = row[index]
-                if raw is None:
-                    put_span(&out, NIL_SPAN)
-                    continue
-                size += len(raw)
+                size += 0 if raw is None else len(raw)
                 if size > MYSQL_PACKED_MAX:
                     return None
-                if not self.put_printed(&out, self.cells[index].form, span_of(raw)):
-                    self.put_parsed(&out, index, span_of(raw))
+                self.put_column(&out, index, Span(NULL, 0) if raw is None else span_of(raw))
             return taken(&out)
         except (TypeError, ValueError):  # text that is not Unicode, or JSON that is nested too deeply
             return None
         finally:
             close_buffer(&out)
 
+    cdef bytes packed_packet(self, Span rest):
+        """`packed`, for a row that is still in its packet."""
+        cdef Buffer out
+        cdef Py_ssize_t index
+        cdef Span raw
+        if rest.size > MYSQL_PACKED_MAX or self.parsed != self.count:
+            return None
+        open_buffer(&out)
+        try:
+            put_container(&out, MAP, self.count)
+            for index in range(self.count):
+                if not take_result_cell(&rest, &raw):
+                    return None
+                self.put_column(&out, index, raw)
+            return taken(&out)
+        except (TypeError, ValueError):
+            return None
+        finally:
+            close_buffer(&out)
+
+    cdef inline int put_column(self, Buffer* out, Py_ssize_t index, Span raw) except -1:
+        put_span(out, span_at(self.names, index))
+        if raw.data == NULL:
+            return put_span(out, NIL_SPAN)
+        return 0 if self.put_printed(out, self.cells[index].form, raw) else self.put_parsed(out, index, raw)
+
     def read_events(self, rows, parse, resource, version, event_type):
         """`rows.Source.event` of a plain table's rows. `event_type` is `PackedEvent`, and `parse` takes the others."""
         cdef Maker packed = maker_of(event_type), decoded = maker_of(dataclass_of(event_type))
+        cdef tuple fields = (resource, None, False, "", None, version, True)
         cdef list events = []
+        cdef Maker maker
         for row in rows:
             data = self.packed(row)
-            if data is None:
-                events.append(decoded.make((resource, parse(row), False, "", None, version, True)))
-            else:
-                events.append(packed.make((resource, data, False, "", None, version, True)))
+            maker = decoded if data is None else packed
+            event = maker.make(fields)
+            maker.set(event, DATA, parse(row) if data is None else data)
+            events.append(event)
         return events
 
     cdef bint put_printed(self, Buffer* out, int form, Span text) except -1:
@@ -205,6 +235,8 @@ cdef class MySQLColumns:
             return put_mysql_ascii(out, text)
         if form == FORM_DECIMAL:
             return put_mysql_decimal(out, self.codec.decimal_code, text)
+        if form == FORM_JSON or form == FORM_EXACT_JSON:
+            return put_json_column(out, text, load_json if form == FORM_JSON else LOADS_EXACTLY)
         if form == FORM_DATE or form == FORM_DATETIME or form == FORM_TIMESTAMP:
             return mysql_printed_moment(text, form == FORM_DATE, &moment) and self.put_moment(out, form, &moment)
         return False
@@ -299,8 +331,8 @@ cdef class MySQLColumns:
             return put_mysql_integer(out, raw, form == FORM_SIGNED)
         if form == FORM_BOOLEAN:
             return raw.size == 1 and put_mysql_boolean(out, raw.data[0])
-        if form == FORM_TEXT:
-            return put_mysql_ascii(out, raw)
+        if form == FORM_TEXT or form == FORM_JSON or form == FORM_EXACT_JSON:
+            return self.put_printed(out, form, raw)
         if form == FORM_DECIMAL:
             if not mysql_logged_decimal(raw, cell.precision, cell.scale, digits, &text):
                 return False

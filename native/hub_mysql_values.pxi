@@ -147,7 +147,7 @@ cdef bint mysql_printed_moment(Span text, bint is_date, MySQLMoment* moment) noe
 
 
 cdef bint mysql_logged_moment(Span raw, int form, MySQLMoment* moment) noexcept:
-    cdef uint64_t whole, fraction
+    cdef uint64_t whole, fraction = 0
     cdef Py_ssize_t width
     if form == FORM_DATE:
         if raw.size != 3 or not take_little(&raw, 3, &whole):

@@ -44,14 +44,15 @@ cdef class Maker:
 
     cdef object make(self, tuple first):
         """Like `kind(*first)`. The fields that `first` leaves out must have plain defaults."""
-        cdef Py_ssize_t index
+        cdef Py_ssize_t index, given = len(first)
+        cdef PyObject* value
         made = PyType_GenericAlloc(<PyTypeObject*>self.kind, 0)
         for index in range(self.count):
-            value = first[index] if index < len(first) else self.defaults[index]
-            if value is MISSING:
+            value = PyTuple_GET_ITEM(first, index) if index < given else PyTuple_GET_ITEM(self.defaults, index)
+            if value == <PyObject*>MISSING:
                 raise TypeError(f"Field {index} of {self.kind.__name__} needs a value")
-            Py_INCREF(value)
-            (<PyObject**>(<char*><PyObject*>made + self.offsets[index]))[0] = <PyObject*>value
+            Py_XINCREF(value)
+            (<PyObject**>(<char*><PyObject*>made + self.offsets[index]))[0] = value
         return made
 
     cdef inline object get(self, instance, Py_ssize_t index):

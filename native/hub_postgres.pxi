@@ -164,23 +164,51 @@ def read_tuple(bytes message not None, Py_ssize_t at, list columns not None):
 
 @cython.final
 @cython.internal
+cdef class PlainTable:
+    """What the changes of a table have in common, as long as it has the same `pgoutput._Layout`."""
+
+    cdef object layout
+    cdef list columns, packed_names, parsers
+    cdef tuple fields  # the first ones of an event
+
+    def __cinit__(self, layout, Codec codec):
+        self.layout, self.columns, self.fields = layout, layout.columns, (layout.source.resource, None)
+        self.parsers = [parser for _, parser in self.columns]
+        try:
+            self.packed_names = None if codec is None else [codec.pack(name) for name, _ in self.columns]
+        except ValueError:  # a name is not Unicode
+            self.packed_names = None
+
+
+@cython.final
+@cython.internal
 cdef class ChangeEvents:
     """Makes the events of changes. `event_type` is `Event`, or `PackedEvent` to leave rows packed where it can."""
 
     cdef Maker decoded, packed
     cdef Codec codec  # None: no row is packed
+    cdef dict tables  # by OID
 
     def __cinit__(self, event_type):
         self.decoded, self.packed = maker_of(dataclass_of(event_type)), maker_of(event_type)
-        self.codec = getattr(event_type, "compiled_codec", None)
+        self.codec, self.tables = getattr(event_type, "compiled_codec", None), {}
 
-    cdef object row_of(self, bytes message, list columns):
+    cdef PlainTable table_of(self, oid, layout):
+        """None unless the table is plain."""
+        cdef PlainTable table = self.tables.get(oid)
+        if table is None or table.layout is not layout:
+            if layout is None or not layout.source.plain:
+                return None
+            table = self.tables[oid] = PlainTable(layout, self.codec)
+        return table
+
+    cdef object row_of(self, bytes message, PlainTable table):
         """The new row of a change, as bytes or as a dict."""
-        data = None if self.codec is None else packed_tuple(self.codec, message, columns)
+        data = None if table.packed_names is None else packed_tuple(self.codec, message, table.packed_names, table.parsers)
         if data is not None:
             return data
         cdef dict row = {}
-        take_tuple(message, TUPLE_START, columns, row)
+        take_tuple(message, TUPLE_START, table.columns, row)
         return row
 
     cdef bint is_marked(self, mark, layout, event, data) except -1:
@@ -209,25 +237,26 @@ cdef object simple_event(bytes message, dict layouts, transaction, ChangeEvents 
     if PyBytes_GET_SIZE(message) < TUPLE_START or content[0] not in b"IU" or content[TUPLE_START - 1] != c"N":
         return None
     oid = <object>uint32_at(content + 1)
-    layout = layouts.get(oid)
-    if layout is None:
+    cdef PlainTable table = events.table_of(oid, layouts.get(oid))
+    if table is None:
         return None
-    source = layout.source
-    if not source.plain:
-        return None
-    data = events.row_of(message, layout.columns)
+    data = events.row_of(message, table)
     version = transaction.version
     current = version >= transaction.version_max
     if not current:
         version += 1
         transaction.version = version
     maker = events.packed if type(data) is bytes else events.decoded
-    event = maker.make((source.resource, data, False, "", transaction.time, version, current))
+    event = maker.make(table.fields)
+    maker.set(event, DATA, data)
+    maker.set(event, TIME, transaction.time)
+    maker.set(event, VERSION, version)
+    maker.set(event, CURRENT, current)
     maker.set(event, TYPE, "insert" if content[0] == c"I" else "update")
     maker.set(event, TRANSACTION, transaction.id)
     mark = transaction.mark
     if mark is not None and mark.table == oid:
-        maker.set(event, OWN, events.is_marked(mark, layout, event, data))
+        maker.set(event, OWN, events.is_marked(mark, table.layout, event, data))
     return event
 
 

@@ -303,21 +303,27 @@ cdef class CopyText:
     cdef int append_packed(self, Row row, Span value, Py_ssize_t place) except -1:
         cdef Span text
         cdef int64_t number
-        cdef unsigned char code
         if not self.traits[place].of_json:
             if is_text(value):
                 text = text_in(value)
                 return append_copy_text(&self.out, <const char*>text.data, text.size)
             if append_extension(&self.out, value, &self.traits[place]):
                 return 0
-        elif find_extension(value, &code, &text) and code == JSON_TEXT_CODE:
-            self.json_source.size = 0
-            if put_json_source(&self.json_source, text):
-                return append_copy_text(&self.out, <const char*>self.json_source.data, self.json_source.size)
+        elif self.find_json_source(value):
+            return append_copy_text(&self.out, <const char*>self.json_source.data, self.json_source.size)
         text = value
         if take_integer(&text, &number):
             return append_digits(&self.out, number)
         return self.append_value(row.decoded(value), place)
+
+    cdef bint find_json_source(self, Span value) except -1:
+        """Put the text of an ordinary document into `json_source`."""
+        cdef unsigned char code
+        cdef Span payload
+        self.json_source.size = 0
+        if find_extension(value, &code, &payload):
+            return code == JSON_TEXT_CODE and put_json_source(&self.json_source, payload)
+        return value.data[0] & 0xE0 == MAP and put_as_json(&self.json_source, &value, 0)  # a short dict or list
 
     cdef bint has_known_fields(self, ItemBuilder builder, Row row) except -1:
         cdef Py_ssize_t index

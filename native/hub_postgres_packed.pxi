@@ -19,13 +19,14 @@ def packed_events(resource, list columns not None, rows, version, event_type):
     cdef Codec codec = event_type.compiled_codec
     cdef list events = [], parsers = [parser for _, parser in columns]
     cdef list names = [codec.pack(name) for name, _ in columns]
+    cdef tuple fields = (resource, None, False, "", None, version, True)
+    cdef Maker maker
     for texts in rows:
         data = packed_texts(codec, names, parsers, tuple(texts))
-        if data is None:
-            parsed = parse_row(columns, texts[: len(columns)])
-            events.append(decoded.make((resource, parsed, False, "", None, version, True)))
-        else:
-            events.append(packed.make((resource, data, False, "", None, version, True)))
+        maker = decoded if data is None else packed
+        event = maker.make(fields)
+        maker.set(event, DATA, parse_row(columns, texts[: len(columns)]) if data is None else data)
+        events.append(event)
     return events
 
 
@@ -59,19 +60,20 @@ cdef bytes packed_texts(Codec codec, list packed_names, list parsers, tuple text
         close_buffer(&out)
 
 
-cdef bytes packed_tuple(Codec codec, bytes message, list columns):
+cdef bytes packed_tuple(Codec codec, bytes message, list packed_names, list parsers):
     """The row of a change, packed. None if it lacks a column or is damaged, which is left to `take_tuple`."""
     cdef Span rest = span_of(message)
     cdef Buffer out
+    cdef Py_ssize_t index
     if rest.size > PACKED_MESSAGE_MAX or not skip_bytes(&rest, TUPLE_START + 2):
         return None
     open_buffer(&out)
     try:
         reserve(&out, 2 * rest.size)
-        put_container(&out, MAP, len(columns))
-        for column in columns:
-            put_text(&out, (<tuple?>column)[0])
-            if not put_cell(codec, &out, &rest, (<tuple>column)[1]):
+        put_container(&out, MAP, len(parsers))
+        for index in range(len(parsers)):
+            put_span(&out, span_at(packed_names, index))
+            if not put_cell(codec, &out, &rest, parsers[index]):
                 return None
         return taken(&out)
     except ValueError:  # text that is not Unicode, or JSON that is nested too deeply
@@ -94,7 +96,7 @@ cdef bint put_cell(Codec codec, Buffer* out, Span* rest, parser) except -1:
     text = Span(rest.data, size)
     if not skip_bytes(rest, size):
         return False
-    if parser is None and is_ascii(text):
+    if parser is None and is_utf8(text):
         put_utf8(out, <const char*>text.data, text.size)
     else:
         put_parsed(codec, out, text, parser)
@@ -118,6 +120,8 @@ cdef int put_parsed(Codec codec, Buffer* out, Span text, parser) except -1:
             return put_extension(out, codec.codes[_datetime.date], data, text.size)
         if parser == DATETIME_PARSER and put_time_stamp(out, codec.datetime_code, text):
             return 0
+    elif put_json_column(out, text, parser):
+        return 0
     return codec.put_value(out, parse_bytes(parser, text.data, text.size), 1)
 
 

@@ -32,6 +32,7 @@ cdef class SettledReader:
     cdef object flow, finding_type, change_type, creation_type, seal, is_valid, prefix, system
     cdef bytes link_name, store_name
     cdef frozenset special, ranked
+    cdef bint is_two_way
     cdef dict maps  # by key; None if no service has written to any
     cdef list changes
     cdef Buffer change  # the last one, as a packed `change_log.Change`
@@ -45,7 +46,7 @@ cdef class SettledReader:
         self.records, self.row, self.flow = records, records.row, flow
         self.maps, self.changes, self.is_valid, self.version_min = maps, changes, is_valid, version_min
         self.finding_type, self.change_type, self.seal = flow.finding_type, flow.change_type, flow.seal
-        self.creation_type = flow.creation_type
+        self.creation_type, self.is_two_way = flow.creation_type, flow.is_two_way
         self.prefix, self.system, self.special, self.ranked = flow.entity + ":", flow.system, flow.special, flow.ranked
         self.link_name, self.store_name = self.row.codec.pack(flow.link), self.row.codec.pack("store")
 
@@ -90,7 +91,7 @@ cdef class SettledReader:
         cdef Py_ssize_t index
         if (self.maps is not None and self.maps.get(snapshot.key) != {}) or not self.validates(snapshot):
             return None
-        if (snapshot.own and self.flow.is_two_way) or not row.begin(snapshot.packed):
+        if (snapshot.own and self.is_two_way) or not row.begin(snapshot.packed):
             return None
         for index in range(row.field_count if self.special else 0):
             if row.name_of(index) in self.special:

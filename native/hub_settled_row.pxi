@@ -123,7 +123,10 @@ cdef class Row:
         if is_short and start < SCRATCH_BYTES_MAX:
             self.codec.put_value(&self.scratch, value, 0)
             return Span(self.scratch.data + start, self.scratch.size - start)
-        cdef bytes packed = self.codec.pack(value)
+        return self.keep(self.codec.pack(value))
+
+    cdef Span keep(self, bytes packed) except *:
+        """Keep a packed value until the next row."""
         self.kept.append(packed)
         return span_of(packed)
 

@@ -255,10 +255,10 @@ class MySQLColumns:
     def __new__(
         cls, codec: Codec, columns: list[tuple[str, Callable[[bytes], Any] | None, int, int, int, int, int]]
     ) -> Self: ...
-    def packed(self, row: Sequence[bytes | None]) -> bytes | None: ...
+    def packed(self, row: Sequence[bytes | None] | bytes) -> bytes | None: ...
     def read_events(
         self,
-        rows: Iterable[Sequence[bytes | None]],
+        rows: Iterable[Sequence[bytes | None] | bytes],
         parse: Callable[[Sequence[bytes | None]], dict[str, Any]],
         resource: str,
         version: int,
@@ -282,7 +282,9 @@ class LedgerRows:
         self, key: str, row: bytes, movements: list[Any], level: int, counted: float, changes: list[Any]
     ) -> bytes | None: ...
 
-def mysql_result_rows(data: bytes, columns: int, sequence: int) -> tuple[list[tuple[bytes | None, ...]], int]: ...
+def mysql_result_rows(
+    data: bytes, columns: int, sequence: int, packer: MySQLColumns | None = None
+) -> tuple[list[tuple[bytes | None, ...] | bytes], int]: ...
 def mysql_log_events(data: bytes, at: int, crc32: Callable[[bytes], int] | None) -> tuple[list[bytes], int]: ...
 def mysql_change_events(
     rows: list[bytes], resource: str, operation: str, own: bool, beginning: Any, version: int, event_type: type[Event]

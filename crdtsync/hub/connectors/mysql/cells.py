@@ -99,12 +99,13 @@ def _string(logged: LoggedColumn, declared: str, charsets: Charsets, json_nulls:
     charset = charsets.of_collation(logged.collation)
     decode: Parser = charsets.decoder(charset)
     is_compressed = logged.type in (Type.BLOB_COMPRESSED, Type.VARCHAR_COMPRESSED)
-    form = Form.TEXT if charset in WITH_ASCII and declared != "json" and not is_compressed else Form.OTHER
+    form = Form.TEXT if charset in WITH_ASCII else Form.OTHER
     if declared == "json":
         keeps_null, keeps_text = logged.name in json_nulls, json_nulls.get(logged.name, False)
         decode = values.json_parser(decode, keeps_null=keeps_null, keeps_text=keeps_text)
+        form = values.json_form(charset, keeps_text=keeps_text)
     if is_compressed:
-        decode = partial(_uncompressed, decode)
+        decode, form = partial(_uncompressed, decode), Form.OTHER
     if logged.type in (Type.BLOB, Type.BLOB_COMPRESSED):
         return Cell(0, logged.meta[0], decode, form)
     length = logged.length

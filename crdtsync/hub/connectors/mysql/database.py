@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pymysql
 from pymysql.constants import CLIENT
@@ -26,6 +26,9 @@ from crdtsync.hub.connectors.mysql.settings import Address, Settings
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence, FencedConnection
 from crdtsync.hub.kit.batching import within_size
+
+if TYPE_CHECKING:
+    from crdtsync.hub._native import MySQLColumns
 
 SHOWN_DEFAULT = re.compile(rb"(?<= DEFAULT )'((?:[^'\\]|''|\\.)*)'", re.DOTALL)
 SHOWN_ESCAPES = {b"''": b"'", rb"\0": b"\0", rb"\n": b"\n", rb"\r": b"\r", rb"\Z": b"\x1a"}
@@ -268,8 +271,13 @@ class Database(FencedConnection):
             for rows, _ in groups:
                 yield from rows
 
-    def raw_row_groups(self, statement: str) -> Generator[tuple[list[Any], int], None, None]:
-        """`raw_rows` in lists, each with about its bytes.  A list is no larger than a buffer, unless it has one row."""
+    def raw_row_groups(
+        self, statement: str, packer: MySQLColumns | None = None
+    ) -> Generator[tuple[list[Any], int], None, None]:
+        """`raw_rows` in lists, each with about its bytes.  A list is no larger than a buffer, unless it has one row.
+
+        With a `packer` for exactly the statement's columns, most rows are packed.
+        """
         connection = self.connection
         decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
         cursor = connection.cursor(pymysql.cursors.SSCursor)
@@ -279,7 +287,7 @@ class Database(FencedConnection):
             connection.decoders, connection.use_unicode = decoders, True
         result = cursor._result
         try:
-            yield from row_groups(cursor)
+            yield from row_groups(cursor, packer)
         finally:
             result.unbuffered_active = False  # or the library would read all the other rows when it is collected
 

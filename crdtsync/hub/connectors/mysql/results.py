@@ -3,32 +3,40 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pymysql
 from pymysql.constants import CR
 
 from crdtsync.hub.store import compiled
 
-RawRow = tuple[bytes | None, ...]
+if TYPE_CHECKING:
+    from crdtsync.hub._native import MySQLColumns
+
+RawRow = tuple[bytes | None, ...] | bytes  # its values, or all of them as a `MySQLColumns` has packed them
 
 
-def row_groups(cursor: Any) -> Iterator[tuple[list[RawRow], int]]:
+def row_groups(cursor: Any, packer: MySQLColumns | None) -> Iterator[tuple[list[RawRow], int]]:
     """The rows of an unbuffered cursor without converters, as they arrive.  Each group comes with its bytes, roughly.
 
-    The compiled routine takes the whole rows that wait in the connection's buffer.  The library reads every other
-    packet: a row that goes beyond the buffer, an error, and the end.
+    The compiled routine takes the whole rows that wait in the connection's buffer, and lets the `packer` pack those
+    that it can.  The library reads every other packet: a row that goes beyond the buffer, an error, and the end.
     """
     connection, result, columns = cursor.connection, cursor._result, len(cursor.description or ())
     while True:
         if compiled.AVAILABLE and result.unbuffered_active and connection.open:
-            rows, size = compiled.native.mysql_result_rows(_waiting(connection), columns, connection._next_seq_id)
+            waiting, sequence = _waiting(connection), connection._next_seq_id
+            rows, size = compiled.native.mysql_result_rows(waiting, columns, sequence, packer)
             connection._rfile.read(size)
             connection._next_seq_id = (connection._next_seq_id + len(rows)) % 256
             yield rows, size
         if (row := cursor.fetchone()) is None:
             return
-        yield [row], sum(map(len, filter(None, row)))
+        yield [row], size_of(row)
+
+
+def size_of(row: RawRow) -> int:
+    return len(row) if isinstance(row, bytes) else sum(map(len, filter(None, row)))
 
 
 def _waiting(connection: Any) -> bytes:

@@ -53,16 +53,17 @@ class RowFormat:
             for c in columns
         ]
         self.compiled = compiled_columns(
-            (name, parse, values.form_of(table.columns[name]), 0, 0, 0, 0) for name, parse in self._parsers
+            (name, parse, values.form_of(table.columns[name], keeps_text=kept.get(name, False)), 0, 0, 0, 0)
+            for name, parse in self._parsers
         )
 
-    def parse(self, row: Sequence[bytes | None]) -> dict[str, Any]:
-        """Further values after the columns are ignored."""
-        packed = self.compiled and self.compiled.packed(row)
+    def parse(self, row: Sequence[bytes | None] | bytes) -> dict[str, Any]:
+        """Further values after the columns are ignored.  Bytes are a row that `compiled` has packed."""
+        packed = row if isinstance(row, bytes) else self.compiled and self.compiled.packed(row)
         data: dict[str, Any] = codec.unpack(packed) if packed else self.reference_parse(row)
         return data
 
-    def reference_parse(self, row: Sequence[bytes | None]) -> dict[str, Any]:
+    def reference_parse(self, row: Sequence[Any]) -> dict[str, Any]:
         pairs = zip(self._parsers, row, strict=False)
         return {name: None if raw is None else parse(raw) for (name, parse), raw in pairs}
 
@@ -92,7 +93,7 @@ class Source(TableSource):
         event = Event(self.resource, data, version=version, current=True, own=own)
         return event if self.plain else self.complete(event)
 
-    def events(self, rows: Iterable[Sequence[bytes | None]], version: int) -> list[Event]:
+    def events(self, rows: Iterable[Sequence[bytes | None] | bytes], version: int) -> list[Event]:
         """For the rows of a scan, which stay packed where they can."""
         if self.plain and (columns := self.format.compiled):
             return columns.read_events(rows, self.format.reference_parse, self.resource, version, PackedEvent)

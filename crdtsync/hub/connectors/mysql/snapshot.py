@@ -14,7 +14,7 @@ from crdtsync.hub.connectors.mysql import horizon, values
 from crdtsync.hub.connectors.mysql.charsets import WITH_ASCII
 from crdtsync.hub.connectors.mysql.database import Database, Ignoring, quote
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
-from crdtsync.hub.connectors.mysql.results import RawRow
+from crdtsync.hub.connectors.mysql.results import RawRow, size_of
 from crdtsync.hub.connectors.mysql.rows import Source, version_at
 from crdtsync.hub.connectors.mysql.tables import Column, Relation, condition
 from crdtsync.hub.connectors.sql import literal
@@ -117,7 +117,7 @@ class Snapshot:
     def _page(self, columns: str, after: Key | None, until: Key | None, most: int) -> tuple[list[RawRow], bool]:
         """The rows that fit, and whether more may follow.  Large rows lower the number that it asks for next."""
         limit = min(self._limit, most)
-        rows = self._db.raw_row_groups(self._select(columns, after, until, limit))
+        rows = self._db.raw_row_groups(self._select(columns, after, until, limit), self._source.format.compiled)
         page, is_cut = next(_pages(rows))
         if is_cut and len(page) < limit:
             self._db.close()  # which is cheaper than receiving the rest
@@ -130,9 +130,8 @@ class Snapshot:
         version = self._version()
         with closing(self._db.another()) as db:
             db.run([f"SET {'max_statement_time' if db.server.is_mariadb else 'max_execution_time'} = 0"])
-            rows = db.raw_row_groups(
-                f"SELECT {self._source.format.sql} FROM {self._table.sql} WHERE {self._filter} {self._order_by}"
-            )
+            select = f"SELECT {self._source.format.sql} FROM {self._table.sql} WHERE {self._filter} {self._order_by}"
+            rows = db.raw_row_groups(select, self._source.format.compiled)
             yield from (self._events(page, version) for page, _ in _pages(rows) if page)
 
     def _select(self, columns: str, after: Key | None, until: Key | None, limit: int) -> str:
@@ -193,13 +192,16 @@ def _pages(groups: Iterator[tuple[list[RawRow], int]]) -> Iterator[tuple[list[Ra
     page: list[RawRow] = []
     size = 0
     for rows, group_bytes in groups:
-        if size + group_bytes < PAGE_BYTES and len(page) + len(rows) < PAGE_ROWS:
+        if size + group_bytes < PAGE_BYTES and len(page) + len(rows) <= PAGE_ROWS:
             page += rows
             size += group_bytes
+            if len(page) == PAGE_ROWS:
+                yield page, False
+                page, size = [], 0
             continue
         for row in rows:
             page.append(row)
-            size += sum(map(len, filter(None, row)))
+            size += size_of(row)
             if size >= PAGE_BYTES or len(page) == PAGE_ROWS:
                 yield page, size >= PAGE_BYTES
                 page, size = [], 0

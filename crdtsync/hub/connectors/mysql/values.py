@@ -62,6 +62,8 @@ class Form(IntEnum):
     DATETIME = 7
     TIMESTAMP = 8
     DATETIME_IN_UTC = 9
+    JSON = 10  # as text in UTF-8
+    EXACT_JSON = 11  # the same, for `loads_exactly`
 
 
 # -- reading
@@ -153,11 +155,20 @@ def uuid_parser(decode: Parser) -> Parser:
     return lambda raw: uuid_or_text(decode(raw))
 
 
-def form_of(column: Column) -> Form:
-    """Of the bytes that `parser_of` takes."""
+def json_form(charset: str, *, keeps_text: bool) -> Form:
+    """Return the form of the bytes that `json_parser` takes."""
+    if charset not in UTF8:
+        return Form.OTHER
+    return Form.EXACT_JSON if keeps_text else Form.JSON
+
+
+def form_of(column: Column, *, keeps_text: bool = False) -> Form:
+    """Return the form of the bytes that `parser_of` takes."""
     if column.is_boolean:
         return Form.BOOLEAN
-    if column.holds in PARSERS or column.type == "json":
+    if column.type == "json":
+        return json_form(column.charset or "utf8mb4", keeps_text=keeps_text and column.charset is not None)
+    if column.holds in PARSERS:
         return FORMS.get(column.holds, Form.OTHER)
     return Form.TEXT if column.charset in WITH_ASCII else Form.OTHER
 
