@@ -11,6 +11,7 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.letters import drop, replay
+from crdtsync.hub.stages.commit import batches
 from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
@@ -72,6 +73,25 @@ def test_no_value_stops_the_flow_or_breaks_a_view(hub, systems):
     letters = list(views.dead_letters(store))
     assert "nested too deeply to show" in json.dumps(letters)
     assert drop(store, [letter["id"] for letter in letters]) == len(letters)
+
+
+@pytest.mark.long
+def test_an_event_that_the_store_has_refused_can_be_replayed(hub, systems, monkeypatch):
+    running, shop = ready(hub(FILE)), systems["shop"]
+    with monkeypatch.context() as patch:
+        patch.setattr(batches, "for_map", lambda values, _depth: values)  # as in release 0.4.0
+        for id in ("kept", "changed", "deleted"):
+            shop.put(id, "items", title=nested(20))
+        shop.put("changed", "items", title="Lamp")
+        shop.delete("deleted", "items")
+        shop.put("last", "items", title="Cup")
+        until(lambda: running.node.get("item:last"))
+        ids = [letter["id"] for letter in rows(running, state.DEAD_LETTERS)]
+        assert "failed" in {row["status"] for row in replay(running.pipeline.state, ids)}
+    ids = [letter["id"] for letter in rows(running, state.DEAD_LETTERS)]
+    assert {row["status"] for row in replay(running.pipeline.state, ids)} == {"replayed"}
+    assert json.loads(running.node.get("item:kept")["title"]) == nested(20)
+    assert (running.node.get("item:changed")["title"], running.node.get("item:deleted")) == ("Lamp", None)
 
 
 @pytest.fixture

@@ -33,6 +33,7 @@ from crdtsync.hub.store.state import REREADS
 
 EVENTS_AT_ONCE = 1000  # under the pipeline's lock
 EXPRESS_EVENTS_AT_ONCE = 5000  # the same after a page that has taken the shortcut
+STORE_REFUSES = "The store refuses the record: "  # starts the `error` of such an event in its dead letter
 
 Rows = dict[str, Any]
 
@@ -83,6 +84,8 @@ class Intake:
         """
         if events and not origin.attempts:
             self._quarantine.check_room()
+        elif origin.attempts:  # a replay asks the store again, since its limits may have changed
+            events = [dataclasses.replace(e, error="") if e.error.startswith(STORE_REFUSES) else e for e in events]
         if origin.kind == "stream" and self.resumption.is_under_way:
             events = self.resumption.without_old_log(events)
         usual = EXPRESS_EVENTS_AT_ONCE if self.is_quick(origin.kind) else EVENTS_AT_ONCE
@@ -149,7 +152,7 @@ class Intake:
             try:
                 self._apply_page([event], origin)
             except REFUSED as error:
-                refused = dataclasses.replace(event, error=f"The store refuses the record: {error.message}")
+                refused = dataclasses.replace(event, error=STORE_REFUSES + error.message)
                 self._apply_page([refused], origin)
             except EXTREME:
                 reason = "The event is nested too deeply, or has a number that is too large."
