@@ -230,3 +230,33 @@ def test_arrays_of_a_domain_over_an_array_are_written_as_they_were_read(db):
     results = db.write(*(new(key, **data) for key, data in rows.items()), resource="copied", direction="out")
     assert [result.reason for result in results] == [""] * 8
     assert db.run("SELECT t::text FROM copied t ORDER BY sku") == db.run("SELECT t::text FROM books t ORDER BY sku")
+
+
+@pytest.mark.parametrize("has_primary_key", [True, False])
+def test_keys_that_ignore_case_are_copied_if_the_table_refuses_similar_ones(db, copies, has_primary_key):
+    key = "PRIMARY KEY" if has_primary_key else ""
+    db.run(f"""CREATE EXTENSION citext; CREATE TABLE items (sku citext {key}, a int);
+               CREATE UNIQUE INDEX ON items (sku text_ops)""")
+    assert {result.status for result in db.write(*new_rows(), resource="items", direction="out")} == {"ok"}
+    results = db.write(
+        new("K1", a=7), *(new(f"other{number}", a=8) for number in range(9)), resource="items", direction="out"
+    )
+    assert [result.status for result in results] == ["rejected"] + ["ok"] * 9
+    assert copies == ([10] if has_primary_key else [])
+    assert db.run("SELECT sku::text, a FROM items WHERE sku = 'k1'") == [("k1", 1)]
+
+
+def test_a_transaction_describes_a_table_once_and_the_next_sees_a_migration(db, monkeypatch):
+    db.run("CREATE TABLE items (sku bigserial PRIMARY KEY, a int)")
+    connector, asked = db.connector(resource="items", direction="out"), []
+    prepared = connector.db.prepared
+    monkeypatch.setattr(connector.db, "prepared", lambda name, *rest: asked.append(name) or prepared(name, *rest))
+    with connector.transaction():
+        for key in "50", "20", "90", "70":
+            assert connector.write(connector.flows[0], [new(key, a=1)])[0].status == "ok"
+    assert sorted(asked) == ["crdtsync_sequences", "crdtsync_table"]
+    assert db.run("SELECT nextval('items_sku_seq')") == [(91,)]
+    db.run("ALTER TABLE items ADD b int; ALTER SEQUENCE items_sku_seq RESTART")
+    with connector.transaction():
+        assert connector.write(connector.flows[0], [new("60", b=2)])[0].status == "ok"
+    assert db.run("SELECT b, nextval('items_sku_seq') FROM items WHERE sku = 60") == [(2, 61)]

@@ -202,7 +202,7 @@ class Postgres(
         self._defers, self._was_refused = not self._was_refused, False
         with unavailable_on_error():
             try:
-                with self.db.joined(defers=self._defers):
+                with self.db.joined(defers=self._defers), self.db.remembering():
                     yield
             except psycopg2.Error as error:
                 result = refusal(error)

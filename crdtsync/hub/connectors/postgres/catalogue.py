@@ -89,7 +89,8 @@ def _resource(oid: str) -> str:
         FROM pg_class r JOIN pg_namespace s ON s.oid = r.relnamespace WHERE r.oid = {oid})"""
 
 
-# A column of a domain is described by the type at the bottom of the domain.
+# A column of a domain is described by the type at the bottom of the domain.  Without OFFSET, the planner reads all of
+# pg_type for each column.
 TABLES = f"""
     SELECT {_resource("c.oid")}, relname, CASE WHEN pg_table_is_visible(c.oid) THEN '' ELSE nspname END, relkind,
         relpersistence = 'p',
@@ -102,7 +103,8 @@ TABLES = f"""
             FROM pg_attribute LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum, LATERAL (
                 WITH RECURSIVE chain (oid, modifier, depth) AS (
                     SELECT atttypid, atttypmod, 0 UNION ALL
-                    SELECT typbasetype, typtypmod, depth + 1 FROM chain JOIN pg_type USING (oid) WHERE typtype = 'd')
+                    SELECT typbasetype, typtypmod, depth + 1
+                    FROM chain, LATERAL (SELECT * FROM pg_type WHERE oid = chain.oid AND typtype = 'd' OFFSET 0) d)
                 SELECT * FROM chain ORDER BY depth DESC LIMIT 1) base JOIN pg_type t ON t.oid = base.oid
             WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
         (SELECT json_agg(json_build_array(indisprimary, {column_names_sql("c.oid", "indkey[:indnkeyatts - 1]")})

@@ -56,6 +56,8 @@ SAVEPOINT = (
 # In ms.  The application's statements queue behind one that waits for a lock.  It is below `deadlock_timeout`, so that
 # the hub gives way to a migration and never the other way round.
 PATIENCE = "SET LOCAL lock_timeout = 200"
+# The server would plan the first five runs anew.  In a transaction, the setting would reach the user's triggers.
+ONE_PLAN = "SET LOCAL plan_cache_mode = force_generic_plan; "
 COPY_CHUNK = 1 << 20  # bytes.  After each, the thread has to wait for the GIL
 # SQLSTATEs that blame the row: its data, a constraint, a trigger, a size limit, a generated column.
 REFUSALS = ("22", "23", "27", "P0", "54", "428C9")
@@ -80,6 +82,7 @@ def rows_sql(entry: str) -> str:
     return f"CASE {entry}.relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || {entry}.oid::regclass::text"
 
 
+PRIMARY_KEY = "(SELECT conkey FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p' AND NOT condeferrable)"
 TABLE = f"""
     SELECT c.oid, nspname, relname, format('%I.%I', nspname, relname), relkind, relreplident, relpersistence = 'p',
         (SELECT json_agg(json_build_array(
@@ -93,7 +96,8 @@ TABLE = f"""
                     OR EXISTS (SELECT FROM pg_type t JOIN pg_type base ON base.oid IN (t.oid, t.typbasetype)
                         WHERE t.oid = atttypid AND base.typname = 'citext'),
                 attidentity = 'a',
-                EXISTS (SELECT FROM pg_type WHERE typarray = atttypid AND typtype IN ('b', 'e') AND typdelim = ','
+                EXISTS (SELECT FROM pg_type WHERE oid = (SELECT typelem FROM pg_type WHERE oid = atttypid)
+                    AND typarray = atttypid AND typtype IN ('b', 'e') AND typdelim = ','
                     AND typname NOT IN ('json', 'jsonb'))
             ) ORDER BY attnum)
             FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
@@ -109,7 +113,8 @@ TABLE = f"""
             ))),
         relhasrules,
         NOT (relhasrules OR relrowsecurity),
-        relkind = 'p' OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgtype & 7 = 7)
+        relkind = 'p' OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgtype & 7 = 7),
+        {column_names_sql("c.oid", PRIMARY_KEY)}
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE c.oid = to_regclass($1::text) AND relkind IN ('r', 'p')
 """
@@ -155,6 +160,7 @@ class Relation(Table):
     has_rules: bool = False  # with one that has INSTEAD, the server refuses RETURNING
     takes_copy: bool = False  # COPY does what INSERT would: there are no rules or policies
     rewrites_inserts: bool = True  # a trigger may change or divert a row before it is inserted
+    primary_key: Sequence[str] = ()  # unless it is deferrable.  Unlike an index, it always compares as its columns do
     json_nulls: Mapping[str, bool] = field(default_factory=dict)  # as `columns_with_json_null` gives them
     as_text: Collection[str] = ()  # the intervals that become text in the record, which can then be exact
 
@@ -238,6 +244,7 @@ class Database(FencedConnection):
         self._parsers: dict[int, values.Parser | None] = dict(values.PARSERS)
         self._prepared: set[str] | None = set()  # the statements that the session has; None: it does not keep any
         self.is_joined = False  # within `joined`
+        self._answers: dict[object, Any] | None = None  # within `remembering`
         self.process: tuple[int, str] | None = None  # once it is set, a new connection must find this `PROCESS`
 
     def connect(self, factory: Any = None) -> Any:
@@ -300,6 +307,20 @@ class Database(FencedConnection):
                 self.is_joined = False
             transaction.add("SELECT")  # fails if an error has aborted the transaction, which COMMIT would hide
 
+    @contextmanager
+    def remembering(self) -> Iterator[None]:
+        """For a transaction that only writes rows.  Its locks keep migrations away from the tables that it has used."""
+        self._answers = {}
+        try:
+            yield
+        finally:
+            self._answers = None
+
+    @property
+    def answers(self) -> dict[object, Any]:
+        """What the transaction need not ask the server again.  Outside `remembering`, nothing stays in it."""
+        return {} if self._answers is None else self._answers
+
     def query(self, statement: str, *parameters: Any, as_text: bool = False) -> list[Any]:
         """The rows of a statement.  One that holds users' names takes `literal` values, because a name may have a %."""
         with self.connection.cursor() as cursor:
@@ -337,17 +358,24 @@ class Database(FencedConnection):
 
     def prepared(self, name: str, statement: str, argument: str) -> list[Any]:
         """The rows of a frequent catalog query with one parameter.  Planning it costs far more than running it."""
-        literal = self.literal(argument)
+        literal, planning = self.literal(argument), "" if self.in_transaction else ONE_PLAN
         if self._prepared is not None:
             try:
                 with Transaction(self) if self.is_joined else nullcontext(self) as session:
                     if name not in self._prepared:
                         session.query(f"PREPARE {name} AS {statement}")
                         self._prepared.add(name)
-                    return session.query(f"EXECUTE {name} ({literal})")
+                    return session.query(f"{planning}EXECUTE {name} ({literal})")
             except (errors.InvalidSqlStatementName, errors.DuplicatePreparedStatement):
                 self._prepared = None  # a pooler gives each transaction another session
         return self.query(statement.replace("$1", literal))
+
+    def remembered(self, name: str, statement: str, argument: str) -> list[Any]:
+        """Like `prepared`, but the server is asked only once within `remembering`."""
+        answers, key = self.answers, (name, argument)
+        if key not in answers:
+            answers[key] = self.prepared(name, statement, argument)
+        return list(answers[key])
 
     def one(self, statement: str, *parameters: Any) -> Any:
         rows = self.query(statement, *parameters)
@@ -391,7 +419,8 @@ class Database(FencedConnection):
         return [self._describe(name, name) for (name,) in self.query(query, table.oid)] if table.partitioned else []
 
     def _describe(self, name_sql: str, shown: str) -> Relation:
-        if not (rows := self.prepared("crdtsync_table", TABLE, name_sql)):
+        if not (rows := self.remembered("crdtsync_table", TABLE, name_sql)):
+            self.answers.clear()  # the transaction may go on to create it
             kind = self.one("SELECT relkind FROM pg_class WHERE oid = to_regclass(%s)", name_sql)
             raise MissingTable(shown) if kind is None else NotATable(shown, OTHER_KINDS.get(kind, "not a table"))
         oid, schema, name, sql, kind, identity, logged, attributes, index_rows, *reactions = rows[0]
@@ -430,6 +459,7 @@ class Transaction:
                 is_committed = True
         finally:
             if self._has_begun and not is_committed and self._db.in_transaction:
+                self._db.answers.clear()  # the locks go too
                 self._db.query(self._rollback)
 
     def add(self, statement: str) -> None:

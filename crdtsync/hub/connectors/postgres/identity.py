@@ -39,6 +39,7 @@ PROMOTED = (
 )
 SLOT = "SELECT confirmed_flush_lsn - '0/0' FROM pg_replication_slots WHERE slot_name = %s AND datoid = %s"
 
+TABLE_OID = "SELECT oid FROM pg_class WHERE oid = to_regclass(%s) AND relkind IN ('r', 'p')"
 # A crash of one backend empties unlogged tables and resets the statistics, but does not restart the server.
 CONTROL = """
     SELECT system_identifier, timeline_id, pg_stat_get_bgwriter_stat_reset_time()::text
@@ -116,12 +117,15 @@ class Epochs:
 
     def __init__(self, db: Database) -> None:
         self._db, self._reads_control = db, True
+        self._server: tuple[object, list[object]] = None, []  # a connection, and what cannot change while it lasts
 
     def of(self, resource: str) -> str:
-        table = self._db.table(resource)
-        entries = shapes.read_catalog(self._db, [table]).values()
+        oid = self._db.one(TABLE_OID, table_name(resource)) or self._db.table(resource).oid  # which raises
+        entries = shapes.read_catalog(self._db, [oid]).values()
         storage = [(entry.parts, [each.digest for each in entry.attributes]) for entry in entries]
-        return f"{zlib.crc32(ascii([self._db.query(PROCESS), self._control(), storage]).encode()):08x}"
+        if self._server[0] is not self._db.connection:
+            self._server = self._db.connection, [self._db.query(PROCESS), self._control()]
+        return f"{zlib.crc32(ascii([*self._server[1], storage]).encode()):08x}"
 
     def _control(self) -> object:
         try:

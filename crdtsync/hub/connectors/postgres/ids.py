@@ -129,7 +129,7 @@ class Sequence(NamedTuple):
 
 def sequences_of(db: Database, resource: str) -> dict[str, Sequence]:
     """By column, the rising sequences that number a table's rows."""
-    rows = db.prepared("crdtsync_sequences", SEQUENCES, table_name(resource))
+    rows = db.remembered("crdtsync_sequences", SEQUENCES, table_name(resource))
     return {column: Sequence(*rest) for column, *rest in rows}
 
 
@@ -151,8 +151,10 @@ def advance_sequences(db: Database, flow: Flow, writes: Collection[Write], *, is
             in_the_way = [number for number in in_the_way if number in own]
         elif is_two_way:
             in_the_way = sequence.before_gap(db, in_the_way)
-        if in_the_way and (sequence.may_set or sequence.is_near(db, in_the_way[-1])):
-            sequence.advance(db, in_the_way[-1])
+        if not in_the_way or (sequence in db.answers and in_the_way[-1] <= db.answers[sequence]):
+            continue
+        if sequence.may_set or sequence.is_near(db, in_the_way[-1]):
+            db.answers[sequence] = max(sequence.advance(db, in_the_way[-1]), in_the_way[-1])  # it has passed both
 
 
 def with_numbers(db: Database, flow: Flow, error: psycopg2.Error, writes: list[Write]) -> list[Write] | None:

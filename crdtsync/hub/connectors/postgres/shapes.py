@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from crdtsync.hub.connector import Gap
-from crdtsync.hub.connectors.postgres.database import Database, Relation, tree_sql
+from crdtsync.hub.connectors.postgres.database import Database, tree_sql
 from crdtsync.hub.connectors.postgres.rows import Source
 
 # The parameter is in a subquery, or the server would plan the query again for each value.
@@ -83,10 +83,9 @@ def _digest(values: list[Any]) -> int:
     return zlib.crc32(msgspec.json.encode(values))
 
 
-def read_catalog(db: Database, tables: Iterable[Relation]) -> dict[int, Entry]:
+def read_catalog(db: Database, oids: Iterable[int]) -> dict[int, Entry]:
     """By OID.  A table that has been dropped is left out."""
-    oids = ",".join(str(table.oid) for table in tables)
-    ((found,),) = db.prepared("crdtsync_catalog", CATALOG, f"{{{oids}}}")
+    ((found,),) = db.prepared("crdtsync_catalog", CATALOG, "{" + ",".join(map(str, oids)) + "}")
     return {entry.oid: entry for entry in _decode_entries(found or "[]")}
 
 

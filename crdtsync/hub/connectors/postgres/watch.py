@@ -60,7 +60,7 @@ class Watch:
         return self._catalog[table].attributes if table in self._catalog else []
 
     def _read_catalog(self) -> dict[int, shapes.Entry]:
-        return shapes.read_catalog(self._db, [source.table for source in self.sources])
+        return shapes.read_catalog(self._db, [source.table.oid for source in self.sources])
 
     def _is_outdated(self, source: Source) -> bool:
         entry, table = self._catalog.get(source.table.oid), source.table

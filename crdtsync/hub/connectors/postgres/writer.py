@@ -90,15 +90,20 @@ class Writer:
     def _with_copy(self) -> Results | None:
         """Write the whole batch, with COPY for its new rows.  Returns None if that has changed nothing."""
         writes = self.writes
-        if not (self.table.takes_copy and self.flow.creates) or self.history or self.similar_keys.needs_lookup:
+        if not (self.table.takes_copy and self.flow.creates) or self.history:
             return None
-        if first_of_new_rows(writes) and self.refuses_duplicates and (self.simple or not self.slot):
+        refuses_similar_keys = not self.similar_keys.needs_lookup or set(self.table.primary_key) == set(self.keys)
+        needs_no_look = self.refuses_duplicates and refuses_similar_keys and (self.simple or not self.slot)
+        if first_of_new_rows(writes) and needs_no_look:
             return self._attempt_copy(self._copy_all)
         new = [index for index, write in enumerate(writes) if write.is_new and not write.deleted]
         if self.reads_back:  # RETURNING is cheaper than reading the rows afterwards
             new = [index for index in new if not writes[index].wants_event] if self.simple else []
         if len(new) < COPY_MIN or self.flow.is_keyless:
             return None
+        if self.similar_keys.needs_lookup:
+            are_all_new = len(new) == len(writes) and self.flow.name not in self.db.has_met_rows
+            return self._attempt_copy(self._copy_all) if are_all_new and needs_no_look else None
         return self._attempt_copy(partial(self._upsert_and_copy, new=new))
 
     def _attempt_copy(self, write: Callable[[Transaction], Results | None]) -> Results | None:

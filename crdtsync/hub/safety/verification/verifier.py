@@ -138,7 +138,8 @@ class Verifier:
         due = sorted((each for each in self._schedules if each.is_due(now)), key=lambda each: each.due)
         urgent = None if self._is_calm else self._most_urgent()
         if (chosen := urgent or next(filter(self._is_ready, due), None)) is None:
-            if due or min(each.due for each in self._schedules) > now + CONNECTED_SECONDS:
+            is_unneeded = due or min(each.due for each in self._schedules) > now + CONNECTED_SECONDS
+            if is_unneeded and not self._watches_first_copy():
                 worker.disconnect()
             yield max(WAKE, REST_FACTOR * (self._clock.processor_time() - began))
             if self._is_calm and not worker.failures:
@@ -147,6 +148,11 @@ class Verifier:
             yield from self._verify(chosen)
             if urgent is None and len(due) > MANY_DUE:
                 yield PAUSE_IF_MANY
+
+    def _watches_first_copy(self) -> bool:
+        """Then it stays connected, since a new connection for each question about the epochs would slow the copy."""
+        deliveries = (each.delivery for each in self._schedules if not each.flow.inbound)
+        return any(each is not None and each.first_copy.is_copying for each in deliveries)
 
     def _seconds_until_due(self) -> float:
         """Until the next regular pass, or the next question to a target whether it has lost its data."""

@@ -61,10 +61,17 @@ class _Pass:
     """The last one over a table."""
 
     circumstances: object
+    version: str  # of the copy's schema.  Another one may end a refusal
+    known: Known  # as the pass has left it
     warnings: list[str] = field(default_factory=list)
     retry_at: float | None = None
     has_changed_table: bool = False
     is_blocked: bool = False  # the table still has a rule that its model has given up
+
+    def is_current(self, new: _Pass, now: float) -> bool:
+        if (self.circumstances, self.known) != (new.circumstances, new.known):
+            return False
+        return self.retry_at is None or (now < self.retry_at and self.version == new.version)
 
 
 class Rules:
@@ -84,19 +91,25 @@ class Rules:
     def is_blocked(self, likeness: Likeness) -> bool:
         return self._passes[likeness.flow.name].is_blocked
 
-    def follow(self, catalogue: Catalogue, model: Catalogue, versions: object, likeness: Likeness) -> bool:
-        """`versions` changes with the schema of either database.  Returns whether it has changed the table."""
+    def follow(
+        self, catalogue: Catalogue, model: Catalogue, versions: Sequence[str], likeness: Likeness, seen: TableDefinition
+    ) -> bool:
+        """Returns whether it has changed the table, which the keeper has `seen` before it made its own changes.
+
+        `versions` are those of the schemas of the system and of its models.  A change of another table of the system,
+        of which a first copy makes many, calls for no pass.
+        """
         flow, began = likeness.flow, self._clock.monotonic()
-        is_filled = has_had_first_copy(self._store, flow)
-        now, last = _Pass((versions, likeness.model, is_filled)), self._passes.get(flow.name)
-        if last and last.circumstances == now.circumstances and (last.retry_at is None or began < last.retry_at):
+        is_filled, known = has_had_first_copy(self._store, flow), Known.load(self._store, flow)
+        now = _Pass((versions[1:], likeness.model, seen, is_filled), versions[0], known)
+        if (last := self._passes.get(flow.name)) and last.is_current(now, began):
             return False
         if (table := catalogue.table(flow.resource)) is not None:
-            known = Known.load(self._store, flow)
             whole = replace(detailed(likeness, model).table(), foreign_keys=table.foreign_keys)
             wanted = {name_of(rule, table): rule for rule in catalogue.closest(whole).rules}
             added = {name: known.rules[name] for name in wanted if name in known.rules}
-            present = catalogue.detailed(table).rules if wanted.keys() != known.rules.keys() else ()
+            needs_present = known.rules.keys() - wanted.keys() or (known.is_exact and wanted.keys() != added.keys())
+            present = catalogue.detailed(table).rules if needs_present else ()
             for name in sorted(known.rules.keys() - wanted.keys()):
                 rule = next((each for each in present if each.name.lower() == name.lower()), None)
                 if not self._drop(catalogue, likeness, name, rule, now):
@@ -113,7 +126,8 @@ class Rules:
                 is_there = name not in added and (_is_there(rule, table) or _is_among(rule, exact))
                 if is_there or self._put(catalogue, likeness, rule, now):
                     added[name] = digest
-            msgspec.structs.replace(known, rules=added).save(self._store, flow)
+            now.known = msgspec.structs.replace(known, rules=added)
+            now.known.save(self._store, flow)
         if now.retry_at is not None:
             now.retry_at = began + max(RETRY_SECONDS, REST_FACTOR * (self._clock.monotonic() - began))
         self._passes[flow.name] = now

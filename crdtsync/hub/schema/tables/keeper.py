@@ -576,11 +576,13 @@ class TableKeeper:
     ) -> list[str]:
         """Returns the warnings."""
         ours = [each for each in likenesses if each.flow.resource in tables and self._known(each.flow).is_ours]
-        versions = self._versions(catalogue) if ours else None
+        versions = self._versions(catalogue) if ours else []
         changed = [
             each.flow
             for each in ours
-            if self._rules.follow(catalogue, self._model_catalogue(each.flow), versions, each)
+            if self._rules.follow(
+                catalogue, self._model_catalogue(each.flow), versions, each, tables[each.flow.resource]
+            )
         ]
         if changed:  # a row that was refused may have come before its value of an enum
             self.worker.context.schema_changes[self._system] += 1
