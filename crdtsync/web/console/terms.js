@@ -37,7 +37,7 @@ const NOUNS = {
   Throughput: "Changes a second, in the last ten seconds.",
   Rate: "Records a second.",
   Latency: "The time from a change in one system to its arrival in another.",
-  "Latency, p95": "95 of 100 changes got from their source to their target within this time. The median is that for half of them.",
+  "Latency, p95": "95 of 100 changes got from their source to their target within this time, which includes any outage that they waited for. The median is that for half of them.",
   p50: "Half of the changes took at most this long.",
   p95: "95 of 100 changes took at most this long.",
   p99: "99 of 100 changes took at most this long.",

@@ -42,6 +42,7 @@ def stay_open(scenario: Scenario, console: Console) -> None:
             )
         console.print(f"{waiting} Sales go on until you press Ctrl-C.")
         console.print(f"Console: http://{scenario.hub.http}/", style="bold")
+        console.print("  For up to two minutes, its latency still includes the outages above.")
         skus = list(scenario.groceries.catalogue)
         spared = skus[len(skus) // 2]
         _sell_for_ever(scenario, spared, _open_page(scenario, console, spared))
