@@ -56,7 +56,7 @@ cdef extern from *:
 
 from functools import update_wrapper as _update_wrapper
 from os import register_at_fork as _register_at_fork, strerror as _strerror
-from queue import SimpleQueue as _SimpleQueue
+from queue import Empty as _Empty, SimpleQueue as _SimpleQueue
 from time import monotonic as _monotonic
 
 from xxhash import xxh3_128_digest as _xxh3_128_digest

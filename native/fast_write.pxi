@@ -57,8 +57,11 @@ cdef class Signal:
             self.raised.get()
         self.up = False
 
-    def wait(self):
-        self.raised.put(self.raised.get())
+    def wait(self, timeout=None):
+        try:
+            self.raised.put(self.raised.get(True, timeout))
+        except _Empty:
+            pass
 
 
 @cython.final

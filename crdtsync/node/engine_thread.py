@@ -24,7 +24,7 @@ from crdtsync.errors import Closed, CrdtsyncError, WaitTimeout
 from crdtsync.kernels import wall_ms
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.effects import Effect, Send
-from crdtsync.replication.messages import Message
+from crdtsync.replication.messages import Credit, Message
 
 if TYPE_CHECKING:
     from crdtsync.replication.edge.engine import EdgeEngine
@@ -241,9 +241,7 @@ class EngineLoop:
         engine.local(now)
         self._light = engine.push_is_light()
         if self._light:
-            self._kicked = False
-            engine.push()
-            self._send_directly()
+            self._push(engine)
         return True  # otherwise the push is scheduled, which wakes the engine thread
 
     def _receive_if_light(self, engine: Engine, link: int, message: Message) -> bool:
@@ -251,7 +249,14 @@ class EngineLoop:
             return False
         self._kicked = False
         engine.receive(link, message, self._monotonic(), self._now_ms())
+        if type(message) is Credit and engine.push_is_light():  # a push has been waiting for this credit
+            self._push(engine)
         return True
+
+    def _push(self, engine: Engine) -> None:
+        self._kicked = False
+        engine.push()
+        self._send_directly()
 
     def _run_directly(self, step: Callable[..., bool], *arguments: Any) -> bool:
         """Run a step of the engine unless that would mean waiting. Return False if the step remains to be done."""
@@ -285,7 +290,7 @@ class EngineLoop:
     def _send_directly(self) -> None:
         """Apply the effects if they are all Sends, and otherwise leave them to the engine thread."""
         effects = self._engine.take_effects()
-        if self._left_over or not {Send}.issuperset(map(type, effects)):
+        if self._left_over or not set(map(type, effects)) <= {Send}:
             self._left_over += effects
         else:
             self._driver.apply(effects)

@@ -195,7 +195,10 @@ class Engine:
         """Schedule a push after a local write to `buckets`. If none are given, any bucket may have changed."""
         self.ctx.now = max(self.ctx.now, now)
         buckets = tuple(buckets)
-        self.gossip.local(buckets or self.ctx.store.buckets.names())
+        if buckets:
+            self.gossip.local(buckets)
+        else:
+            self.gossip.push_all()
         self.edges.changed(buckets)
 
     def is_light(self, link: int, message: m.Message) -> bool:

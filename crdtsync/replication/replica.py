@@ -321,6 +321,22 @@ class Replica:
         self._stage(part, staged)
         return self.apply(part, staged) if part.last else STAGED
 
+    def receive_next(self, part: Part) -> bool:
+        """Apply a member's push to a bucket that has a copy here, if the push only continues what the bucket has.
+
+        This is a fast path for pushes that `receive` would apply. After False, nothing has changed.
+        """
+        store, bucket = self.store, part.bucket
+        if part.writers or part.members or not part.rows.count or self.heard.get(part.node) != part.start:
+            return False
+        with store.lock:
+            if store.replay.hand_backs.excludes(bucket, part.target, part.floor):
+                return False
+            applied = store.applier.apply_next(bucket, part.rows, part.base, part.target, part.floor, part.stamp_floor)
+        if applied is not None:
+            self.last_applied = applied
+        return applied is not None
+
     def _begin(self, part: Part, staged: Incoming) -> None:
         """Keep the fields that only chunk 0 carries."""
         if part.number == 0:

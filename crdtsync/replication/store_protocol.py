@@ -108,6 +108,11 @@ class DeltaSink(Protocol):
     def apply(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> ApplyResult:
         """Join the rows, the sender's version vector `target` and its GC horizon `floor`. Raises BadTransfer."""
 
+    def apply_next(
+        self, bucket: str, rows: PackedRows, base: Clock, target: Clock, floor: Clock, stamp_floor: int
+    ) -> ApplyResult | None:
+        """Decode and apply a delta that only adds events of known writers; else change nothing and return None."""
+
 
 class SnapshotStaging(Protocol):
     """Keeps the chunks of incoming snapshots on disk, invisible to readers."""

@@ -203,9 +203,11 @@ def _part(message: m.Part, settings: Config) -> None:
     _range(BadTransfer, "an incarnation", message.start, 0, SEQ_MAX)
     _range(BadTransfer, "a GC horizon timestamp", message.stamp_floor, 0, STAMP_FLOOR_LAST)
     _rows(message.rows, settings)
-    for what in ("base", "target", "floor", "synced", "scan_clock"):
-        if clock := getattr(message, what):
-            _clock(BadTransfer, what, clock, settings)
+    _clock(BadTransfer, "base", message.base, settings)
+    _clock(BadTransfer, "target", message.target, settings)
+    if message.floor or message.synced or message.scan_clock:
+        for what in ("floor", "synced", "scan_clock"):
+            _clock(BadTransfer, what, getattr(message, what), settings)
     if message.members:
         _members(message.members, settings)
     if message.writers:

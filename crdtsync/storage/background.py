@@ -13,6 +13,8 @@ from crdtsync.storage.store import Store
 log = logging.getLogger("crdtsync.storage")
 POLL_INTERVAL = 0.1  # seconds between checks of the thresholds that start a checkpoint early
 BUSY_POLL_INTERVAL = 0.01  # the same once a quarter of that size is dirty; lets other callers checkpoint in between
+SHORT_INTERVAL = 0.002  # seconds of `flush_interval` that the flusher sleeps through without looking at the WAL
+RECEIVED_INTERVAL = 0.02  # seconds that rows from peers may wait for a sync, while more of them keep arriving
 PAUSE = 1.0  # seconds to wait after a failure
 MAINTAIN = 60.0  # seconds between maintenance runs on the row table
 
@@ -47,6 +49,7 @@ class Background:
         self._due_bytes = min(store.config.checkpoint_bytes, store.config.dirty_bytes_max // 2)
         self._flushed = self._maintained = 0.0
         self._checkpointed = time.monotonic()
+        self._writers_sync = False  # whether another thread synced the WAL during the flusher's last sleep
         self._flusher = Worker("flusher", store, self._flush)
         self._checkpointer = Worker("checkpointer", store, self._checkpoint)
 
@@ -72,19 +75,14 @@ class Background:
     def _flush(self) -> None:
         """Run one group commit: immediately after an idle period, else after batching writes for `flush_interval`."""
         store, config = self.store, self.store.config
-        store.wal.appended.wait()
-        while not self._flusher.stopping.is_set():
-            left = self._flushed + config.flush_interval - time.monotonic()
-            if left <= 0 or store.wal.unsynced_bytes() >= config.flush_bytes:
-                break
-            now, last = time.monotonic(), store.wal.last_record
-            self._flusher.stopping.wait(left / 2 if left > 0.001 else left)
-            if store.wal.writers_synced(last):  # every unsynced write is younger than `now`
-                self._flushed = now
-        store.wal.appended.clear()
+        if config.flush_interval <= SHORT_INTERVAL:  # first, or a write would wake this thread only to let it sleep
+            self._collect_writes()
+        store.wal.appended.wait(RECEIVED_INTERVAL if store.wal.is_polled else None)
+        self._collect_writes()
+        # Polling may end only here, because the sync below covers the records that relied on it.
+        store.wal.is_polled, store.wal.has_received = store.wal.has_received and config.durability != "each", False
         try:
-            if config.durability != "os":
-                store.flush()
+            self._sync()
             store.wal.prepare()
         except JournalFailed:
             if not store.wal.failure():  # everything is synced; only the next segment could not be created
@@ -98,6 +96,33 @@ class Background:
             store.wal.appended.set()  # retry the sync in the next round even if nothing else is written
             raise
         self._flushed = time.monotonic()
+
+    def _sync(self) -> None:
+        """Sync the WAL, unless that is left to checkpoints."""
+        store, config = self.store, self.store.config
+        # `appended` stays set after a quick sync, so another round follows. Only the last round of a series then notes
+        # the synced position in the segment's header, which costs a page fault and a second page on disk.
+        is_series = config.durability == "group" and config.flush_interval <= SHORT_INTERVAL and not store.wal.is_polled
+        if is_series and store.wal.sync_quickly():
+            return
+        store.wal.appended.clear()
+        if config.durability != "os":
+            store.flush()
+
+    def _collect_writes(self) -> None:
+        """Sleep until `flush_interval` has passed since the last sync, or `flush_bytes` are unsynced."""
+        wal, config = self.store.wal, self.store.config
+        while not self._flusher.stopping.is_set():
+            now = time.monotonic()
+            left = self._flushed + config.flush_interval - now
+            if left <= 0 or wal.unsynced_bytes() >= config.flush_bytes:
+                return
+            last, synced = wal.last_record, wal.synced_record
+            longest = SHORT_INTERVAL / 2 if self._writers_sync else SHORT_INTERVAL  # to notice their syncs in time
+            self._flusher.stopping.wait(left / 2 if left > longest else left)
+            self._writers_sync = wal.synced_record > synced
+            if wal.writers_synced(last):  # every unsynced write is younger than `now`
+                self._flushed = now
 
     def _checkpoint(self) -> None:
         """Run maintenance, and checkpoint once per interval or when enough is dirty. When idle, release memory."""

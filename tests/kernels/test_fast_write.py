@@ -191,6 +191,7 @@ def test_setting_the_write_signal_wakes_its_waiter(impl: Any) -> None:
     thread.join()
     woken.wait()  # stays set until it is cleared
     woken.clear()
+    woken.wait(0.001)
     assert not woken.up
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from crdtsync.node.engine_thread import LINK_HIGH, EngineLoop, Shortcut
 from crdtsync.replication.effects import Effect, Persist, Send
-from crdtsync.replication.messages import Bye
+from crdtsync.replication.messages import Bye, Credit
 
 LINK, DEADLINE = 1, 10.0  # s
 
@@ -96,11 +96,11 @@ class Rig:
     def note(self, what: Any) -> None:
         self.log.append((what, threading.get_ident() == self._tester))
 
-    def is_light(self, link: int, message: Bye) -> bool:
-        return message.reason != "heavy"
+    def is_light(self, link: int, message: Bye | Credit) -> bool:
+        return isinstance(message, Credit) or message.reason != "heavy"
 
-    def receive(self, link: int, message: Bye, now: float, wall: int) -> None:
-        self.note(message.reason)
+    def receive(self, link: int, message: Bye | Credit, now: float, wall: int) -> None:
+        self.note("credit" if isinstance(message, Credit) else message.reason)
         self.on_receive()
 
     def local(self, now: float) -> None:
@@ -222,6 +222,13 @@ def test_writes_take_the_shortcut_while_their_pushes_are_light(rig: Rig) -> None
     rig.light = False
     assert write() == [("local", True)]
     assert write() == [("local", False)]
+
+
+@pytest.mark.parametrize("due", [False, True])
+def test_a_push_that_waited_for_credit_leaves_on_the_transport_thread(rig: Rig, due: bool) -> None:
+    rig.light = due
+    rig.loop.message(LINK, Credit(transfer=1, push=True, number=0, window=4))
+    assert rig.log == [("credit", True)] + [("push", True)] * due
 
 
 def test_a_stopped_engine_is_not_run_on_the_transport_thread(rig: Rig) -> None:

@@ -12,6 +12,7 @@ from crdtsync.replication import messages as m
 from crdtsync.replication.links.heartbeat import FULL_EVERY
 from crdtsync.replication.sync.gossip import SMALL, TINY_WINDOW
 from tests.replication.cluster import BUCKET, DELAY, Cluster, Node
+from tests.storage.helpers import add
 
 
 def mesh(count: int, **settings: object) -> tuple[Cluster, list[Node]]:
@@ -66,6 +67,28 @@ def test_writes_within_the_push_delay_are_batched() -> None:
     counts = [part.rows.count for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part)]
     assert counts == [1, 4]
     assert cluster.equal()
+
+
+def test_a_late_push_does_not_delay_the_next_but_the_rate_stays_bounded() -> None:
+    cluster, (writer, _) = mesh(2)
+    engine, delay, pushed = writer.engine, writer.config.push_delay, []
+    for step in range(10):
+        engine.local(cluster.now + step * delay * 0.3)
+        if engine.push_is_light():
+            engine.push()
+            pushed.append(step)
+    assert pushed == [0, 1, 4, 7]
+
+
+def test_a_bucket_that_is_created_while_a_push_waits_is_pushed_with_it() -> None:
+    cluster, (writer, reader) = mesh(2, push_delay=0.05)
+    writer.add("k", "1")
+    cluster.run(0.01)
+    writer.engine.local(cluster.now)  # a node signals only the first write before each push
+    writer.store.transact("new", lambda txn: add(txn, "k", 1))
+    cluster.run(0.06)
+    assert [part.bucket for _, _, part in sent(cluster, m.Part)] == [BUCKET, "new"]
+    assert reader.store.buckets.clock("new") == writer.store.buckets.clock("new")
 
 
 def test_nothing_is_echoed() -> None:
@@ -126,7 +149,7 @@ def test_writes_reach_a_partitioned_peer_through_a_third_node() -> None:
 def test_pushes_in_flight_to_a_slow_peer_are_limited(size: int, windows: int) -> None:
     cluster, nodes = mesh(2)
     stop = losing(cluster, "n1", "n0", m.Credit)
-    for number in range(10):
+    for number in range(20):
         nodes[0].add("k", f"e{number}".ljust(size))
         cluster.run(0.002)
     assert len(sent(cluster, m.Part)) == windows * nodes[0].config.credit_parts
@@ -253,12 +276,12 @@ def _flag(txn):  # type: ignore[no-untyped-def]
     return kernels.presence_add(None, *txn.next_event())
 
 
-@pytest.mark.parametrize(("size", "waiting"), [(1, 3), (SMALL // 4, 1)], ids=["tiny", "larger"])
+@pytest.mark.parametrize(("size", "waiting"), [(1, 5), (SMALL // 4, 1)], ids=["tiny", "larger"])
 def test_acknowledgements_can_wait_until_half_of_the_window_is_used(size: int, waiting: int) -> None:
     cluster, (writer, reader) = mesh(2)
     pushes: list[m.Message] = []
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and not pushes.append(message)
-    for number in range(4):
+    for number in range(waiting + 1):
         writer.add("k", f"e{number}".ljust(size))
         cluster.run(0.001)
     engine, answers = reader.engine, []
@@ -266,8 +289,8 @@ def test_acknowledgements_can_wait_until_half_of_the_window_is_used(size: int, w
     for push in pushes:
         engine.receive(link, push, cluster.now, engine.ctx.wall_ms)
         answers.append(engine.can_wait(wakeup))
-    assert answers == [True] * waiting + [False] * (4 - waiting)
-    assert len(engine.take_effects()) == 4
+    assert answers == [True] * waiting + [False]
+    assert len(engine.take_effects()) == waiting + 1
     assert engine.can_wait(wakeup)
 
     engine.ctx.persist()

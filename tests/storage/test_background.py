@@ -13,7 +13,7 @@ import pytest
 from crdtsync.errors import JournalFailed, TableFailed
 from crdtsync.storage.background import Background
 from crdtsync.storage.table import lmdb_kv
-from tests.storage.helpers import add, bucket_of, check_invariants, increment, open_store, rows_of
+from tests.storage.helpers import add, bucket_of, check_invariants, increment, open_store, publish, pull, rows_of
 
 
 def wait_for(condition: Callable[[], bool], seconds: float = 20.0) -> None:
@@ -33,6 +33,44 @@ def test_writes_become_durable_and_reach_the_table(tmp_path: Path) -> None:
     background.stop()
     background.stop()
     store.close()
+
+
+@pytest.mark.parametrize("durability", ["group", "each"])
+def test_received_rows_become_durable_and_the_flusher_then_rests(tmp_path: Path, durability: str) -> None:
+    peer, store = open_store(seed=2), open_store(tmp_path / "s", checkpoint_interval=3600.0, durability=durability)
+    publish(peer, store)
+    background = Background(store)
+    background.start()
+    for number in range(5):
+        peer.transact("default", lambda txn, number=number: add(txn, "s", number))
+        pull(store, peer)
+        wait_for(lambda: store.buckets.synced_clock("default") == peer.buckets.clock("default"))
+    wait_for(lambda: not store.wal.is_polled and not store.wal.appended.up)
+    background.stop()
+    store.close()
+    peer.close()
+
+
+def test_a_local_write_does_not_wait_as_received_rows_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.storage.background.RECEIVED_INTERVAL", 3600.0)
+    peer, store = open_store(seed=2), open_store(tmp_path / "s", checkpoint_interval=3600.0)
+    publish(peer, store)
+
+    def receive(element: int) -> None:
+        peer.transact("default", lambda txn: add(txn, "s", element))
+        pull(store, peer)
+
+    receive(1)
+    background = Background(store)
+    background.start()
+    wait_for(lambda: store.wal.synced_record == store.wal.last_record)
+    receive(2)
+    assert store.wal.is_polled and not store.wal.appended.up
+    store.transact("default", lambda txn: add(txn, "s", 3))
+    wait_for(lambda: store.wal.synced_record == store.wal.last_record)
+    background.stop()
+    store.close()
+    peer.close()
 
 
 def test_memory_is_released_when_writes_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -160,6 +160,17 @@ def test_header_is_not_rewritten_for_each_synced_record(tmp_path: Path) -> None:
     store.close()
 
 
+def test_flusher_notes_its_last_sync_in_the_header_and_then_rests(tmp_path: Path) -> None:
+    store = open_store(tmp_path / "s", checkpoint_interval=3600.0)
+    background = Background(store)
+    background.start()
+    for number in range(3):
+        store.transact("default", lambda txn, number=number: add(txn, "s", number))
+        wait_for(lambda: synced_in_header(store) == store.wal.last_record and not store.wal.appended.up)
+    background.stop()
+    store.close()
+
+
 @pytest.mark.parametrize("flushed", [False, True])
 def test_bad_last_record_is_corruption_once_the_header_marks_it_synced(tmp_path: Path, flushed: bool) -> None:
     """Until then, corruption of everything after the recorded position is indistinguishable from a torn tail."""

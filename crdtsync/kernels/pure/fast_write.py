@@ -19,6 +19,7 @@ from __future__ import annotations
 import queue
 import threading
 import time
+from contextlib import suppress
 from typing import Any
 
 from crdtsync.kernels.pure.feed import PrefixFilter
@@ -59,9 +60,10 @@ class Signal:
             self._raised.get()
         self.up = False
 
-    def wait(self) -> None:
-        """Block until the event is set."""
-        self._raised.put(self._raised.get())
+    def wait(self, timeout: float | None = None) -> None:
+        """Block until the event is set, or for `timeout` seconds."""
+        with suppress(queue.Empty):
+            self._raised.put(self._raised.get(True, timeout))
 
 
 class Writer:

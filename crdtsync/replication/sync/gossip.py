@@ -30,6 +30,7 @@ from crdtsync.replication.replica import Incoming
 from crdtsync.replication.sync.reorder_buffer import BufferedPush, ReorderBuffer
 from crdtsync.replication.sync.transfers import UNSURE, RequestedPull, Transfers
 
+PUSH_SLACK = 0.0005  # seconds by which a late push lets the next one follow sooner than `push_delay`
 GRACE_MESH = 0.02  # seconds to wait for a push before pulling its events; in a full mesh it is probably in flight
 GRACE_FAN_OUT = 0.002  # the same in a large cluster, where most events arrive by pull
 PUSH_TIMEOUT = 3.0  # seconds after which an unacknowledged push counts as lost
@@ -39,7 +40,7 @@ PACE = 0.15
 PACED = 100
 RETRY_BUCKETS = 16  # deferred buckets that are retried at a time; most may have to be deferred again
 SMALL = 16 * 1024  # bytes of rows allowed per push while the data in flight is between one and two times its limit
-TINY_WINDOW = 2  # multiple of credit_parts that may be in flight, while they total less than SMALL bytes
+TINY_WINDOW = 3  # multiple of credit_parts that may be in flight, while they total less than SMALL bytes
 LIGHT_PAIRS = 16  # pairs of a changed bucket and a peer in a light push
 LIGHT_EVENTS = 64  # events that a peer may lack in a light push
 BULK_PAUSE = 0.5  # seconds without pushes to a peer that should pull instead
@@ -59,6 +60,7 @@ class Gossip:
         self.ctx, self.compatibility, self.membership = ctx, compatibility, membership
         self.transfers, self.bootstrap = transfers, bootstrap
         self.dirty: set[str] = set()  # buckets with something to push
+        self.all_dirty = False  # whether the next push also covers the buckets that are created until then
         self.push_at, self.last_push = NEVER, float("-inf")
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
         self.parked = ReorderBuffer(ctx.settings.parked_bytes_max)
@@ -79,6 +81,7 @@ class Gossip:
 
     def push_all(self) -> None:
         """Schedule a push of all buckets."""
+        self.all_dirty = True
         self.local(self.ctx.store.buckets.names())
 
     def push_is_light(self) -> bool:
@@ -98,8 +101,13 @@ class Gossip:
 
     def flush(self) -> None:
         """Push the buckets that have changed."""
-        self.push_at, self.last_push = NEVER, self.ctx.now
+        # The average rate stays bounded, and one late push does not make a steady writer's next ones late too.
+        earliest = self.last_push + self.ctx.settings.push_delay
+        self.push_at, self.last_push = NEVER, min(max(earliest, self.ctx.now - PUSH_SLACK), self.ctx.now)
         dirty, self.dirty = self.dirty, set()
+        if self.all_dirty:
+            self.all_dirty = False
+            dirty.update(self.ctx.store.buckets.names())
         if not self.ctx.is_active():
             return
         for bucket in by_priority(self.ctx.settings.bucket_priorities, dirty):
@@ -225,6 +233,8 @@ class Gossip:
             self._refuse(link, part, "busy")
         elif asked is not None and asked.scan:
             self._refuse(link, part, "catching_up")
+        elif ctx.replica.receive_next(part):
+            self._acknowledge(link, peer, part)
         else:
             staged = Incoming()
             self._handle_verdict(link, peer, part, staged, ctx.replica.receive(part, staged))
@@ -234,22 +244,26 @@ class Gossip:
             self.ctx.send(link, Abort(transfer=part.transfer, push=True, code=code))
 
     def _handle_verdict(self, link: Link, peer: Peer, part: Part, staged: Incoming, verdict: str) -> None:
-        ctx = self.ctx
         if verdict == verdicts.APPLIED:
-            ctx.counters["rows_received"] += ctx.replica.last_applied.rows
-            ctx.counters["conflicts"] += ctx.replica.last_applied.conflicts
-            if link.number in ctx.links:
-                ctx.send(link, Credit(transfer=part.transfer, push=True, number=0, window=ctx.settings.credit_parts))
-                self.credits_unsent += 1
-                self.credited_bytes += part.rows.size()
-            self._advanced(part, peer, by_push=True)
+            self._acknowledge(link, peer, part)
         elif verdict == verdicts.STALE_BASE:
             self._park(link, peer, part, staged)
         else:
-            ctx.counters["pushes_" + verdict] += 1
+            self.ctx.counters["pushes_" + verdict] += 1
             self._refuse(link, part, verdict if verdict != verdicts.OLD_NEWS else verdicts.BELOW_FLOOR)
             if verdict == verdicts.BELOW_FLOOR:
                 self.bootstrap.behind_horizon(part.bucket, peer)
+
+    def _acknowledge(self, link: Link, peer: Peer, part: Part) -> None:
+        """Count and acknowledge a push that has just been applied."""
+        ctx = self.ctx
+        ctx.counters["rows_received"] += ctx.replica.last_applied.rows
+        ctx.counters["conflicts"] += ctx.replica.last_applied.conflicts
+        if link.number in ctx.links:
+            ctx.send(link, Credit(transfer=part.transfer, push=True, number=0, window=ctx.settings.credit_parts))
+            self.credits_unsent += 1
+            self.credited_bytes += part.rows.size()
+        self._advanced(part, peer, by_push=True)
 
     def credits_can_wait(self) -> bool:
         """Return whether the unsent acknowledgements take up less than half of a sender's window."""

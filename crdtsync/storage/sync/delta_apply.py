@@ -85,6 +85,37 @@ class DeltaApplier:
             with core.tentative_actors(core.actors.unknown(target)):
                 return self._join_staged(bucket, staged, target, floor, stamp_floor)
 
+    def apply_next(
+        self, bucket: str, rows: PackedRows, base: Clock, target: Clock, floor: Clock, stamp_floor: int
+    ) -> ApplyResult | None:
+        """Decode and apply a delta of one chunk that builds on `base`, if it only continues what the bucket has.
+
+        It does if the bucket is intact and covers `base`, and the delta brings no new actor, no later GC horizon, and
+        no event of our own actor or of a retirement. Otherwise return None and change nothing. Raises like `decode`
+        and `apply`.
+        """
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
+            held = core.named.get(bucket)
+            if held is None or held.damaged or held.pending_repairs or held.staged is not None or not self.has_room():
+                return None
+            clock, horizon = self._catalog.clock(bucket), self._catalog.floor(bucket)
+            if not (covers(clock, base) and target.keys() <= clock.keys()):
+                return None
+            if not (covers(horizon, floor) and covers(target, horizon) and 0 <= stamp_floor <= held.stamp_floor):
+                return None
+            news = missing(clock, target)
+            events = core.actors.to_indexes(news)
+            if not events or core.own_actor in events or not held.retired.rows.keys().isdisjoint(news):
+                return None
+            chunk = check_part(rows, core.config)
+            check_events(rows)
+            if chunk.beyond(target) >= 0:
+                return None
+            chunks = [chunk.columns(core.actors.index)]
+            return self._join_chunks(held, chunks, events, {}, 0, strict=True, received=True)
+
     def _join_staged(
         self, bucket: str, staged: Sequence[ValidatedChunk], target: Clock, floor: Clock, stamp_floor: int
     ) -> ApplyResult:
@@ -92,7 +123,8 @@ class DeltaApplier:
         actors = self._core.actors
         check_no_duplicates(staged)
         held, chunks = self._catalog.ensure(bucket), map(ValidatedChunk.columns, staged, repeat(actors.index))
-        return self._join_chunks(held, chunks, actors.to_indexes(target), actors.to_indexes(floor), stamp_floor, True)
+        target, floor = actors.to_indexes(target), actors.to_indexes(floor)
+        return self._join_chunks(held, chunks, target, floor, stamp_floor, strict=True, received=True)
 
     def check_versions(
         self, bucket: str, staged: Sequence[ValidatedChunk], target: Clock, floor: Clock, stamp_floor: int
@@ -127,8 +159,9 @@ class DeltaApplier:
         return self._join_chunks(bucket, chunks, target, floor, stamp_floor, strict)
 
     def _join_chunks(
-        self, bucket: Bucket, chunks: Iterable[Columns], target: Clock, floor: Clock, stamp_floor: int, strict: bool
-    ) -> ApplyResult:
+        self, bucket: Bucket, chunks: Iterable[Columns], target: Clock, floor: Clock, stamp_floor: int, strict: bool,
+        received: bool = False,
+    ) -> ApplyResult:  # fmt: skip
         core = self._core
         repaired: list[Row] = []
         if bucket.damaged:
@@ -165,7 +198,7 @@ class DeltaApplier:
                 bucket.claim(new_events)
                 bucket.raise_floor(new_floor, stamp_floor)
 
-            core.wal.record(data, apply, (bucket, changed, False) if core.on_change else None)
+            core.wal.record(data, apply, (bucket, changed, False) if core.on_change else None, received)
             if repaired:
                 self.end_quarantine(bucket, {key for key, _ in repaired})
             core.add_dirty(bucket, len(data), applied.rows)

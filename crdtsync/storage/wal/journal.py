@@ -63,7 +63,7 @@ class Journal:
         """Start a new segment and sync it.
 
         `record` is the number of the next record. `synced` is the last record known to be durable; the ones in between
-        become durable with a checkpoint. `appended` is set by every append.
+        become durable with a checkpoint. `append` sets `appended`.
 
         Raises DiskFull, JournalFailed.
         """
@@ -116,17 +116,17 @@ class Journal:
         """Return whether a checkpoint may refer to `position`: its segment is on disk, or losing it loses nothing."""
         return bool(self.failed or self.tail.synced_offset or self.tail.offset == HEADER_SIZE)
 
-    def append(self, payload: bytes) -> int:
+    def append(self, payload: bytes, wake: bool = True) -> int:
         """Append a payload, split into several records if it is too large for one. Return the last record's number.
 
-        Raises DiskFull or JournalFailed. The payload is then not in the WAL, and a replay after a crash will not find
-        it.
+        Without `wake`, a single record does not set `appended`. Raises DiskFull or JournalFailed. The payload is then
+        not in the WAL, and a replay after a crash will not find it.
         """
         if self.failed:
             raise JournalFailed(self.failed)
         room = self._room
         if len(payload) <= room:
-            return self._append(payload, 0)
+            return self._append(payload, 0, wake)
         left = self._size - self.tail.offset - RECORD_SIZE
         first = left if room // 2 <= left < room else room  # filling this segment may save creating another
         pieces = [payload[:first], *(payload[at : at + room] for at in range(first, len(payload), room))]
@@ -159,7 +159,7 @@ class Journal:
         if interrupt is not None:
             raise interrupt
 
-    def _append(self, payload: bytes, flags: int) -> int:
+    def _append(self, payload: bytes, flags: int, wake: bool = True) -> int:
         tail = self.tail
         if tail.offset + RECORD_SIZE + len(payload) > self._size:
             self._activate()
@@ -170,7 +170,7 @@ class Journal:
             if isinstance(error, OSError):
                 raise self.fail(error) from error
             raise
-        if not self._appended.up:
+        if wake and not self._appended.up:
             self._appended.set()
         return number
 

@@ -26,6 +26,7 @@ from crdtsync.storage.wal.journal import Journal
 Notification = tuple[Bucket, Sequence[bytes], bool]  # the bucket, its changed row keys, and whether the write is local
 Unsynced = list[tuple[Bucket, Clock]]  # for each bucket, the version vector entries that a sync will make durable
 FRAMES = 12  # the most stack frames that applying a record needs
+RECEIVED_BYTES = 64 * 1024  # a larger record from a peer always wakes the flusher, which also creates the next segment
 
 
 class WriteAheadLog:
@@ -46,7 +47,9 @@ class WriteAheadLog:
         self._config, self._writer, self._changed, self._buckets = config, writer, changed, buckets
         self._errors, self._notify = errors, notify
         self.lock: Any = writer.lock
-        self.appended = appended  # set by every record; a thread that syncs clears it first
+        self.appended = appended  # set by a record to wake the flusher, which clears it before its last sync
+        self.has_received = False  # set by a small record from a peer, and cleared by the flusher
+        self.is_polled = False  # whether the flusher will soon sync unasked, so that such a record need not wake it
         self.sync_times = Timing()
         self.syncer = 0  # id of the thread whose sync is running
         self.syncs_ended = 0  # changes when that sync succeeds while a thread waits on `changed`
@@ -124,17 +127,22 @@ class WriteAheadLog:
         journal = self.journal
         return record <= journal.synced and record < journal.last and not journal.wants_spare()
 
-    def record(self, data: bytes, apply: Callable[[], object], notification: Notification | None = None) -> int:
+    def record(
+        self, data: bytes, apply: Callable[[], object], notification: Notification | None = None, received: bool = False
+    ) -> int:
         """Append `data`, call `apply` to put it in memory, and notify the listeners. Return the record's number.
 
         This is atomic even if a signal handler raises in between (Ctrl-C). `apply` then runs a second time, so it must
-        be idempotent; otherwise the next write would reuse this one's dots. Raises DiskFull, JournalFailed.
+        be idempotent; otherwise the next write would reuse this one's dots. `received` says that the rows are a peer's,
+        which has them too. Raises DiskFull, JournalFailed.
         """
         journal = self.journal
-        before = journal.last
+        before, wake = journal.last, True
+        if received and len(data) <= RECEIVED_BYTES:
+            self.has_received, wake = True, not self.is_polled
         _ensure_stack_headroom(FRAMES)
         try:
-            record = journal.append(data)
+            record = journal.append(data, wake)
             apply()
         except BaseException:
             try:
@@ -262,6 +270,11 @@ class WriteAheadLog:
     def _sync(self, record: int) -> None:
         if not self._writer.sync():
             self.flush(record)
+
+    def sync_quickly(self) -> bool:
+        """Sync in compiled code. Return False if all is synced, or if it takes `flush`. Raises JournalFailed."""
+        tail = self.journal.tail
+        return tail.synced < tail.next - 1 and self._writer.sync()
 
     def sync_under_lock(self) -> None:
         """Make all records durable without releasing the store's lock. Raises JournalFailed.
