@@ -285,7 +285,8 @@ def _flow(config: HubConfig, flow: Flow, of_its_table: list[Flow]) -> Iterator[t
     if is_sqlite and interleaves(config, flow):
         reason = f'{flow.system} counts on from its highest id, so it cannot keep to ids = "interleaved".'
         yield "system", f'{reason} Give {entity.name} ids = "local", or remove `ids` if its keys are not generated.'
-    if entity.ids == "ranges" and flow.inbound and not counts_in_ranges(config, flow.system):
+    may_have_sequences = config.systems[flow.system].type == "mariadb"  # `hub check` looks at its tables
+    if entity.ids == "ranges" and flow.inbound and not (counts_in_ranges(config, flow.system) or may_have_sequences):
         reason = f'{flow.system} counts on from its highest id, so it cannot keep to the range of ids = "ranges".'
         usual = '"local"' if is_sqlite else '"interleaved" or "local"'
         advice = f"Give {entity.name} ids = {usual}, or remove `ids` if its keys are not generated."

@@ -309,7 +309,7 @@ def test_databases_of_one_server_get_local_ids(mariadb, tmp_path):
     ("system", "ids", "message"),
     [
         ('type = "sqlite"\npath = "b.db"', "interleaved", 'cannot keep to ids = "interleaved"'),
-        ('type = "mariadb"\nurl = "mariadb://root@127.0.0.1/b"', "ranges", 'Give post ids = "interleaved" or "local"'),
+        ('type = "mysql"\nurl = "mysql://root@127.0.0.1/b"', "ranges", 'Give post ids = "interleaved" or "local"'),
     ],
 )
 def test_a_database_that_cannot_keep_its_ids_apart_is_refused(tmp_path, system, ids, message):

@@ -239,6 +239,25 @@ def test_the_sequences_of_mariadb_get_ranges_beside_local_ids(database, connect,
 
 
 @pytest.mark.long
+def test_a_key_from_a_sequence_of_mariadb_has_a_range_and_auto_increment_is_reported(database, tmp_path):
+    office, branch = database("mariadb"), database("mariadb")
+    for db in office, branch:
+        db.run(
+            "CREATE SEQUENCE numbers",
+            "CREATE TABLE orders (id int PRIMARY KEY DEFAULT nextval(numbers), customer text)",
+            "CREATE TABLE notes (id serial PRIMARY KEY, body text)",
+        )
+    text = "".join(f'[systems.s{n}]\ntype = "mariadb"\nurl = "{db.url}"\n' for n, db in enumerate((office, branch)))
+    for table in "orders", "notes":
+        text += f'[entities.{table}]\nresource = "{table}"\nids = "ranges"\n'
+        text += "".join(f'[[flows]]\nsystem = "s{n}"\nentity = "{table}"\ndirection = "both"\n' for n in (0, 1))
+    (tmp_path / "hub.toml").write_text(text)
+    messages = [row["message"] for row in check(tmp_path / "hub.toml")]
+    assert [each.split()[0] for each in messages if "counts on from its highest id" in each] == ["notes", "notes"]
+    assert len([each for each in messages if each.startswith("The range of ids is") and "numbers" in each]) == 2
+
+
+@pytest.mark.long
 def test_plan_and_check_show_the_ranges_and_set_none(restored, database, tmp_path):
     (office, branch), empty = restored(*ORDERS), database("postgres")
     assert init(tmp_path, office, branch, empty, options=["--two-way"]).code == 0

@@ -1,4 +1,4 @@
-"""What `crdtsync hub check` finds about local ids in a database."""
+"""What `crdtsync hub check` finds about the ids in a database."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from crdtsync.hub.config.ids import (
     IdColumns,
     column_of,
+    counts_in_ranges,
     field_of,
     holds_rows,
     id_columns,
@@ -45,6 +46,7 @@ def problems(config: HubConfig, connector: Connector) -> Iterator[Problem]:
     """It changes nothing.  A missing table is left to the connector's own check."""
     if not isinstance(connector, NumbersRows):
         return
+    yield from _counters_without_range(config, connector)
     tables = id_columns(config, connector.system.name)
     for table in tables.values():
         definition = connector.catalogue().table(table.flow.resource) if table.id else None
@@ -66,6 +68,16 @@ def problems(config: HubConfig, connector: Connector) -> Iterator[Problem]:
                     f"{flow.resource}.{column.name} gets keys of {names[column.name]}, which can be texts like till-7."
                 )
                 yield Problem(f"{found} Make it a text column.", flow, "resource", warning=True)
+
+
+def _counters_without_range(config: HubConfig, connector: Connector) -> Iterator[Problem]:
+    """In MariaDB a sequence keeps to a range, and AUTO_INCREMENT does not."""
+    for flow in () if counts_in_ranges(config, connector.system.name) else connector.flows:
+        is_ranged = flow.inbound and holds_rows(config, flow) and config.entities[flow.entity].ids == "ranges"
+        definition = connector.catalogue().table(flow.resource) if is_ranged else None
+        if definition is not None and any(column.generated for column in definition.columns):
+            reason = f'{flow.resource} counts on from its highest id, so it cannot keep to the range of ids = "ranges".'
+            yield Problem(f'{reason} Give {flow.entity} ids = "interleaved" or "local".', flow, "resource")
 
 
 def searched_flows(config: HubConfig, system: str) -> list[Flow]:
