@@ -12,8 +12,13 @@ RULE_KINDS = ("foreign key", "unique constraint", "exclusion constraint", "check
 
 def is_rule(each: SchemaObject) -> bool:
     """Whether an object of a table can refuse, change or delete rows."""
+    return bool(each.id.table) and (each.id.kind in RULE_KINDS or is_unique_key(each))
+
+
+def is_unique_key(each: SchemaObject) -> bool:
+    """Whether it is a unique constraint or a unique index.  A primary key is neither."""
     is_unique_index = each.id.kind == "index" and "UNIQUE" in each.definition.upper().split()[:2]
-    return bool(each.id.table) and (each.id.kind in RULE_KINDS or is_unique_index)
+    return is_unique_index or each.id.kind == "unique constraint"
 
 
 def counting(table: str, column: str) -> str:

@@ -31,7 +31,7 @@ from crdtsync.hub.safety.gate.claims import Claims
 from crdtsync.hub.safety.gate.policy import Harm, judge
 from crdtsync.hub.safety.identity.checks import require_known
 from crdtsync.hub.safety.privacy.screen import Withheld
-from crdtsync.hub.schema.ids.translator import connect
+from crdtsync.hub.schema.ids.connecting import connect
 from crdtsync.hub.spec import Entity, Flow, HubConfig
 from crdtsync.hub.stages.core.pages import Invalid, chunks
 from crdtsync.hub.stages.mapping.sameness import same

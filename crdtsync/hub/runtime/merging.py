@@ -24,7 +24,6 @@ from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.partitions.exchange import Exchange
-from crdtsync.hub.stages.sagas.coordinator import coordinate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.records.stored import load_published
@@ -68,6 +67,8 @@ def workers(pipeline: Pipeline, context: WorkerContext, exchange: Exchange | Non
 
             found.append(Worker(context, f"derived/{entity}", partial(derive, pipeline, exchange, entity, budget)))
         if pipeline.config.entities[entity].saga_of:
+            from crdtsync.hub.stages.sagas.coordinator import coordinate  # likewise
+
             found.append(Worker(context, f"saga/{entity}", partial(coordinate, pipeline, entity)))
     if exchange is not None and pipeline.config.partition is not None:
         found += _outlets(pipeline, context, exchange)

@@ -1,4 +1,4 @@
-"""A large table that is no exact copy gets its unique keys after its first copy, and its ids are skipped before it."""
+"""A large one-way copy gets its unique keys after its first copy, and its ids are skipped before it."""
 
 import threading
 from contextlib import closing
@@ -15,6 +15,8 @@ from crdtsync.hub.schema.tables import awaited_keys
 from tests.hub.helpers import until
 from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step, owned  # noqa: F401
 from tests.hub.whole_databases.databases import has, status_of
+
+# ruff: noqa: F811
 
 pytestmark = pytest.mark.long
 
@@ -46,7 +48,11 @@ def copy_may_begin(monkeypatch):
 
 
 def fill(source, first):
-    id = "integer PRIMARY KEY AUTO_INCREMENT" if first == "mariadb" else "integer PRIMARY KEY AUTOINCREMENT"
+    id = {
+        "mariadb": "integer PRIMARY KEY AUTO_INCREMENT",
+        "sqlite": "integer PRIMARY KEY AUTOINCREMENT",
+        "postgres": "serial PRIMARY KEY",
+    }[first]
     source.run(
         f"""CREATE TABLE customers (
             id {id}, email varchar(60) NOT NULL UNIQUE, region varchar(4), number integer, UNIQUE (region, number))""",
@@ -59,7 +65,7 @@ def phase(running):
 
 
 @cases("mariadb postgres one way", "sqlite postgres one way")
-def test_keys_come_late_and_ids_are_skipped_early(databases, connect, first, options, copy_may_begin):  # noqa: F811
+def test_keys_come_late_and_ids_are_skipped_early(databases, connect, first, options, copy_may_begin):
     source, target = databases
     fill(source, first)
     running = connect(source, target, options=options)
@@ -74,7 +80,7 @@ def test_keys_come_late_and_ids_are_skipped_early(databases, connect, first, opt
 
 
 @cases("mariadb postgres one way")
-def test_rows_that_break_a_key_are_a_warning_until_they_are_corrected(databases, connect, hub, first, options):  # noqa: F811
+def test_rows_that_break_a_key_are_a_warning_until_they_are_corrected(databases, connect, hub, first, options):
     """PostgreSQL has no NUL in its texts, so the two addresses are equal there."""
     source, target = databases
     fill(source, first)
@@ -97,7 +103,7 @@ def test_rows_that_break_a_key_are_a_warning_until_they_are_corrected(databases,
 
 @cases("mariadb postgres one way")
 @pytest.mark.parametrize("has_added", [False, True])
-def test_a_restart_adds_the_keys_that_are_left(databases, connect, hub, first, options, monkeypatch, has_added):  # noqa: F811
+def test_a_restart_adds_the_keys_that_are_left(databases, connect, hub, first, options, monkeypatch, has_added):
     source, target = databases
     fill(source, first)
     complete, was_cut = PostgresAlterations.complete_unique_key, threading.Event()
@@ -120,7 +126,7 @@ def test_a_restart_adds_the_keys_that_are_left(databases, connect, hub, first, o
 
 
 @cases("mariadb postgres one way")
-def test_a_key_that_the_model_drops_meanwhile_is_not_added(databases, connect, first, options, copy_may_begin):  # noqa: F811
+def test_a_key_that_the_model_drops_meanwhile_is_not_added(databases, connect, first, options, copy_may_begin):
     source, target = databases
     fill(source, first)
     running = connect(source, target, options=options)
@@ -134,7 +140,7 @@ def test_a_key_that_the_model_drops_meanwhile_is_not_added(databases, connect, f
 
 @cases("mariadb postgres one way")
 @pytest.mark.parametrize("is_later", [False, True])
-def test_a_key_is_there_for_a_table_that_refers_to_it(databases, connect, first, options, copy_may_begin, is_later):  # noqa: F811
+def test_a_key_is_there_for_a_table_that_refers_to_it(databases, connect, first, options, copy_may_begin, is_later):
     source, target = databases
     fill(source, first)
     letters = """CREATE TABLE letters (
@@ -149,6 +155,53 @@ def test_a_key_is_there_for_a_table_that_refers_to_it(databases, connect, first,
     copy_may_begin.set()
     become_equal(source, target)
     has(target, KEYS, BOTH)
+
+
+@cases("postgres postgres one way", "postgres postgres two ways")
+@pytest.mark.parametrize("restarts", [False, True])
+def test_an_exact_copy_gets_its_unique_keys_late_unless_it_is_read(
+    databases, connect, hub, first, options, copy_may_begin, restarts
+):
+    source, target = databases
+    fill(source, first)
+    source.run(
+        "CREATE UNIQUE INDEX lower_email ON customers (lower(email))",
+        "CREATE UNIQUE INDEX identifying ON customers (id, email)",
+        "ALTER TABLE customers REPLICA IDENTITY USING INDEX identifying, CLUSTER ON customers_email_key",
+        "CREATE TABLE letters (id integer PRIMARY KEY, email varchar(60) REFERENCES customers (email))",
+    )
+    running = connect(source, target, options=options)
+    has(target, INDEXES, [(5 if options else 1,)])
+    if restarts:
+        running.stop()
+        running = hub(running.config)
+    copy_may_begin.set()
+    until(lambda: {row["phase"] for row in status_of(running)["flows"]} == {"following"})
+    assert (target.run(KEYS), target.run(INDEXES)) == (BOTH, [(5,)])
+    assert target.run("SELECT count(*) FROM pg_index WHERE indisreplident OR indisclustered") == [(2,)]
+    assert target.run("SELECT convalidated FROM pg_constraint WHERE contype = 'f'") == [(True,)]
+    become_equal(source, target)
+    is_in_step(running)
+    running.stop()
+
+
+@cases("postgres postgres one way")
+def test_a_row_of_the_copy_that_breaks_a_late_key_is_a_warning(databases, connect, hub, first, options, copy_may_begin):
+    source, target = databases
+    fill(source, first)
+    running = connect(source, target, options=options)
+    has(target, INDEXES, [(1,)])
+    target.run("INSERT INTO customers (id, email) VALUES (-1, 'a@example.com')")
+    copy_may_begin.set()
+    until(lambda: "customers_email_key" in str(status_of(running)["warnings"]))
+    assert (phase(running), target.run(KEYS)) == ("copying", BOTH[1:])
+    running.stop()
+    with hub(running.config) as running:
+        until(lambda: "customers_email_key" in str(status_of(running)["warnings"]))
+        assert phase(running) == "copying"
+        target.run("DELETE FROM customers WHERE id = -1")
+        until(lambda: phase(running) == "following")
+        assert target.run(KEYS) == BOTH
 
 
 @pytest.fixture

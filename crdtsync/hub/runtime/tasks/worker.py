@@ -23,7 +23,7 @@ from crdtsync.hub.runtime.lifecycle.waits import WaitTracker
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.hub.safety.identity.guard import Guard
 from crdtsync.hub.safety.identity.witnesses import Witnesses
-from crdtsync.hub.schema.ids.translator import connect
+from crdtsync.hub.schema.ids.connecting import connect
 from crdtsync.hub.schema.migrations.partitions import PartitionTracker
 from crdtsync.hub.schema.migrations.tracker import Tracker
 from crdtsync.hub.spec import Flow, HubConfig

@@ -12,7 +12,7 @@ from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.safety.gate.effects import Effect
 from crdtsync.hub.safety.identity.checks import require_known
-from crdtsync.hub.schema.ids.translator import connect
+from crdtsync.hub.schema.ids.connecting import connect
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pages import Invalid, chunks
 from crdtsync.hub.store.state import State

@@ -25,6 +25,7 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `writing`    | translates writes, and gives ids to new rows                         |
 | `original_ids` | chooses for them the ids that they have where they were made       |
 | `equal_ids`  | does that job beside databases with ranges, which agree on every id  |
+| `connecting` | makes a system's connector, with the wrapper where it needs one      |
 | `translator` | the wrapper                                                          |
 | `types`      | finds the entity of a reference that depends on a type column        |
 | `loose`      | writes such references, and those that outlast their rows            |

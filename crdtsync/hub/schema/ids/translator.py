@@ -3,23 +3,19 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from functools import partial
 from operator import attrgetter
 from typing import Any
 
-from crdtsync.hub.config.checks import connector_with_state
-from crdtsync.hub.config.ids import IdColumns, field_of, holds_rows, id_columns
+from crdtsync.hub.config.ids import IdColumns, holds_rows
 from crdtsync.hub.connector import Connector, Event, Gap, Page, Range, Result, TransactionRefused, Unavailable, Write
-from crdtsync.hub.connectors.sequences import WritesBesideSequences
 from crdtsync.hub.extension import RowMatcher, extension_of
-from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
-from crdtsync.hub.schema.ids import apis, origins, restores
+from crdtsync.hub.schema.ids import origins, restores
 from crdtsync.hub.schema.ids.loose import LooseReferences
 from crdtsync.hub.schema.ids.pairs import Keys, Pairs
-from crdtsync.hub.schema.ids.ranges.claims import own_ids
 from crdtsync.hub.schema.ids.reading import Reader
 from crdtsync.hub.schema.ids.tables import Tables
 from crdtsync.hub.schema.ids.writing import Writer
@@ -35,44 +31,6 @@ UNTRANSLATED = (
 )  # fmt: skip
 _RESULT_FIELDS = [field.name for field in dataclasses.fields(Result)]
 _before_event, _after_event = attrgetter(*_RESULT_FIELDS[:2]), attrgetter(*_RESULT_FIELDS[3:])  # `replace` is slow
-
-
-def connect(
-    config: HubConfig, system: str, store: State, has_record: Callable[[Flow, str], bool] | None = None
-) -> Connector:
-    """A new instance of a system's connector, which reads and writes records under the hub's keys."""
-    connector = connector_with_state(config, system, store)
-    connector.term = current_term.get()
-    connector.existing_records = partial(apis.records_after_first_copies, config, store)
-    if has_record is not None:
-        connector.has_record = has_record
-    if isinstance(connector, WritesBesideSequences):
-        connector.own_ids = partial(own_ids, config, store)
-        if has_record is not None:
-            connector.set_column = partial(_set_column, config, store, has_record)
-    if not id_columns(config, system):
-        return connector
-    return Translator(config, store, connector, matches_rows=has_record is not None)
-
-
-def _set_column(
-    config: HubConfig,
-    store: State,
-    has_record: Callable[[Flow, str], bool],
-    flow: Flow,
-    key: str,
-    column: str,
-    value: Any,
-) -> bool:
-    """As a service's edit.  In the answer to a write, the value would pass for the system's form of null."""
-    field = field_of(flow, column)
-    if (
-        not (field and config.two_way(flow) and has_record(flow, key))
-        or config.whole.entities[flow.entity].is_partitioned
-    ):
-        return False
-    store.bucket.map(f"{flow.entity}:{key}")[field] = value
-    return True
 
 
 class Translator(Connector):

@@ -1,7 +1,7 @@
-"""Adds the unique and foreign keys of a large table that is no exact copy only after its first copy.
+"""Decides which keys a large table gets only after its first copy, and adds them to one that is no exact copy.
 
-A database checks a key for all rows at once much faster than for each row as it comes.  An exact copy gets its foreign
-keys late in any case; see `copier.py`.  A key that the rows break is a warning until they are corrected.
+A database checks a key for all rows at once much faster than for each row as it comes.  `copier.py` adds the keys of an
+exact copy, whose foreign keys come late in any case.  A key that the rows break is a warning until they are corrected.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import msgspec
 
 from crdtsync.hub.config.ids import has_local_ids
 from crdtsync.hub.connector import Connector
+from crdtsync.hub.connectors.sql import key_columns
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
 from crdtsync.hub.schema.tables.copies import Copies
@@ -48,7 +49,7 @@ def without_awaited_keys(
         flow, table = likeness.flow, tables[likeness.flow.resource]
         foreign = _awaited_foreign_keys(flow, table)
         unique = [key for key in table.unique_keys if (table.name, frozenset(key)) not in referenced]
-        unique = unique if _has_only_rows_of_model(config, likeness) else []
+        unique = unique if may_await_unique_keys(config, likeness) else []
         known, ids = Known.load(store, flow), [key_id(flow, key) for key in unique]
         msgspec.structs.replace(known, awaited_keys=foreign, awaited_unique_keys=ids).save(store, flow)
         kept = tuple(key for key in table.unique_keys if key not in unique)
@@ -68,8 +69,10 @@ def _awaited_foreign_keys(flow: Flow, table: TableDefinition) -> list[str]:
     return [] if len(set(ids)) < len(ids) or any(key.deferrable for key in table.foreign_keys) else ids
 
 
-def _has_only_rows_of_model(config: HubConfig, likeness: Likeness) -> bool:
-    """Whether the model's unique keys have checked all rows that will come.  Otherwise the copy's have to."""
+def may_await_unique_keys(config: HubConfig, likeness: Likeness) -> bool:
+    """Whether the model's unique keys have checked all rows that will come, and the writes need none of the copy's."""
+    if set(key_columns(likeness.model_flow)) != set(likeness.model.primary_key):
+        return False
     readers = [flow for flow in config.flows_about(likeness.flow.entity) if flow.inbound]
     keeps_deleted_rows = not (likeness.flow.deletes and likeness.model_flow.deletes)
     return len(readers) == 1 and not (likeness.changes_values() or keeps_deleted_rows)

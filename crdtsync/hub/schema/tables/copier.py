@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 
-from crdtsync.hub.kit.alterations import alterations_of, is_rule
+from crdtsync.hub.kit.alterations import alterations_of, is_rule, is_unique_key
 from crdtsync.hub.kit.catalogue import NOT_NULL, Catalogue, ObjectId, SchemaObject, SchemaRefused, TableDefinition
 from crdtsync.hub.schema.tables.choice import Choice, Scope, lacking
 from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges
@@ -27,6 +27,7 @@ RETRY_SECONDS = 1.0  # after a refusal.  It doubles with each, and a change of e
 RETRY_SECONDS_MAX = 300.0
 SILENT_ATTEMPTS = 4  # after which a refusal that may pass is a warning too
 STAND_IN = ""  # in place of the digest of a column that was refused, so that the keeper adds a plain one
+KEY_KINDS = ("foreign key", "unique constraint", "index")
 OMISSIONS_NAMED = 20
 OBJECTS_TOGETHER = 500  # or a few more, since a transaction has only so many locks
 
@@ -111,6 +112,7 @@ class Copier:
         self._has_unwanted_index = False  # which the copy has refused to drop
         self.awaits_changes = False  # a rule can be made once the changes from before it have arrived
         self.converted: set[ObjectId] = set()  # the columns that `conversions` sees to, whose refusals are expected
+        self.large_tables: set[str] = set()  # whose unique keys wait for their rows too; see `awaited_keys.py`
         self._warnings: list[str] = []
         self.notes: list[str] = []  # for the status, about what needs nobody's attention
 
@@ -128,6 +130,12 @@ class Copier:
         refused = (id for id, each in self._refusals.items() if each.error.is_passing and id in self._target.objects)
         unexpected = (self._target.objects[id] for id in refused if id not in self.converted)
         return bool(self._undropped) or any(each.id.kind == "column" or is_rule(each) for each in unexpected)
+
+    @property
+    def tables_lacking_keys(self) -> set[str]:
+        """Those with a key or an index that is yet to be made, or was refused."""
+        lacking = (id for id in self._held if id not in self._target.objects)
+        return {id.table for id in lacking if id.kind in KEY_KINDS and self._held[id] == id}
 
     def note_rename(self, table: str, column: str, name: str) -> None:
         self._copied.note_rename(table, column, name)
@@ -197,6 +205,7 @@ class Copier:
             self.is_retry_due or self._undropped or self._has_unwanted_index or self.awaits_changes
         ):
             return []
+        self.large_tables &= unfilled
         removed = self._follow_leftovers(catalogue, scope)
         present = self._target.objects
         choice = Choice(list(self._model.objects.values()), present, scope)
@@ -310,7 +319,8 @@ class Copier:
                     work.late_columns[each.part_of] = each.id
 
     def _waits(self, work: Pass, wanted: SchemaObject) -> bool:
-        if wanted.waits and work.unfilled:
+        is_late_key = wanted.id.table in self.large_tables and is_unique_key(wanted)
+        if (wanted.waits or is_late_key) and work.unfilled:
             tables = work.choice.tables_needed_by(wanted.id)
             if not tables or not tables.isdisjoint(work.unfilled):
                 self._refusals.pop(wanted.id, None)

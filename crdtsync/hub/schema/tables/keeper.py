@@ -36,6 +36,7 @@ from crdtsync.hub.schema.tables.awaited_keys import (
     add_awaited_keys,
     add_unique_keys,
     awaits_large_copy,
+    may_await_unique_keys,
     without_awaited_keys,
 )
 from crdtsync.hub.schema.tables.choice import Scope
@@ -261,6 +262,8 @@ class TableKeeper:
             warnings += copier.warnings
             self._is_blocked |= copier.is_blocked
             self._is_unfinished |= copier.awaits_changes
+            lacking = copier.tables_lacking_keys
+            incomplete.update(each.flow.name for each in present if each.model.name in lacking)
         closest = [each for each in likenesses if each.flow.schema == "whole" and each.flow.name not in exact]
         warnings += self._follow_rules(catalogue, closest, tables)
         for each in present:
@@ -274,12 +277,16 @@ class TableKeeper:
 
     def _note_complete(self, present: list[Flow], incomplete: set[str]) -> None:
         """Until a look has given its table all keys and indexes, the status shows a flow as copying."""
-        complete = {flow.name for flow in present if flow.name not in incomplete or not self._known(flow).is_ours}
+        complete = set()
+        for flow in present:
+            if (known := self._known(flow)).lacks_keys and flow.name not in incomplete:
+                self._note(flow, msgspec.structs.replace(known, lacks_keys=False))
+            if flow.name not in incomplete or not known.is_ours:
+                complete.add(flow.name)
         self.worker.details[INCOMPLETE] = [name for name in self.worker.details[INCOMPLETE] if name not in complete]
 
     def _is_incomplete(self, flow: Flow) -> bool:
-        known = self._known(flow)
-        return bool(known.awaited_keys or known.awaited_unique_keys) or not has_had_first_copy(self._store, flow)
+        return self._known(flow).lacks_keys or not has_had_first_copy(self._store, flow)
 
     def _finish(self, copies: Copies, revisions: dict[str, int]) -> None:
         self._is_unfinished |= self._is_blocked or copies.is_unfinished or copies.refusals.has_any
@@ -554,6 +561,8 @@ class TableKeeper:
         scope.exact -= copier.with_broken_references(new, scope, self._model_systems[model].catalogue())
         missing = [each for name in sorted(scope.exact) if (each := scope.likenesses[name]).flow.resource not in tables]
         self._note_creation(missing, is_exact=True)
+        large = (each for each in self._large(catalogue, missing) if may_await_unique_keys(self._pipeline.config, each))
+        copier.large_tables.update(each.model.name for each in large)
         waiting = {flow.name for flow in self._unfilled if not has_had_first_copy(self._store, flow)}
         unfilled = {name for name, each in scope.likenesses.items() if each.flow.name in waiting}
         set_ranges = partial(set_new_sequences, self._pipeline.config, self._store, self._system, catalogue)
@@ -611,17 +620,19 @@ class TableKeeper:
             fitted += without_triggers([self._fitted(each) for each in missing if each.flow.table_like == name], model)
         planned = new_tables(fitted, present, tables | self._ready_parents(copies, fitted, present, tables))
         self._note_creation(missing, is_exact=False)
-        candidates = missing if copies.alterations.completes_keys else []
-        large = [
-            each
-            for each in candidates
-            if awaits_large_copy(config, self._store, each.flow, models[each.flow.table_like])
-        ]
+        large = self._large(catalogue, missing)
         catalogue.create_tables(without_awaited_keys(config, self._store, large, planned))
         for flow in (each.flow for each in large):
             skip_ids_of_model(config, flow, self.worker.connector, models[flow.table_like])
         log.info("%s: created the tables %s", self._system, ", ".join(table.name for table in planned))
         return self._read_tables(catalogue, [likeness.flow for likeness in missing])
+
+    def _large(self, catalogue: Catalogue, missing: list[Likeness]) -> list[Likeness]:
+        """Those that are to get some of their keys after their rows."""
+        if not (missing and alterations_of(catalogue).completes_keys):
+            return []
+        is_large = partial(awaits_large_copy, self._pipeline.config, self._store)
+        return [each for each in missing if is_large(each.flow, self._model_systems[each.flow.table_like])]
 
     def _ready_parents(
         self, copies: Copies, children: list[Likeness], present: list[Likeness], tables: dict[str, TableDefinition]
@@ -640,6 +651,7 @@ class TableKeeper:
             copied = {flow.first_name(name): declared for name, declared in likeness.declared_types().items()}
             refusal = "" if is_exact else known.refusal
             new = Known(True, known.columns, copied, bool(known.columns), is_exact, refusal, names=known.names)
+            new.lacks_keys = flow.schema == "whole"
             self._note(flow, with_keys_of_model(new, self._pipeline.config, likeness))
         if missing:
             self._store.node.sync()

@@ -25,6 +25,7 @@ class Known(Struct):
     unique_keys: list[str] = []  # likewise
     awaited_keys: list[str] = []  # the foreign keys that it gets after the first copy, by their columns
     awaited_unique_keys: list[str] = []  # likewise
+    lacks_keys: bool = False  # from its creation until it has first had all its keys and indexes
 
     @classmethod
     def load(cls, store: State, flow: Flow) -> Known:

@@ -17,7 +17,7 @@ from crdtsync.hub.kit.alias_scopes import split_scope
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.safety.gate import allowances
 from crdtsync.hub.safety.gate.policy import BRAKE_ROWS_MIN, Harm, judge
-from crdtsync.hub.schema.ids.translator import connect
+from crdtsync.hub.schema.ids.connecting import connect
 from crdtsync.hub.spec import COPIES, HubConfig
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.edits.aliases import keys_under
