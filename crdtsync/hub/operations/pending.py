@@ -11,6 +11,7 @@ from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.status import heartbeats, runner_of, status
+from crdtsync.hub.runtime.lifecycle.copies import INCOMPLETE
 from crdtsync.hub.runtime.lifecycle.phases import Phase
 from crdtsync.hub.store.logs import queues, runs
 from crdtsync.hub.store.state import State
@@ -117,7 +118,7 @@ class Drain:
     def _reason(self, row: Row, tasks: dict[str, Row]) -> str:
         """Why one direction of a flow is not through yet, or an empty string."""
         if row["name"] not in self._tableless:
-            return self._unread(row, tasks) if row["direction"] == "in" else _undelivered(row)
+            return self._unread(row, tasks) if row["direction"] == "in" else _undelivered(row, tasks)
         is_unread = row["direction"] == "in" and (not tasks or _read_until(row, tasks) < (self._since or 0))
         return f"{row['system']} has not been read to its end." if is_unread else ""
 
@@ -137,9 +138,12 @@ def _read_until(row: Row, tasks: dict[str, Row]) -> float:
     return float(min((each.get("read_until", 0) for each in readers), default=math.inf))
 
 
-def _undelivered(row: Row) -> str:
+def _undelivered(row: Row, tasks: dict[str, Row]) -> str:
     if row["lag"]:
         return f"Changes that have not reached {row['system']}: {row['lag']:,}."
+    is_incomplete = row["name"] in tasks.get(f"tables/{row['system']}", {}).get(INCOMPLETE, ())
+    if is_incomplete and row["phase"] == Phase.COPYING:
+        return f"{_unfinished(row)} Its table is yet to get keys or indexes. The status warns if one is refused."
     return _unfinished(row) or ("It has not begun to deliver." if row["lag"] is None else "")
 
 
