@@ -108,3 +108,37 @@ def test_a_customer_whose_copies_are_read_before_the_account_stays_one_record(tm
             time.sleep(2 if first == "woo" or len(held) < 2 else 0.1)
         time.sleep(3)
         assert len(list(node.keys("customer:"))) == len(erp.rows("customers")) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", ["erp", "woo"])
+@pytest.mark.parametrize("trace", ["echo of an insert", "echo of an update", "row"])
+def test_an_order_that_verification_finds_before_the_poll_beats_the_hubs_forgotten_copy(tmp_path, trace, first):
+    """The order is from the lost time, and has changed in the shop since the hub last wrote it to the ERP."""
+    world = World(0)
+    time, text = world.time, hub_file(FLOWS % {"shops": ["woo"]}, ["a"], ["woo"])
+    with SimulatedCluster(time, ["a"]) as cluster, Network(tmp_path, world.clock) as network:
+        erp = network["erp"] = Database(network, SCHEMA)
+        shop = network["woo"] = Shop(network, world.random, world.later)
+        shop.site.add_product("A", "A", "1", 50)
+        run(cluster.node("a"), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        time.sleep(3)
+        backup = cluster.backup("a")
+        shop.site.sell({"A": 1})
+        time.sleep(3)
+        time.may_step = lambda task: task.name != "stream/erp" or trace == "row"  # so the log keeps the hub's writes
+        order = shop.site.sell({"A": 2})
+        time.sleep(3)
+        if trace == "echo of an update":
+            shop.site.refund(order, {"A": 1})
+            time.sleep(3)
+            assert erp.rows("orders")[1]["payment"] == "partially_refunded"
+        cluster.kill("a")
+        shop.site.refund(order, {"A": 1 if trace == "echo of an update" else 2})
+
+        shop.poll_lag = 60  # a list by time lacks the latest changes
+        run(cluster.restore("a", backup), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        for held in ({"erp", "woo"} - {first}, set()):
+            time.may_step = lambda task, held=held: task.name.rpartition("/")[2] not in held
+            time.sleep(4)
+        assert time.run_until(lambda: erp.rows("orders")[1]["payment"] == "refunded", 20, every=0.1)

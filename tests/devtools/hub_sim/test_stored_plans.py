@@ -85,3 +85,8 @@ def test_a_restored_hub_asks_about_an_edit_that_only_the_echo_of_a_forgotten_wri
 @pytest.mark.long
 def test_a_row_that_was_created_again_is_moved_if_the_echo_of_its_deletion_comes_after_a_rename():
     assert_passes(replace(load("rename-overtakes-the-echo-of-a-deletion"), order=1))
+
+
+@pytest.mark.long
+def test_a_restored_hub_takes_the_status_of_an_order_that_verification_finds_after_the_echo_of_its_insert():
+    assert_passes(load("verification-finds-an-order-of-the-lost-time"))

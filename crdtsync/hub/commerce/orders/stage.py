@@ -299,7 +299,7 @@ def _changes(document: Document, arrival: Arrival, flow: Flow, records: _Records
     listed, origin = document.lists.get(flow.entity) or Listed(), arrival.origin
     if not (records.values or records.is_complete):
         return []
-    is_repair = origin.baseline or origin.attempts
+    is_repair = origin.baseline or origin.attempts or origin.kind == "scan"
     digests = {key: digest_of(values) for key, values in records.values.items()}
     readings = [
         _reading(arrival, flow, key, values)

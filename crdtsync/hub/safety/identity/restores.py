@@ -22,6 +22,7 @@ log = logging.getLogger("crdtsync.hub")
 
 RESTORED = state.ROOT + "restored"  # when the hub last noticed its restore, or last finished reading a flow again
 OUTDATED = RESTORED + "/"  # + inbound flow: when the restore was noticed
+LOST_SINCE = state.ROOT + "lost-since/"  # + such a flow: when the restored state was last current
 
 
 def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_repair: bool = False) -> Reason | None:
@@ -53,6 +54,11 @@ def is_before_recovery(rows: Rows, moment: float) -> bool:
     return bool(moment <= rows.get(RESTORED, 0))
 
 
+def lost_since(rows: Rows, flow: str) -> float:
+    """Return when a restored hub's state was last current, or 0 once it has read this flow again."""
+    return 0 if rows.get(OUTDATED + flow) is None else float(rows.get(LOST_SINCE + flow, 0))
+
+
 def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
     """`witness` is the system that has seen a later state of this hub."""
     store, now = pipeline.state, pipeline.clock.time()
@@ -63,6 +69,7 @@ def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
         for flow in pipeline.config.flows:
             if flow.inbound and not flow.dry_run:
                 store.rows.put(OUTDATED + flow.name, now)
+                store.rows.put(LOST_SINCE + flow.name, lost_since(store.rows, flow.name) or state_time)
             verify_at_once(pipeline, flow, "lost", reason, state_time=state_time)
 
 
@@ -98,6 +105,7 @@ def release(pipeline: Pipeline, system: str, has_read_until: Callable[[float], b
             if store.rows.get(OUTDATED + flow.name) == since and _is_read_again(pipeline, flow, since):
                 store.rows.put(RESTORED, pipeline.clock.time())
                 store.rows.delete(OUTDATED + flow.name)
+                store.rows.delete(LOST_SINCE + flow.name)
 
 
 def _is_read_again(pipeline: Pipeline, flow: Flow, since: float) -> bool:

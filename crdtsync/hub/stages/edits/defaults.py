@@ -25,7 +25,7 @@ from crdtsync.hub.schema.migrations.models import model_in
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pages import Arrival
 from crdtsync.hub.stages.mapping.sameness import is_stamp, same
-from crdtsync.hub.store.links.edit import BLANK, DEFAULTED, EXISTS, INITIAL, NEVER, TICK, Time, time_of
+from crdtsync.hub.store.links.edit import BEFORE_INITIAL, DEFAULTED, EXISTS, INITIAL, NEVER, TICK, Time, time_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
@@ -141,4 +141,4 @@ def _time_in_copy(record: Record, column: Column, value: Any) -> Time:
 def _before_first_values(record: Record) -> Time:
     """Return a time after the nulls, and after any deletion of the record, which voids earlier edits."""
     deleted_at = record.merged.deleted_at
-    return (BLANK + INITIAL) / 2 if deleted_at == NEVER else deleted_at + TICK / 2
+    return BEFORE_INITIAL if deleted_at == NEVER else deleted_at + TICK / 2

@@ -23,6 +23,7 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.store.links.edit import (
+    BEFORE_INITIAL,
     BLANK,
     COPIED,
     EXISTS,
@@ -149,14 +150,17 @@ def backdate_missed_creation(link: Link, gap: OpenGap) -> None:
 
 
 def backdate_forgotten_insert(route: Route, link: Link, record: Record, names: list[str]) -> None:
-    """The hub has only copied these values, so they must not beat a later edit that has the start of their second."""
+    """The hub has only copied these values, so they must not beat a shop's later ones.
+
+    Such an edit can have the start of their second, or no time at all if a backfill or a verification has found it.
+    """
     for name in names:
         if NEVER < record.merged.deleted_at < link.edits[name].time // 1:
             continue  # the record was created again.  A deletion in that second may have followed the insert
         if name == EXISTS:
             link.edits[name].time = COPIED
         elif route.rules.policies.get(name, "lww") == "lww":
-            link.edits[name] = Edit(INITIAL, link.edits[name].value, None, NEVER)
+            link.edits[name] = Edit(BEFORE_INITIAL, link.edits[name].value, None, NEVER)
 
 
 def _is_edited_since_restore(link: Link, name: str, gap: OpenGap) -> bool:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from msgspec.structs import replace
+
 from crdtsync.hub.connector import Event
 from crdtsync.hub.stages.core.pages import Arrival, Origin
 from crdtsync.hub.store.links.edit import Version
@@ -27,6 +29,18 @@ def arrivals_of(
             seen.add(event.id)
         arrivals.append(arrival)
     return arrivals
+
+
+def date_lost_changes(arrivals: list[Arrival], lost_since: float) -> None:
+    """Let the rows of a scan count as edits if their system has changed them in the time that a restored hub has lost.
+
+    A poll or a webhook would bring them as such, but may come later than the scan.  As first values, they would lose to
+    the older copies that the hub has written to other systems and forgotten.  The system's times may be whole seconds.
+    """
+    for arrival in arrivals:
+        event = arrival.event
+        if event.time is not None and event.time >= lost_since // 1:
+            arrival.origin = replace(arrival.origin, baseline=False)
 
 
 def version_of(event: Event, origin: Origin) -> Version:

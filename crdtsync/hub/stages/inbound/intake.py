@@ -12,12 +12,13 @@ from msgspec.structs import replace
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Event
 from crdtsync.hub.extension import extension_of
+from crdtsync.hub.safety.identity.restores import lost_since
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.core.pages import EXTREME, Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.edits.stage import find_edits, reader_for
-from crdtsync.hub.stages.inbound.arrivals import arrivals_of
+from crdtsync.hub.stages.inbound.arrivals import arrivals_of, date_lost_changes
 from crdtsync.hub.stages.inbound.express import Express, Taken
 from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.stages.inbound.other_writers import OtherWriters
@@ -54,6 +55,7 @@ class Intake:
             self._readers = {
                 each.flow.name: reader_for(config, each, pipeline.routes, connector) for each in self.routes
             }
+            self._dates_rows = connector.coarse_versions  # a shop's rows have the time of their last change
         self._page_reader = extension_of(config).page_reader(config, self.routes, self._readers)
         self._mappings = [
             FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._page_reader.flows
@@ -118,6 +120,8 @@ class Intake:
                 rest = [events[number] for number in taken.left]
                 seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
                 arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.left)
+                if origin.baseline and self._dates_rows and (since := lost_since(work.state.rows, origin.flow)):
+                    date_lost_changes(arrivals, since)
                 if has_moves:
                     self._move_effects.mark(arrivals)
                 tracing = None if origin.baseline else pipeline.spans  # its spans end once the page is stored

@@ -34,6 +34,7 @@ class Undated(float, Enum):
 
 NEVER, DEFAULTED, BLANK, INITIAL = Undated.NEVER, Undated.DEFAULTED, Undated.BLANK, Undated.INITIAL
 COPIED: Final = INITIAL + TICK  # the time of an edit that is known only from the echo of a write that the hub forgot
+BEFORE_INITIAL: Final = (BLANK + INITIAL) / 2  # of a value that beats a null, and loses to any that a backfill finds
 REMOVED: Final = BLANK  # the time of the hub's deletion of a row whose record is only withheld from the system
 
 ACCUMULATING: Final = ("sum", "union")  # policies for which every change counts, not only the last
