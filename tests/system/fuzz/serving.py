@@ -61,6 +61,7 @@ class ServedNode:
             Data(self._node, config, calls, self._workers),
             Admin(self._node, config, calls, self._workers, None),
         )
+        operators.handlers()  # registers the methods' counters, which a call needs when it outlasts its caller
         self._methods = {name: getattr(data, name, None) or getattr(operators, name) for name in METHODS}
 
     def call(self, name: str, data: bytes) -> None:
