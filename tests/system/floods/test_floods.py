@@ -94,13 +94,17 @@ class Victim:
 
     def assert_serving(self) -> None:
         """Assert that an existing client, a new client and a peer can all write and read the correct total."""
-        self.client.pncounter("honest").increment()
+        self._increment(self.client)
         with crdtsync.connect(self.addresses["admin"], timeout=60.0, connect_timeout=50.0, **self.tls) as fresh:
-            fresh.pncounter("honest").increment()
-            self.peer.pncounter("honest").increment()
-            self.count += 3
+            self._increment(fresh)
+            self._increment(self.peer)
             until(lambda: fresh.pncounter("honest").value == self.count, 60)
         until(lambda: self.peer.pncounter("honest").value == self.count, 60)
+
+    def _increment(self, writer: Any) -> None:
+        """Count each write at once, so that a test that fails between two leaves the right total to the next test."""
+        writer.pncounter("honest").increment()
+        self.count += 1
 
     def close(self) -> None:
         self.client.close()

@@ -61,7 +61,12 @@ class Victim:
             assert self.process.poll() is None, self.output.read_text()
             return phase <= self.phase() < WRONG
 
-        until(reached, 60)
+        try:
+            until(reached, 60)
+        except BaseException:  # the worker would write forever, and fail a later test with a ResourceWarning
+            self.process.kill()
+            self.process.wait()
+            raise
 
     def kill(self) -> int:
         """Kill the process and return the phase that it was in."""
