@@ -147,33 +147,34 @@ cdef class _BlockMerge:
     ) except -1 nogil:
         """Unpack into `opened` each old item that a change falls into, and set its `place` to its end there."""
         cdef unsigned char[BLOCK_KEY_MAX] item_room, put_room
-        cdef BlockText start, put_start
+        cdef BlockText start, changed  # `changed`: the first key that the next change touches
         cdef BlockItem* item
-        cdef Py_ssize_t at, known = -1  # the put that `put_start` belongs to
-        cdef bint is_hit
+        cdef Py_ssize_t at = 0
         cdef int attempt
-        self.opened.size = self.opened.used = 0
-        for at in range(count):
+        cdef Shape shape
+        self.opened.size = self.opened.used = shape.text.size = 0
+        while at < count:
             item = &self.old[at]
+            at += 1
             if not item.shape.size:
                 continue
             # Most items are far from any change, so the first attempt spares decoding their first key.
-            start = (item - 1).key if at else text_from(item.key.data, 0)
+            start = (item - 1).key if at > 1 else text_from(item.key.data, 0)
             for attempt in range(2):
-                while put < put_stop and text_order(item_at(puts, put).key, start) < 0:
-                    put += 1
-                while delete < delete_stop and text_order(item_at(self.deletes, delete).key, start) < 0:
-                    delete += 1
-                if put < put_stop and known != put:
-                    item_of_put(puts, put, put_room, &put_start)
-                    known = put
-                is_hit = (put < put_stop and text_order(put_start, item.key) <= 0) or (
-                    delete < delete_stop and text_order(item_at(self.deletes, delete).key, item.key) <= 0
-                )
-                if attempt or not is_hit:
+                put = entries_from(puts, put, put_stop, start)
+                delete = entries_from(self.deletes, delete, delete_stop, start)
+                if put < put_stop:
+                    item_of_put(puts, put, &shape, put_room, &changed)
+                elif delete >= delete_stop:
+                    return self.opened.size > 0
+                if delete < delete_stop and (put >= put_stop or text_order(item_at(self.deletes, delete).key, changed) < 0):
+                    changed = item_at(self.deletes, delete).key
+                if text_order(changed, item.key) > 0:
+                    at = items_from(self.old, at, count, changed)
                     break
-                first_key(item, item_room, &start)
-            if is_hit:
+                if attempt == 0:
+                    first_key(item, item_room, &start)
+            else:
                 item_unpack(item, self.opened)
                 item.place = self.opened.size
         return self.opened.size > 0
@@ -199,7 +200,7 @@ cdef class _BlockMerge:
     cdef Py_ssize_t unpack(self) except -1 nogil:
         """Fill `old` with the entries of the blocks, and return their number. The values stay in the blocks."""
         cdef const Block* block
-        cdef BlockText prefix, suffix
+        cdef BlockText prefix, suffix, previous
         cdef Py_ssize_t place, count = 0
         cdef size_t number, key_bytes = 0
         for place in range(self.block_count):
@@ -216,13 +217,16 @@ cdef class _BlockMerge:
             prefix = block_string(block, PREFIX_STRING)
             for number in range(block.count):
                 suffix = block_string(block, KEY_STRINGS + number)
-                memcpy(key, prefix.data, prefix.size)
-                memcpy(key + prefix.size, suffix.data, suffix.size)
+                set_text(set_text(key, prefix), suffix)
                 item.key.data, item.key.size = key, prefix.size + suffix.size
                 item.value = block_string(block, KEY_STRINGS + block.count + number)
                 item.shape, item.fresh, item.source, item.place = block_shape(block, number), False, 0, 0
-                if item != self.old and text_order((item - 1).key, item.key) >= 0:
+                if number:
+                    if name_order(previous, suffix) >= 0:
+                        return fail_disordered()
+                elif item != self.old and text_order((item - 1).key, item.key) >= 0:
                     return fail_disordered()
+                previous = suffix
                 key += item.key.size
                 item += 1
         return count
@@ -256,6 +260,38 @@ cdef inline BlockItem item_at(Entries entries, Py_ssize_t number) noexcept nogil
     return item
 
 
+cdef inline Py_ssize_t items_from(const BlockItem* items, Py_ssize_t start, Py_ssize_t stop, BlockText key) noexcept nogil:
+    """Return the index of the first item in a range that is not below `key`, or `stop`. It is usually near `start`."""
+    cdef Py_ssize_t stride = 1, middle
+    while start + stride <= stop and text_order(items[start + stride - 1].key, key) < 0:
+        start += stride
+        stride *= 4
+    stop = min(start + stride - 1, stop)
+    while start < stop:
+        middle = (start + stop) // 2
+        if text_order(items[middle].key, key) < 0:
+            start = middle + 1
+        else:
+            stop = middle
+    return start
+
+
+cdef inline Py_ssize_t entries_from(Entries entries, Py_ssize_t start, Py_ssize_t stop, BlockText key) noexcept nogil:
+    """Like `items_from`, for sorted entries."""
+    cdef Py_ssize_t stride = 1, middle
+    while start + stride <= stop and text_order(item_at(entries, start + stride - 1).key, key) < 0:
+        start += stride
+        stride *= 4
+    stop = min(start + stride - 1, stop)
+    while start < stop:
+        middle = (start + stop) // 2
+        if text_order(item_at(entries, middle).key, key) < 0:
+            start = middle + 1
+        else:
+            stop = middle
+    return start
+
+
 cdef Py_ssize_t items_merge(
     BlockItem* items, const BlockItem* old, Py_ssize_t old_count, Entries puts, Py_ssize_t put, Py_ssize_t put_stop,
     Entries deletes, Py_ssize_t delete, Py_ssize_t delete_stop,
@@ -263,35 +299,50 @@ cdef Py_ssize_t items_merge(
     """Fill `items` with the entries that remain, in strictly ascending order. Return their number, or OVERLAP."""
     cdef unsigned char[BLOCK_KEY_MAX] room
     cdef BlockText first
-    cdef Py_ssize_t count = 0, at = 0
+    cdef Py_ssize_t count = 0, at = 0, stop
     cdef BlockItem item
     cdef int order
-    while at < old_count or put < put_stop:
-        if put < put_stop and (at == old_count or text_order(item_at(puts, put).key, old[at].key) < 0):
-            item = item_of_put(puts, put, room, &first)
-            puts.hint_ahead(put)
-            put += 1
-            order = text_order(items[count - 1].key, item.key) if count else -1
+    cdef Shape shape
+    shape.text.size = 0
+    while put < put_stop:
+        item = item_of_put(puts, put, &shape, room, &first)
+        puts.hint_ahead(put)
+        put += 1
+        if at < old_count and text_order(old[at].key, item.key) <= 0:
+            stop = items_from(old, at, old_count, item.key)
+            stop += stop < old_count and text_order(old[stop].key, item.key) == 0
+            count += items_keep(items + count, old + at, stop - at, deletes, &delete, delete_stop)
+            at = stop
+        if count and text_order(items[count - 1].key, first) >= 0:
+            order = text_order(items[count - 1].key, item.key)
             if order > 0:
                 with gil:
                     raise ValueError("the entries to put are not sorted")
-            if count and (item.shape.size or items[count - 1].shape.size) and text_order(items[count - 1].key, first) >= 0:
+            if item.shape.size or items[count - 1].shape.size:
                 return OVERLAP
-            count -= order == 0
-        else:
-            item = old[at]
-            at += 1
-            order = 1
-            while delete < delete_stop:
-                order = text_order(item_at(deletes, delete).key, item.key)
-                if order >= 0:
-                    break
-                delete += 1
-            if order == 0:
-                continue
+            count -= 1  # it has the same key
         items[count] = item
         count += 1
-    return count
+    return count + items_keep(items + count, old + at, old_count - at, deletes, &delete, delete_stop)
+
+
+cdef inline Py_ssize_t items_keep(
+    BlockItem* kept, const BlockItem* items, Py_ssize_t count, Entries deletes, Py_ssize_t* delete, Py_ssize_t delete_stop
+) noexcept nogil:
+    """Copy the items that are not deleted, and return their number. Advances `delete`."""
+    cdef Py_ssize_t at = 0, stop, done = 0
+    cdef BlockText key
+    while at < count:
+        stop = count
+        if delete[0] < delete_stop:
+            key = item_at(deletes, delete[0]).key
+            stop = items_from(items, at, count, key)
+        memcpy(kept + done, items + at, (stop - at) * sizeof(BlockItem))
+        done, at = done + stop - at, stop
+        if at < count:
+            at += text_order(items[at].key, key) == 0
+            delete[0] += 1
+    return done
 
 
 cdef inline size_t text_shared(BlockText x, BlockText y, size_t most) noexcept nogil:
@@ -352,7 +403,7 @@ cdef size_t put_shapes(unsigned char* block, const BlockItem* items, size_t coun
 
 cdef inline size_t block_put(unsigned char* block, size_t number, size_t at, const unsigned char* data, size_t size) noexcept nogil:
     set16(block + BLOCK_HEAD + 2 * number, at)
-    memcpy(block + at, data, size)
+    copy_short(block + at, data, size)
     return at + size
 
 

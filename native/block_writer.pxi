@@ -67,8 +67,10 @@ cdef class _BlockWriter:
         """Return the lowest key of a put and a delete, of which at least one exists."""
         cdef unsigned char[BLOCK_KEY_MAX] room
         cdef BlockText first
+        cdef Shape shape
+        shape.text.size = 0
         if put < self.puts.size:
-            item_of_put(self.puts, put, room, &first)
+            item_of_put(self.puts, put, &shape, room, &first)
             if delete >= self.deletes.size or text_order(first, item_at(self.deletes, delete).key) <= 0:
                 return block_bytes(first)
         return block_bytes(item_at(self.deletes, delete).key)

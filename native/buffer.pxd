@@ -9,6 +9,9 @@ cdef extern from "Python.h":  # unlike PyMem_Malloc, these do not need the GIL
     void* PyMem_RawRealloc(void* held, size_t size) nogil
     void PyMem_RawFree(void* held) nogil
 
+cdef extern from *:
+    int leading_zeros "__builtin_clzll"(uint64_t value) nogil
+
 cdef enum:
     VARINT_MAX = 10  # bytes of the longest varint
     STACK_ROOM = 2048  # most rows and records fit without touching the heap
@@ -63,12 +66,18 @@ cdef inline void put_byte(Buffer* out, unsigned char byte) noexcept nogil:
 
 cdef inline void put(Buffer* out, uint64_t value) noexcept nogil:
     """Write a varint."""
+    cdef unsigned char* data = out.data
+    out.size = set_varint(data + out.size, value) - data
+
+
+cdef inline unsigned char* set_varint(unsigned char* at, uint64_t value) noexcept nogil:
+    """Write a varint, and return where it ends."""
     while value >= 0x80:
-        out.data[out.size] = <unsigned char>(value & 0x7F | 0x80)
-        out.size += 1
+        at[0] = <unsigned char>(value | 0x80)
+        at += 1
         value >>= 7
-    out.data[out.size] = <unsigned char>value
-    out.size += 1
+    at[0] = <unsigned char>value
+    return at + 1
 
 
 cdef inline void put_bytes(Buffer* out, const unsigned char* data, Py_ssize_t size) noexcept nogil:
@@ -78,11 +87,7 @@ cdef inline void put_bytes(Buffer* out, const unsigned char* data, Py_ssize_t si
 
 
 cdef inline int varint_size(uint64_t value) noexcept nogil:
-    cdef int size = 1
-    while value >= 0x80:
-        value >>= 7
-        size += 1
-    return size
+    return 1 if value < 0x80 else (70 - leading_zeros(value)) // 7
 
 
 cdef inline void set_count(Buffer* out, Py_ssize_t at, int width, uint64_t count) noexcept nogil:

@@ -238,6 +238,7 @@ cdef class BulkRows:
     cdef readonly list images
     cdef readonly list before
     cdef readonly dict records
+    cdef Packing packing  # of `records`
     cdef list repeated  # row keys of the events; None while each of `keys` has exactly one
     # Open-addressing index of `keys`. A slot holds the upper half of the key's hash and its index plus one.
     cdef uint64_t* places
@@ -253,6 +254,9 @@ cdef class BulkRows:
 
     def __init__(self, Py_ssize_t expected=0):
         self.prepare(expected)
+
+    def records_size(self):
+        return self.packing.rows, self.packing.saved_bytes
 
     def __dealloc__(self):
         PyMem_Free(self.places)

@@ -365,7 +365,7 @@ cdef enum:
     AHEAD = 8  # prefetch distance, in rows
 
 
-def pairs_pack(list keys not None, list images not None, bytes head not None=b""):
+def pairs_pack(list keys not None, list images not None, bytes head not None=b"", dict records=None):
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys), size = PyBytes_GET_SIZE(head)
     cdef bytes key, image, out
     cdef Buffer window
@@ -378,6 +378,9 @@ def pairs_pack(list keys not None, list images not None, bytes head not None=b""
         key = keys[number]
         image = images[number]
         size += binary_size(key) + (1 if image is None else binary_size(image))
+    if records is not None:
+        for key, image in records.items():
+            size += binary_size(key) + binary_size(image)
     out = PyBytes_FromStringAndSize(NULL, size)
     window.data = <unsigned char*>PyBytes_AS_STRING(out)
     window.size = 0
@@ -390,6 +393,10 @@ def pairs_pack(list keys not None, list images not None, bytes head not None=b""
         if image is None:
             put_byte(&window, 0xC0)
         else:
+            put_binary(&window, image)
+    if records is not None:
+        for key, image in records.items():
+            put_binary(&window, key)
             put_binary(&window, image)
     return out
 

@@ -9,7 +9,8 @@ from cpython.object cimport PyObject
 cdef extern from *:
     """
     #ifdef __GNUC__
-    #define hint(at) __builtin_prefetch(at)
+    /* GCC takes a function that only prefetches to have no effect, and drops its calls. The empty asm is an effect. */
+    #define hint(at) do { __builtin_prefetch(at); __asm__ volatile(""); } while (0)
     #else
     #define hint(at) ((void)(at))
     #endif

@@ -32,9 +32,13 @@ cdef inline int add_row_hash(Hash* total, Buffer* scratch, BlockText key, const 
         hash = xxh3_128(scratch.data, <uint64_t>scratch.size)
     else:
         hash_by_library(scratch, &hash)
+    add_hash(total, hash)
+    return 0
+
+
+cdef inline void add_hash(Hash* total, Hash hash) noexcept nogil:
     total.low += hash.low
     total.high += hash.high + (total.low < hash.low)
-    return 0
 
 
 cdef int hash_by_library(const Buffer* content, Hash* hash) except -1 with gil:

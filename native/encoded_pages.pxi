@@ -1,5 +1,8 @@
 # A page of registers and new records that a caller has encoded. Contract: `Draft.run_encoded` in kernels/pure/drafts.py.
 
+cdef enum:
+    ENTRY_BYTES_MIN = 3  # of a key and its value
+
 
 @cython.final
 @cython.internal
@@ -27,6 +30,9 @@ cdef class _EncodedPage:
             count = <Py_ssize_t>big(head.data + 1, 4)
         elif not take_container(&rest, 0x80, 0xDE, &count):
             return False
+        if count > <Py_ssize_t>rest.size // ENTRY_BYTES_MIN:
+            return False
+        self.page.expect(count)
         for _ in range(count):
             prefix = self.take_key(&rest, code)
             if prefix is None or not (self.add_register(&rest, prefix) if code == c"l" else self.add_record(&rest, prefix)):
@@ -37,9 +43,7 @@ cdef class _EncodedPage:
         """Return the prefix of the next key's object, or None if that does not belong in a page."""
         cdef BlockText name
         name.data = NULL
-        if not (take_next_name(rest, &name) and 0 < <Py_ssize_t>name.size <= self.limits.key_bytes):
-            return None
-        if memchr(name.data, 0, name.size) != NULL:
+        if not (take_row_name(rest, &name) and 0 < <Py_ssize_t>name.size <= self.limits.key_bytes):
             return None
         cdef bytes prefix = PyBytes_FromStringAndSize(NULL, name.size + 2)
         cdef unsigned char* at = <unsigned char*>PyBytes_AS_STRING(prefix)

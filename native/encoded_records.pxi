@@ -18,27 +18,27 @@ cdef bytes encoded_fields(const Limits* limits, bytes record, Py_ssize_t* weight
 cdef bint take_fields_of(BlockText* rest, const Limits* limits, Buffer* out, Py_ssize_t* weight) except -1:
     """Read a flat record that has fields, and write them like the argument of a record operation."""
     cdef BlockText name, value
+    cdef unsigned char* at
     cdef Py_ssize_t count
     if not take_container(rest, 0x80, 0xDE, &count) or count == 0:
         return False
     weight[0], name.data = 0, NULL
     for _ in range(count):
-        if not take_next_name(rest, &name) or <Py_ssize_t>name.size > limits.key_bytes:
+        if not take_row_name(rest, &name) or <Py_ssize_t>name.size > limits.key_bytes:
             return False
         value = rest[0]
-        if memchr(name.data, 0, name.size) != NULL or not take_canonical(rest, limits.depth):
+        if not take_canonical(rest, limits.depth):
             return False
         value.size -= rest.size
         if <Py_ssize_t>value.size > limits.value_bytes or (limits.nested and is_map_head(value.data[0])):
             return False
         reserve(out, ROW_HEAD + name.size + 2 + value.size)
-        set32(out.data + out.size, <uint32_t>(name.size + 2))
-        set32(out.data + out.size + 4, <uint32_t>value.size)
-        out.size += ROW_HEAD
-        put_short(out, name.data, name.size)
-        put_byte(out, 0)
-        put_byte(out, c"l")
-        put_short(out, value.data, value.size)
+        at = out.data + out.size
+        set32(at, <uint32_t>(name.size + 2))
+        set32(at + 4, <uint32_t>value.size)
+        at = set_text(at + ROW_HEAD, name)
+        at[0], at[1] = 0, c"l"
+        out.size = set_text(at + 2, value) - out.data
         weight[0] += OPERATION_BYTES + value.size
     return True
 
@@ -75,6 +75,34 @@ cdef inline bint take_next_name(BlockText* rest, BlockText* name) noexcept:
     return last.data == NULL or text_order(last, name[0]) < 0
 
 
+cdef inline bint take_row_name(BlockText* rest, BlockText* name) noexcept:
+    """Like `take_next_name`, for a name that becomes part of a row key, and so must have no NUL."""
+    cdef BlockText last = name[0], packed
+    cdef size_t size = rest.data[0] ^ 0xA0 if rest.size else 0
+    if 0 < size < min(32, rest.size) and is_ascii_name(rest.data + 1, size):  # the usual case
+        take_span(rest, 1 + size, &packed)
+        name[0] = text_from(packed.data + 1, size)
+        return last.data == NULL or name_order(last, name[0]) < 0
+    return take_next_name(rest, name) and memchr(name.data, 0, name.size) == NULL
+
+
+cdef inline bint is_ascii_name(const unsigned char* data, size_t size) noexcept:
+    """Return whether each byte, of at least one, is from 1 to 127."""
+    cdef uint64_t word, found = 0
+    cdef size_t at = 0
+    if size >= 8:
+        while at + 8 < size:
+            word = read64(data + at)
+            found |= word | (word - <uint64_t>0x0101010101010101)
+            at += 8
+        word = read64(data + size - 8)
+    elif size >= 4:
+        word = get32(data) | <uint64_t>get32(data + size - 4) << 32
+    else:
+        word = data[0] | data[size // 2] << 8 | data[size - 1] << 16 | <uint64_t>0x0101010101 << 24
+    return (found | word | (word - <uint64_t>0x0101010101010101)) & <uint64_t>0x8080808080808080 == 0
+
+
 cdef inline bint take_scalar(BlockText* rest, BlockText* packed) noexcept:
     """Read a canonical value that is neither a container nor an extension. `rest` is not empty."""
     cdef unsigned char tag = rest.data[0]
@@ -87,12 +115,23 @@ cdef inline bint take_scalar(BlockText* rest, BlockText* packed) noexcept:
     return take_span(rest, size, packed) and is_plain(packed.data, size, size)
 
 
-cdef bint take_canonical(BlockText* rest, Py_ssize_t depth) noexcept:
+cdef inline bint take_canonical(BlockText* rest, Py_ssize_t depth) noexcept:
     """Pass over a value that nests up to `depth` deep. False unless it is certainly canonical."""
     cdef BlockText part
-    cdef Py_ssize_t count
     if rest.size == 0:
         return False
+    cdef size_t size = rest.data[0] ^ 0xA0  # if it is a short text
+    if rest.data[0] < 0x80:
+        return take_span(rest, 1, &part)
+    if 0 < size < min(32, rest.size) and is_ascii_name(rest.data + 1, size):
+        return take_span(rest, 1 + size, &part)
+    return take_any_canonical(rest, depth)
+
+
+cdef bint take_any_canonical(BlockText* rest, Py_ssize_t depth) noexcept:
+    """Like `take_canonical`, without its shortcuts. `rest` is not empty."""
+    cdef BlockText part
+    cdef Py_ssize_t count
     cdef unsigned char tag = rest.data[0]
     cdef bint is_map = is_map_head(tag)
     if tag == 0xC7 or 0xD4 <= tag <= 0xD8:

@@ -1,5 +1,10 @@
 # Sorted key-value pairs in two blocks of memory. Contract: crdtsync/kernels/pure/entries.py.
 
+from xxh3 cimport read64
+
+cdef extern from *:
+    int trailing_zeros "__builtin_ctzll"(uint64_t value) nogil
+
 cdef enum:
     BLOCK_LEAST = 64  # initial capacity: this many entries of this many bytes each
     FREED_WITHOUT_GIL = 4 << 20  # bytes; the system takes milliseconds to unmap that much
@@ -149,7 +154,7 @@ cdef class Entries:
         memcpy(at.value, PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
         return 0
 
-    cdef int make(self, Py_ssize_t key, Py_ssize_t value, Fresh* at) except -1 nogil:
+    cdef inline int make(self, Py_ssize_t key, Py_ssize_t value, Fresh* at) except -1 nogil:
         """Allocate an entry. It counts immediately, so nothing may fail before the caller has filled it."""
         cdef Entry* entry
         cdef size_t more = <size_t>key + <size_t>value
@@ -167,6 +172,11 @@ cdef class Entries:
         self.size += 1
         self.used += more
         return 0
+
+    cdef inline void cut_last(self, const unsigned char* end) noexcept nogil:
+        """Let the value of the entry that was allocated last end earlier."""
+        self.entries[self.size - 1].value -= self.data + self.used - end
+        self.used = end - self.data
 
     cdef int grow(self, size_t more) except -1 nogil:
         if self.size == self.room:
@@ -317,11 +327,18 @@ cdef size_t shared_by_all(const Entry* entries, Py_ssize_t size) noexcept nogil:
 cdef inline size_t common_prefix(const unsigned char* x, const unsigned char* y, size_t most) noexcept nogil:
     """Return how many of the first `most` bytes are equal."""
     cdef size_t at = 0
-    while at + 8 <= most and memcmp(x + at, y + at, 8) == 0:  # the compiler turns this into one comparison
-        at += 8
-    while at < most and x[at] == y[at]:
-        at += 1
-    return at
+    cdef uint64_t differing
+    if most < 8:
+        while at < most and x[at] == y[at]:
+            at += 1
+        return at
+    while True:
+        differing = read64(x + at) ^ read64(y + at)
+        if differing:
+            return at + trailing_zeros(differing) // 8
+        if at == most - 8:
+            return most
+        at = min(at + 8, most - 8)
 
 
 cdef int by_entry(const void* x, const void* y) noexcept nogil:

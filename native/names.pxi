@@ -186,16 +186,15 @@ cdef inline uint64_t name_hash(bytes rowkey) noexcept:
 
 
 cdef inline uint64_t hash_of_name(const unsigned char* at, size_t left) noexcept:
-    cdef uint64_t hashed = left, word
-    while left >= 8:
-        memcpy(&word, at, 8)
-        hashed = scrambled(hashed ^ word)
-        at += 8
-        left -= 8
-    word = 0
-    while left:
-        left -= 1
-        word = word << 8 | at[left]
+    cdef uint64_t hashed = left, word = 0
+    cdef size_t done
+    if left < 8:
+        for done in range(left):
+            word = word << 8 | at[done]
+    else:
+        for done in range(0, left - 8, 8):
+            hashed = scrambled(hashed ^ read64(at + done))
+        word = read64(at + left - 8)
     return scrambled(scrambled(hashed ^ word))
 
 

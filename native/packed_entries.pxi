@@ -1,5 +1,7 @@
 # The fields of a map as one entry of the row table. Contract: crdtsync/kernels/pure/packed_entries.py.
 
+from buffer cimport set_varint
+
 cdef enum:
     OF_ROWS = 1
     OF_LOG = 2
@@ -25,6 +27,14 @@ cdef struct Owner:
     uint32_t bucket
     uint64_t actor
     BlockText stem
+
+
+cdef struct Shape:
+    # The shape that was read last. Adjacent entries mostly have the same.
+    BlockText text  # empty: none
+    Field fields[FIELDS_MAX]  # only their names are set
+    Py_ssize_t count
+    size_t longest  # of the names
 
 
 cdef struct Opened:
@@ -57,6 +67,12 @@ cdef inline void copy_short(unsigned char* to, const unsigned char* data, size_t
         memcpy(to + size - 4, data + size - 4, 4)
     elif size:
         to[0], to[size // 2], to[size - 1] = data[0], data[size // 2], data[size - 1]
+
+
+cdef inline unsigned char* set_text(unsigned char* at, BlockText text) noexcept nogil:
+    """Write a few bytes, and return where they end."""
+    copy_short(at, text.data, text.size)
+    return at + text.size
 
 
 cdef inline void put_short(Buffer* out, const unsigned char* data, size_t size) noexcept nogil:
@@ -162,48 +178,40 @@ cdef int put_packed(Entries out, const Owner* owner, const Field* fields, Py_ssi
     """Add the put of one packed entry."""
     cdef const Field* field
     cdef uint64_t seq = fields[0].seq, stamp = fields[0].stamp
-    cdef size_t key = LOG_KEY, shape = 1, body = owner.stem.size
+    cdef size_t key = LOG_KEY, shape = 1 + count, body_max = owner.stem.size
     cdef Py_ssize_t number
-    cdef Fresh at
-    cdef Buffer value
-    cdef BlockItem item
+    cdef Fresh fresh
     for number in range(count):
-        shape += fields[number].name.size + 1
-        seq, stamp = min(seq, fields[number].seq), min(stamp, fields[number].stamp)
+        shape += fields[number].name.size
     if owner.kind == OF_ROWS:
         key = PREFIX + owner.stem.size + fields[count - 1].name.size + 2
-        body = varint_size(owner.actor) + varint_size(seq) + varint_size(stamp)
+        body_max = 3 * VARINT_MAX * (1 + count)
         for number in range(count):
-            field = &fields[number]
-            body += varint_size(field.seq - seq) + varint_size(field.stamp - stamp)
-            body += varint_size(field.payload.size) + field.payload.size
-    out.make(key, PUT_HEAD + shape + 4 + body, &at)
-    big32(at.key, owner.bucket)
-    set32(at.value, <uint32_t>shape)
-    value.data, value.size = at.value, 4
-    put_byte(&value, PACKED_PUT)
-    put_byte(&value, <unsigned char>owner.kind)
+            seq, stamp = min(seq, fields[number].seq), min(stamp, fields[number].stamp)
+            body_max += fields[number].payload.size
+    out.make(key, PUT_HEAD + shape + 4 + body_max, &fresh)
+    big32(fresh.key, owner.bucket)
+    set32(fresh.value, <uint32_t>shape)
+    fresh.value[4], fresh.value[PUT_HEAD] = PACKED_PUT, owner.kind
+    cdef unsigned char* at = fresh.value + PUT_HEAD + 1
     for number in range(count):
-        put_short(&value, fields[number].name.data, fields[number].name.size)
-        put_byte(&value, 0)
-    value.size += 4
+        at = set_text(at, fields[number].name)
+        at[0] = 0
+        at += 1
+    cdef unsigned char* body = at + 4
     if owner.kind == OF_LOG:
-        big32(at.key + PREFIX, <uint32_t>owner.actor)
-        set_log_seq(at.key, fields[count - 1].seq)
-        put_bytes(&value, owner.stem.data, owner.stem.size)
+        big32(fresh.key + PREFIX, <uint32_t>owner.actor)
+        set_log_seq(fresh.key, fields[count - 1].seq)
+        at = set_text(body, owner.stem)
     else:
-        set_field_key(at.key + PREFIX, owner.stem, fields[count - 1].name)
-        put(&value, owner.actor)
-        put(&value, seq)
-        put(&value, stamp)
+        set_field_key(fresh.key + PREFIX, owner.stem, fields[count - 1].name)
+        at = set_varint(set_varint(set_varint(body, owner.actor), seq), stamp)
         for number in range(count):
             field = &fields[number]
-            put(&value, field.seq - seq)
-            put(&value, field.stamp - stamp)
-            put(&value, field.payload.size)
-            put_short(&value, field.payload.data, field.payload.size)
-    item = split_put(item_at(out, out.size - 1))
-    set32(at.value + PUT_HEAD + shape, packed_crc(&item))
+            at = set_varint(set_varint(at, field.seq - seq), field.stamp - stamp)
+            at = set_text(set_varint(at, field.payload.size), field.payload)
+    out.cut_last(at)
+    set32(body - 4, crc32(crc32(crc32(0, fresh.key, key), fresh.value + PUT_HEAD, shape), body, at - body))
     return 0
 
 
@@ -263,9 +271,11 @@ cdef inline bint split_field_key(BlockText rowkey, Owner* owner, Field* field) n
     cdef Py_ssize_t end = <Py_ssize_t>rowkey.size - 2, at = end - 1
     if not 4 <= rowkey.size <= FIELD_KEY_MAX or rowkey.data[end] or rowkey.data[end + 1] != c"l":
         return False
-    while at >= 0 and rowkey.data[at]:
+    if memchr(rowkey.data, 0, end) == NULL:
+        return False
+    while rowkey.data[at]:
         at -= 1
-    if at < 0 or rowkey.data[at + 1] != c"m":
+    if rowkey.data[at + 1] != c"m":
         return False
     owner.stem, field.name = text_from(rowkey.data, at + 2), text_from(rowkey.data + at + 2, end - at - 2)
     return True
@@ -294,33 +304,39 @@ cdef inline bint take_register(BlockText value, uint64_t* actor, Field* field) n
 
 cdef Py_ssize_t shape_names(const BlockItem* item, Field* fields) noexcept nogil:
     """Set the names of a packed entry's fields, and return their number; 0 for an impossible shape."""
-    cdef const unsigned char* at = item.shape.data + 1
-    cdef const unsigned char* end = item.shape.data + item.shape.size
-    cdef BlockText key = item.key, last
-    cdef Py_ssize_t count = 0, number
-    cdef size_t stem
-    if item.shape.size < 2 or (end - 1)[0]:
+    cdef size_t longest
+    cdef Py_ssize_t count = read_shape(item.shape, fields, &longest)
+    return count if count and key_fits_shape(item, fields, count, longest) else 0
+
+
+cdef inline Py_ssize_t read_shape(BlockText shape, Field* fields, size_t* longest) noexcept nogil:
+    """The part of `shape_names` that does not depend on the entry's key. It also finds the size of the longest name."""
+    cdef const unsigned char* at = shape.data + 1
+    cdef const unsigned char* end = shape.data + shape.size
+    cdef Py_ssize_t count = 0
+    longest[0] = 0
+    if shape.size < 2 or (end - 1)[0] or shape.data[0] not in (OF_ROWS, OF_LOG):
         return 0
     while at < end:
         if count == FIELDS_MAX:
             return 0
         fields[count].name = text_from(at, strlen(<const char*>at))
+        if count and shape.data[0] == OF_ROWS and name_order(fields[count - 1].name, fields[count].name) >= 0:
+            return 0
+        longest[0] = max(longest[0], fields[count].name.size)
         at += fields[count].name.size + 1
         count += 1
-    if item.shape.data[0] == OF_LOG:
-        return count if key.size == LOG_KEY and seq_of_log_key(key.data) >= <uint64_t>(count - 1) else 0
-    last = fields[count - 1].name
-    if item.shape.data[0] != OF_ROWS or key.size < PREFIX + last.size + 2 or key.data[key.size - 1] != c"l":
-        return 0
-    stem = key.size - last.size - 2
-    if memcmp(key.data + stem, last.data, last.size + 1):
-        return 0
-    for number in range(count):
-        if stem + fields[number].name.size + 2 > BLOCK_KEY_MAX:
-            return 0
-        if number and name_order(fields[number - 1].name, fields[number].name) >= 0:
-            return 0
     return count
+
+
+cdef inline bint key_fits_shape(const BlockItem* item, const Field* fields, Py_ssize_t count, size_t longest) noexcept nogil:
+    cdef BlockText key = item.key, last = fields[count - 1].name
+    if item.shape.data[0] == OF_LOG:
+        return key.size == LOG_KEY and seq_of_log_key(key.data) >= <uint64_t>(count - 1)
+    if key.size < PREFIX + last.size + 2 or key.data[key.size - 1] != c"l":
+        return False
+    cdef size_t stem = key.size - last.size - 2
+    return stem + longest + 2 <= BLOCK_KEY_MAX and memcmp(key.data + stem, last.data, last.size + 1) == 0
 
 
 cdef inline size_t set_entry_key(
@@ -440,24 +456,26 @@ cdef inline BlockItem split_put(BlockItem item) noexcept nogil:
     return item
 
 
-cdef inline BlockItem item_of_put(Entries puts, Py_ssize_t number, unsigned char* room, BlockText* first) noexcept nogil:
-    """Return the item that a put stands for, and set `first` like `first_key`."""
+cdef inline BlockItem item_of_put(
+    Entries puts, Py_ssize_t number, Shape* known, unsigned char* room, BlockText* first
+) noexcept nogil:
+    """Return the item that a put stands for, and set `first` like `first_key`. `known` must come from the same puts."""
     cdef BlockItem item = item_at(puts, number)
     first[0] = item.key
     if item.value.size >= PUT_HEAD + 4 and item.value.data[4] == PACKED_PUT:
-        take_packed_put(&item, room, first)
+        take_packed_put(&item, known, room, first)
     return item
 
 
-cdef void take_packed_put(BlockItem* item, unsigned char* room, BlockText* first) noexcept nogil:
-    cdef Field fields[FIELDS_MAX]
-    cdef BlockItem packed
-    cdef Py_ssize_t count
-    if 0 < get32(item.value.data) <= min(<size_t>SHAPE_MAX, item.value.size - PUT_HEAD - 4):
-        packed = split_put(item[0])
-        count = shape_names(&packed, fields) if get32(packed.value.data) == packed_crc(&packed) else 0
-        if count:
-            item[0], first[0] = packed, text_from(room, set_entry_key(room, &packed, fields, count, 0))
+cdef inline void take_packed_put(BlockItem* item, Shape* known, unsigned char* room, BlockText* first) noexcept nogil:
+    if not 0 < get32(item.value.data) <= min(<size_t>SHAPE_MAX, item.value.size - PUT_HEAD - 4):
+        return
+    cdef BlockItem packed = split_put(item[0])
+    if packed.shape.size != known.text.size or memcmp(packed.shape.data, known.text.data, known.text.size):
+        known.text, known.count = packed.shape, read_shape(packed.shape, known.fields, &known.longest)
+    if known.count and key_fits_shape(&packed, known.fields, known.count, known.longest):
+        packed.shape = known.text  # the same address spares `place_shape` a comparison
+        item[0], first[0] = packed, text_from(room, set_entry_key(room, &packed, known.fields, known.count, 0))
 
 
 cdef int unpack_puts(Entries puts, Py_ssize_t start, Py_ssize_t stop, Entries out) except -1 nogil:
@@ -465,8 +483,10 @@ cdef int unpack_puts(Entries puts, Py_ssize_t start, Py_ssize_t stop, Entries ou
     cdef BlockText first
     cdef Py_ssize_t number
     cdef BlockItem item
+    cdef Shape known
+    known.text.size = 0
     for number in range(start, stop):
-        item = item_of_put(puts, number, room, &first)
+        item = item_of_put(puts, number, &known, room, &first)
         if item.shape.size:
             item_unpack(&item, out)
         else:

@@ -22,7 +22,11 @@ cdef int fail_record() except -1 with gil:
     raise ValueError("a packed record is malformed")
 
 
-cdef int walk_fields(BlockText prefix, BlockText record, Fields* walk) except -1 nogil:
+cdef int fail_record_type() except -1 with gil:
+    raise TypeError("prefixes and packed records must be bytes")
+
+
+cdef inline int walk_fields(BlockText prefix, BlockText record, Fields* walk) except -1 nogil:
     if record.size == 0 or record.data[0] != PACKED_RECORD:
         return fail_record()
     walk.at, walk.end, walk.prefix = record.data + 1, record.data + record.size, prefix
@@ -58,7 +62,7 @@ cdef inline size_t field_row_size(const Fields* walk) noexcept nogil:
 
 cdef inline int fields_of(prefix, record, Fields* walk) except -1:
     if type(prefix) is not bytes or type(record) is not bytes:
-        raise TypeError("prefixes and packed records must be bytes")
+        return fail_record_type()
     return walk_fields(block_text(<bytes>prefix), block_text(<bytes>record), walk)
 
 
@@ -74,33 +78,37 @@ cdef inline bytes field_row(const Fields* walk):
     return image
 
 
-cdef bytes record_pack(bytes prefix, uint64_t actor, uint64_t first, uint64_t stamp, Rows each, Py_ssize_t* count):
-    """Return the packed record for the argument of a record operation, and set `count`. None: it cannot be packed."""
+cdef struct Packing:
+    # What packed records stand for.
+    Py_ssize_t rows
+    Py_ssize_t saved_bytes  # that those would add to a WAL record
+
+
+cdef bytes record_pack(bytes prefix, uint64_t actor, uint64_t first, uint64_t stamp, Rows each, Packing* total):
+    """Return the packed record for the argument of a record operation, and add to `total`. None: it cannot be packed."""
     cdef Rows counted = each
-    cdef Buffer out
+    cdef size_t stem = PyBytes_GET_SIZE(prefix), count = 0, size = 0, unpacked = 0, payload
+    cdef size_t fixed = 3 + 2 * varint_size(actor) + varint_size(stamp)  # as in `Fields`
     if stamp >= NUMBER_LIMIT or first >= NUMBER_LIMIT // 2:
         return None
-    count[0] = 0
     while next_row(&counted):
-        count[0] += 1
-    open_buffer(&out)
-    try:
-        reserve(&out, 1 + 4 * VARINT_MAX + (each.end - each.at))  # a field takes less than in the argument
-        put_byte(&out, PACKED_RECORD)
-        put(&out, actor)
-        put(&out, first)
-        put(&out, stamp)
-        put(&out, <uint64_t>count[0])
-        while next_row(&each):
-            if PyBytes_GET_SIZE(prefix) + each.tail_size > FIELD_KEY_MAX:
-                return None
-            put(&out, <uint64_t>(each.tail_size - 2))
-            put_short(&out, each.tail, each.tail_size - 2)
-            put(&out, <uint64_t>each.image_size)
-            put_short(&out, each.image, each.image_size)
-        return taken(&out)
-    finally:
-        close_buffer(&out)
+        if stem + counted.tail_size > FIELD_KEY_MAX:
+            return None
+        payload = varint_size(counted.image_size) + counted.image_size
+        size += varint_size(counted.tail_size - 2) + counted.tail_size - 2 + payload
+        unpacked += logged_size(stem + counted.tail_size) + logged_size(fixed + 2 * varint_size(first + count) + payload)
+        count += 1
+    size += 1 + varint_size(actor) + varint_size(first) + varint_size(stamp) + varint_size(count)
+    cdef bytes record = PyBytes_FromStringAndSize(NULL, size)
+    cdef unsigned char* at = <unsigned char*>PyBytes_AS_STRING(record)
+    at[0] = PACKED_RECORD
+    at = set_varint(set_varint(set_varint(set_varint(at + 1, actor), first), stamp), count)
+    while next_row(&each):
+        at = set_text(set_varint(at, each.tail_size - 2), text_from(each.tail, each.tail_size - 2))
+        at = set_text(set_varint(at, each.image_size), text_from(each.image, each.image_size))
+    total.rows += count
+    total.saved_bytes += <Py_ssize_t>unpacked - logged_size(stem) - logged_size(size)
+    return record
 
 
 def records_rows(dict records not None):
@@ -128,26 +136,13 @@ def records_keys(list keys not None, dict records not None):
     return found
 
 
-def records_size(dict records not None):
-    cdef Py_ssize_t count = 0, more = 0
-    cdef Fields walk
-    for prefix, record in records.items():
-        fields_of(prefix, record, &walk)
-        more -= logged_size(walk.prefix.size) + logged_size(PyBytes_GET_SIZE(record))
-        while next_field(&walk):
-            count += 1
-            more += logged_size(walk.prefix.size + walk.field.name.size + 2)
-            more += logged_size(field_row_size(&walk))
-    return count, more
-
-
 cdef inline Py_ssize_t logged_size(size_t size) noexcept nogil:
     return size + (2 if size < 1 << 8 else 3 if size < 1 << 16 else 5)
 
 
 def table_records(uint32_t number, dict records not None, Entries rows not None, Entries log not None):
     cdef _RecordEncoder encoder = _RecordEncoder(number, records, rows, log)
-    if encoder.count >= RECORDS_WITHOUT_GIL or encoder.record_bytes >= BYTES_WITHOUT_GIL:
+    if encoder.is_large():
         with nogil:
             encoder.encode_all()
     else:
@@ -158,13 +153,12 @@ def table_records(uint32_t number, dict records not None, Entries rows not None,
 @cython.final
 @cython.internal
 cdef class _RecordEncoder:
-    # One call of `table_records`. It owns the records, whatever other threads do with their dict.
+    # One call of `table_records`. It borrows the records from their dict: owning them would cost two cache misses each.
     cdef uint32_t number
-    cdef dict owned
     cdef Entries rows, log
-    cdef Fields* walks
+    cdef PyObject** borrowed  # prefix, record, prefix, record, ...
     cdef Py_ssize_t count, fields
-    cdef size_t record_bytes, prefix_bytes, size
+    cdef size_t size
     cdef Hash digest
     cdef Buffer hashed
     cdef Buffer written  # the fields of the current record, in the order of their events
@@ -174,61 +168,78 @@ cdef class _RecordEncoder:
     cdef size_t ordered_room, order_room
 
     def __cinit__(self, uint32_t number, dict records, Entries rows, Entries log):
+        cdef Py_ssize_t position = 0
+        cdef PyObject* prefix
+        cdef PyObject* record
         open_buffer(&self.hashed)
         open_buffer(&self.written)
-        self.number, self.owned, self.rows, self.log = number, records.copy(), rows, log
-        self.walks = <Fields*>PyMem_RawMalloc(len(self.owned) * sizeof(Fields) + 1)
-        if self.walks == NULL:
+        self.number, self.rows, self.log = number, rows, log
+        self.borrowed = <PyObject**>PyMem_RawMalloc(2 * len(records) * sizeof(PyObject*) + 1)
+        if self.borrowed == NULL:
             raise MemoryError
-        for prefix, record in self.owned.items():
-            fields_of(prefix, record, &self.walks[self.count])
-            self.record_bytes += PyBytes_GET_SIZE(record)
-            self.prefix_bytes += PyBytes_GET_SIZE(prefix)
+        while PyDict_Next(records, &position, &prefix, &record):
+            self.borrowed[2 * self.count], self.borrowed[2 * self.count + 1] = prefix, record
             self.count += 1
 
     def __dealloc__(self):
         close_buffer(&self.hashed)
         close_buffer(&self.written)
-        PyMem_RawFree(self.walks)
+        PyMem_RawFree(self.borrowed)
         PyMem_RawFree(self.ordered)
         PyMem_RawFree(self.order)
 
+    cdef bint is_large(self) noexcept:
+        """Return whether the work is worth releasing the GIL."""
+        cdef size_t size = 0
+        cdef Py_ssize_t at
+        for at in range(self.count if self.count < RECORDS_WITHOUT_GIL else 0):
+            size += text_in(self.borrowed[2 * at + 1]).size if is_owned_bytes(self.borrowed[2 * at + 1]) else 0
+        return self.count >= RECORDS_WITHOUT_GIL or size >= BYTES_WITHOUT_GIL
+
     cdef int encode_all(self) except -1 nogil:
         cdef Py_ssize_t at
-        cdef size_t size = self.record_bytes + self.record_bytes // 4 + self.prefix_bytes + 32 * self.count
-        if self.count:  # pages that stay unused cost nothing
-            self.rows.expect(self.count, size)
-            self.log.expect(self.count, size)
+        cdef PyObject** pair
+        cdef Fields walk
         for at in range(self.count):
-            if at + 4 < self.count:
-                hint(self.walks[at + 4].at)
-                hint(self.walks[at + 4].at + 64)
-                hint(self.walks[at + 4].prefix.data)
-            self.encode(&self.walks[at])
+            pair = self.borrowed + 2 * at
+            if at + AHEAD < self.count:
+                hint_object(pair[2 * AHEAD])
+                hint_object(pair[2 * AHEAD + 1])
+                hint(<const char*>pair[2 * AHEAD + 1] + 112)
+            if not (is_owned_bytes(pair[0]) and is_owned_bytes(pair[1])):
+                return fail_record_type()
+            walk_fields(text_in(pair[0]), text_in(pair[1]), &walk)
+            if at == 0:
+                self.expect(text_in(pair[0]).size + text_in(pair[1]).size)
+            self.encode(&walk)
         return 0
 
+    cdef int expect(self, size_t first_size) except -1 nogil:
+        """Make room for all records, if they are about as large as the first. Pages that stay unused cost nothing."""
+        cdef size_t size = min((first_size + first_size // 2 + 32) * self.count, <size_t>EXPECTED_BYTES_MAX)
+        self.rows.expect(self.count, size)
+        return self.log.expect(self.count, size)
+
     cdef int encode(self, Fields* walk) except -1 nogil:
-        cdef unsigned char[FIELD_KEY_MAX] key
-        cdef size_t key_size
-        cdef Image row
         cdef Owner owner
         cdef Py_ssize_t count = 0
-        empty_image(&row, LATEST)
-        row.latest.expiry = self.written.size = 0
+        cdef size_t size = 0
+        self.written.size = 0
+        reserve(&self.written, min(walk.left, <uint64_t>(walk.end - walk.at)) * sizeof(Field))
+        cdef Field* fields = <Field*>self.written.data
+        cdef size_t stored = walk.end - walk.at
         while next_field(walk):
-            reserve(&self.written, sizeof(Field))
-            put_bytes(&self.written, <const unsigned char*>&walk.field, sizeof(Field))
+            fields[count] = walk.field
             count += 1
-            key_size = set_field_key(key, walk.prefix, walk.field.name)
-            row.size = field_row_size(walk)
-            row.latest.seq, row.latest.stamp = walk.field.seq, walk.field.stamp
-            row.latest.payload, row.latest.length = walk.field.payload.data, walk.field.payload.size
-            add_row_hash(&self.digest, &self.hashed, text_from(key, key_size), &row)
-            self.size += key_size + row.size
+            size += walk.prefix.size + walk.field.name.size + 2 + field_row_size(walk)
         self.fields += count
+        self.size += size
+        self.hashed.size = 0
+        reserve(&self.hashed, stored + count * (walk.prefix.size + 2 + 5 * VARINT_MAX))
+        add_field_hashes(&self.digest, self.hashed.data, walk.prefix, fields, count)
         owner.kind, owner.bucket, owner.actor, owner.stem = OF_LOG, self.number, walk.actor, walk.prefix
-        put_portions(self.log, &owner, <const Field*>self.written.data, count)
-        self.sort(<const Field*>self.written.data, count)
+        put_portions(self.log, &owner, fields, count)
+        self.sort(fields, count)
         owner.kind = OF_ROWS
         return put_portions(self.rows, &owner, self.ordered, count)
 
@@ -250,6 +261,34 @@ cdef class _RecordEncoder:
             self.order[at] = self.ordered[at].seq - fields[0].seq
         self.order_count = count
         return 0
+
+
+cdef void add_field_hashes(
+    Hash* total, unsigned char* scratch, BlockText prefix, const Field* fields, Py_ssize_t count
+) noexcept nogil:
+    """Like `add_row_hash`, for the fields of a packed record, which share their stamp.
+
+    It writes several inputs before it hashes the first, because the processor stalls on reading a word that has just
+    been written in pieces.
+    """
+    cdef unsigned char[VARINT_MAX] stamp
+    cdef size_t stamp_size = set_varint(stamp, fields[0].stamp) - <unsigned char*>stamp
+    cdef unsigned char* starts[FIELDS_MAX + 1]
+    cdef unsigned char* at
+    cdef const Field* field
+    cdef Py_ssize_t number, some
+    while count:
+        some, starts[0] = min(count, <Py_ssize_t>FIELDS_MAX), scratch
+        for number in range(some):
+            field = &fields[number]
+            at = set_varint(starts[number], prefix.size + field.name.size + 2)
+            at += set_field_key(at, prefix, field.name)
+            memcpy(at, stamp, VARINT_MAX)
+            at = set_varint(set_varint(at + stamp_size, field.seq), 0)  # no expiry
+            starts[number + 1] = set_text(set_varint(at, field.payload.size), field.payload)
+        for number in range(some):
+            add_hash(total, xxh3_128(starts[number], starts[number + 1] - starts[number]))
+        fields, count = fields + some, count - some
 
 
 cdef int by_name(const void* x, const void* y) noexcept nogil:

@@ -10,14 +10,29 @@ cdef class _Page:
     cdef BulkRows rows
     cdef list events  # their row keys; a packed record's prefix stands for those of its fields
     cdef uint64_t seq  # of the next event
-    cdef set written  # the objects' row key prefixes
+    cdef Py_hash_t* written  # the hashes of the objects' row key prefixes, by open addressing; 0: a free slot
+    cdef size_t written_mask
     cdef bint caches  # see `Draft.is_page`
     cdef bint was_new  # whether the key taken last has never had a row; the next ones probably have none either
     cdef uint64_t stamp  # of every row that has no later one already; 0 until the clock has been read
 
     def __cinit__(self, Draft draft):
-        self.draft, self.bucket, self.rows, self.written = draft, draft.bucket, BulkRows.__new__(BulkRows), set()
+        self.draft, self.bucket, self.rows = draft, draft.bucket, BulkRows.__new__(BulkRows)
         self.events, self.seq = [], draft.first
+
+    def __dealloc__(self):
+        PyMem_Free(self.written)
+
+    cdef int expect(self, Py_ssize_t count) except -1:
+        """Prepare for up to `count` objects, which cannot be among those that were taken before."""
+        self.written_mask = 15
+        while self.written_mask < 2 * <size_t>count:
+            self.written_mask = 2 * self.written_mask + 1
+        PyMem_Free(self.written)
+        self.written = <Py_hash_t*>PyMem_Calloc(self.written_mask + 1, sizeof(Py_hash_t))
+        if self.written == NULL:
+            raise MemoryError
+        return 0
 
     cdef Py_ssize_t run(self, list operations) except -1:
         """Return the index of the first operation that does not belong in a page. It has added no row."""
@@ -26,6 +41,7 @@ cdef class _Page:
         cdef Py_ssize_t at, count, events
         cdef PlaceState place
         cdef bint done
+        self.expect(len(operations))
         for at in range(len(operations)):
             if at % DICT_PROBES == 0 and not self.was_new and len(operations) - at > FEW_OPERATIONS:
                 self.draft.hint_registers(operations, at)
@@ -68,10 +84,16 @@ cdef class _Page:
         return self.take_prefix(place.prefix)
 
     cdef inline bint take_prefix(self, bytes prefix) except -1:
-        cdef Py_ssize_t count = len(self.written)
-        self.written.add(prefix)
+        """Two objects with one hash only cost the slow path. The memtable needs that hash anyway."""
+        cdef Py_hash_t hashed = hash(prefix) | 1
+        cdef size_t at = <size_t>hashed >> 1 & self.written_mask
+        while self.written[at]:
+            if self.written[at] == hashed:
+                return False
+            at = (at + 1) & self.written_mask
+        self.written[at] = hashed
         self.was_new = self.bucket.objects.is_new(self.bucket, prefix)
-        return len(self.written) > count
+        return True
 
     cdef bint set(self, bytes rowkey, bytes payload) except -1:
         """Set a register. False: the slow path is needed."""
@@ -110,13 +132,13 @@ cdef class _Page:
 
     cdef bint add_record(self, bytes prefix, Rows fields) except -1:
         """Add the fields of a new key as a packed record. False: they cannot be packed."""
-        cdef Py_ssize_t count = 0
-        cdef bytes record = record_pack(prefix, self.draft.actor, self.seq, self.first_stamp(), fields, &count)
+        cdef Py_ssize_t before = self.rows.packing.rows
+        cdef bytes record = record_pack(prefix, self.draft.actor, self.seq, self.first_stamp(), fields, &self.rows.packing)
         if record is None:
             return False
         self.rows.records[prefix] = record
         self.events.append(prefix)
-        self.seq += count
+        self.seq += self.rows.packing.rows - before
         return True
 
     cdef inline uint64_t first_stamp(self) except? 0:

@@ -5,6 +5,7 @@ cdef class LayerState:
     cdef public dict loose
     cdef public dict records
     cdef public Py_ssize_t packed_rows
+    cdef public bint is_shared
     cdef public dict origin
     cdef public dict pending
     cdef dict logged
@@ -55,6 +56,8 @@ cdef class LayerState:
         record = self.records.get(prefix)
         if record is None:
             return 0
+        if self.is_shared:
+            self.loose, self.records, self.is_shared = self.loose.copy(), self.records.copy(), False
         fields_of(prefix, record, &walk)
         while next_field(&walk):
             rowkey = field_key(&walk)

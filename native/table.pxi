@@ -209,6 +209,7 @@ cdef class _RowEncoder:
 
 
 cdef extern from "Python.h":  # a bytes object never changes, so its owner may read it without the GIL
+    bint is_owned_bytes "PyBytes_CheckExact"(PyObject* data) nogil
     const char* owned_bytes_data "PyBytes_AS_STRING"(PyObject* data) nogil
     Py_ssize_t owned_bytes_size "PyBytes_GET_SIZE"(PyObject* data) nogil
 

@@ -11,7 +11,7 @@ cdef enum:
     UNMAPPED_SIZE = 1 << 15  # bytes from which a record's page faults in the mapping cost more than a pwrite call
     LARGE_RECORD = 1 << 18  # bytes from which checksumming and copying a record is worth releasing the GIL
 
-from clmul cimport crc_blocks, has_clmul
+from clmul cimport crc_folded, has_clmul
 
 cdef uint32_t[16][256] CRC  # slicing-by-16 tables for zlib's CRC-32
 
@@ -32,13 +32,13 @@ cdef void make_crc() noexcept:
 make_crc()
 
 
-cdef uint32_t crc32(uint32_t seed, const unsigned char* data, Py_ssize_t size) noexcept nogil:
+cdef inline uint32_t crc32(uint32_t seed, const unsigned char* data, Py_ssize_t size) noexcept nogil:
     """Equivalent to zlib.crc32(data, seed)."""
+    return ~crc_folded(~seed, data, size) if size >= 16 and has_clmul() else crc_by_tables(seed, data, size)
+
+
+cdef uint32_t crc_by_tables(uint32_t seed, const unsigned char* data, Py_ssize_t size) noexcept nogil:
     cdef uint32_t crc = ~seed, second, third, fourth
-    if size >= 32 and has_clmul():
-        crc = crc_blocks(crc, data, size >> 4)
-        data += size & ~15
-        size &= 15
     while size >= 16:
         crc ^= get32(data)
         second = get32(data + 4)

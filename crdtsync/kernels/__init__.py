@@ -122,7 +122,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         values_set,
     )
     from crdtsync.kernels.pure.packed_entries import puts_unpack
-    from crdtsync.kernels.pure.packed_records import records_keys, records_rows, records_size, table_records
+    from crdtsync.kernels.pure.packed_records import records_keys, records_rows, table_records
     from crdtsync.kernels.pure.pages import tree_walk
     from crdtsync.kernels.pure.records import FastRecords
     from crdtsync.kernels.pure.requests import operations_read
@@ -236,7 +236,6 @@ else:
         puts_unpack,
         records_keys,
         records_rows,
-        records_size,
         registers_read,
         row_cell,
         row_cell_value,
@@ -395,7 +394,6 @@ __all__ = [
     "puts_unpack",
     "records_keys",
     "records_rows",
-    "records_size",
     "registers_read",
     "row_cell",
     "row_cell_value",

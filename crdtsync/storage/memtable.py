@@ -99,6 +99,7 @@ class Memtable(LayerState):
         self.loose: dict[bytes, bytes | None] = {}  # the rows that are not in a packed record
         self.records: dict[bytes, bytes] = {}  # packed records by prefix; `loose` has no row with such a prefix
         self.packed_rows = 0  # their number of fields
+        self.is_shared = False  # a checkpoint reads both dicts, so unpacking a record has to replace them with copies
         self._packed: tuple[bytes, bytes] | None = None  # their row keys are at least the first, and below the second
         self.origin: dict[bytes, bytes | None] = {}  # each row's encoding below this memtable, if it had one
         # Rows changed since the last `fold`, with the encoding that it counted. None before the first: all rows.

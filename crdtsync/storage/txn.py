@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from sortedcontainers import SortedList
 
 from crdtsync.errors import InvariantViolated
-from crdtsync.kernels import Draft, records_size
+from crdtsync.kernels import Draft
 from crdtsync.rows.packed import Row
 from crdtsync.storage.memtable import PageEvents
 
@@ -120,7 +120,7 @@ class Txn:
     def _note_page(self) -> None:
         if self.bulk is not None and self.bulk.records:
             self.records = self.bulk.records
-            self.packed_rows, self.saved_bytes = records_size(self.records)
+            self.packed_rows, self.saved_bytes = self.bulk.records_size()
         self.next = self.first + len(self.events())
 
     def run_fast(self, operations: list[Any], first: int) -> int:

@@ -22,6 +22,7 @@ from typing import Any
 import msgspec
 
 from crdtsync.kernels.pure.operations import cell_add, latest_set, presence_add
+from crdtsync.kernels.pure.packed_records import records_size
 from crdtsync.kernels.pure.rows import row_cell_value, row_dead, row_latest
 
 Rows = dict[bytes, bytes | None]
@@ -147,6 +148,10 @@ class BulkRows:
         self.records: dict[bytes, bytes] = {}  # packed records, by prefix; only a page has any
         self.events: list[bytes] = []  # row key of each event
         self._places: dict[bytes, int] = {}
+
+    def records_size(self) -> tuple[int, int]:
+        """Return the number of fields in `records`, and how many more bytes their rows would take in a WAL record."""
+        return records_size(self.records)
 
     def find(self, rowkeys: list[bytes], layers: Layers, below: BelowMany) -> list[int]:
         """Record one event per row key and return the rows' indexes. New rows are looked up and appended."""

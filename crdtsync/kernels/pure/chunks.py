@@ -177,11 +177,15 @@ def _is_suspect(mine: Image, theirs: Image) -> bool:
     return False
 
 
-def pairs_pack(keys: list[bytes], images: Images, head: bytes = b"") -> bytes:
-    """Append key, row, key, row, ... to `head` as MessagePack array items. None marks a row that was removed."""
+def pairs_pack(keys: list[bytes], images: Images, head: bytes = b"", records: dict[bytes, bytes] | None = None) -> bytes:
+    """Append key, row, key, row, ... to `head` as MessagePack array items. None marks a row that was removed.
+
+    Packed `records` follow the rows, in the same form.
+    """
     if len(keys) != len(images):
         raise ValueError("lists differ in length")
-    return head + b"".join(_binary(item) for pair in zip(keys, images, strict=True) for item in pair)
+    pairs = [*zip(keys, images, strict=True), *(records or {}).items()]
+    return head + b"".join(_binary(item) for pair in pairs for item in pair)
 
 
 def _binary(data: bytes | None) -> bytes:

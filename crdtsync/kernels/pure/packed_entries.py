@@ -231,11 +231,11 @@ def as_puts(items: Iterable[Item]) -> Pairs:
 
 
 def item_of_put(key: bytes, value: bytes) -> Item:
-    """Return the item that a put stands for."""
+    """Return the item that a put stands for. Its checksum has only just been computed, and is left to its readers."""
     if value[4:5] == PACKED_PUT and 0 < (size := LENGTH.unpack_from(value)[0]) <= SHAPE_MAX:
         item = Item(key, value[5 + size :], value[5 : 5 + size])
         with suppress(ValueError):
-            if is_intact(item) and item_keys(item):
+            if len(item.value) >= LENGTH.size and item_keys(item):
                 return item
     return Item(key, value)
 

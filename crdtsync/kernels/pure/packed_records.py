@@ -94,7 +94,8 @@ def _logged_size(items: list[bytes]) -> int:
 def table_records(number: int, records: Records, rows: Entries, log: Entries) -> tuple[int, int, int]:
     """Like `table_rows`, for records that replace no row: add their packed entries to a commit's puts.
 
-    Returns the number of rows, their bytes with their keys, and their digest. The compiled kernel releases the GIL.
+    Returns the number of rows, their bytes with their keys, and their digest. The compiled kernel releases the GIL, and
+    `records` must not change meanwhile.
     """
     for prefix, record in records.items():
         actor, fields = _fields(prefix, record)

@@ -15,13 +15,14 @@ class LayerState:
     """The dirty rows of a bucket; see crdtsync.storage.memtable.Memtable."""
 
     __slots__ = (
-        "_folded", "_fresh", "_order", "_ragged", "_sorted", "arrived", "log", "loose", "origin", "packed_rows",
-        "pending", "records", "runs", "size",
+        "_folded", "_fresh", "_order", "_ragged", "_sorted", "arrived", "is_shared", "log", "loose", "origin",
+        "packed_rows", "pending", "records", "runs", "size",
     )  # fmt: skip
 
     loose: dict[bytes, bytes | None]
     records: dict[bytes, bytes]
     packed_rows: int
+    is_shared: bool
     origin: dict[bytes, bytes | None]
     pending: dict[bytes, bytes | None] | None
     arrived: list[Any]
@@ -48,6 +49,8 @@ class LayerState:
         return self.loose
 
     def _unpack(self, prefix: bytes) -> None:
+        if self.is_shared:
+            self.loose, self.records, self.is_shared = self.loose.copy(), self.records.copy(), False
         keys, images = records_rows({prefix: self.records[prefix]})
         if self.pending is not None:
             self.pending.update(dict.fromkeys(keys))

@@ -34,10 +34,10 @@ def freeze(bucket: Bucket) -> tuple[FrozenBucket, list[Attribute]]:
     clock = dict(bucket.clock)
     durable = {} if bucket.state == HIDDEN else clock
     layer = bucket.active
-    rows = layer.loose.copy() if layer.records else layer.loose  # a reader may unpack records into the original
-    frozen = FrozenBucket(bucket, layer, rows, layer.records.copy(), clock, durable, bucket.stale, bucket.encode())
+    frozen = FrozenBucket(bucket, layer, layer.loose, layer.records, clock, durable, bucket.stale, bucket.encode())
     changes: list[Attribute] = [
-        (bucket, "frozen", bucket.active),
+        (layer, "is_shared", True),
+        (bucket, "frozen", layer),
         (bucket, "active", Memtable()),
         (bucket, "stale", {}),
         (bucket, "meta_dirty", False),
