@@ -426,7 +426,14 @@ cdef int block_encode(
     for number in range(count):
         at = block_put(data, KEY_STRINGS + number, at, items[number].key.data + shared, items[number].key.size - shared)
     covered = at
+    cdef BlockText stretch = text_from(data, 0)  # values that were adjacent in their old block are copied at once
     for number in range(count):
-        at = block_put(data, KEY_STRINGS + count + number, at, items[number].value.data, items[number].value.size)
+        if items[number].value.data != stretch.data + stretch.size:
+            set_text(data + at - stretch.size, stretch)
+            stretch = text_from(items[number].value.data, 0)
+        set16(data + BLOCK_HEAD + 2 * (KEY_STRINGS + count + number), at)
+        stretch.size += items[number].value.size
+        at += items[number].value.size
+    set_text(data + at - stretch.size, stretch)
     set32(data, crc32(0, data + 4, covered - 4))
     return 0

@@ -1,4 +1,4 @@
-# A page of registers and new records that a caller has encoded. Contract: `Draft.run_encoded` in kernels/pure/drafts.py.
+# A page of registers and flat records that a caller has encoded. Contract: `Draft.run_encoded` in kernels/pure/drafts.py.
 
 cdef enum:
     ENTRY_BYTES_MIN = 3  # of a key and its value
@@ -47,7 +47,7 @@ cdef class _EncodedPage:
             return None
         cdef bytes prefix = PyBytes_FromStringAndSize(NULL, name.size + 2)
         cdef unsigned char* at = <unsigned char*>PyBytes_AS_STRING(prefix)
-        memcpy(at, name.data, name.size)
+        copy_short(at, name.data, name.size)
         at[name.size], at[name.size + 1] = 0, code
         self.bucket.objects.hint_name(prefix)  # which is looked up once its value has been read
         if self.bucket.expiring and name_of(prefix) in self.bucket.expiring:
@@ -64,13 +64,28 @@ cdef class _EncodedPage:
         return self.page.add(prefix, None if self.page.was_new else self.page.draft.get(prefix), value.data, value.size)
 
     cdef bint add_record(self, BlockText* rest, bytes prefix) except -1:
+        cdef BlockText record = rest[0]
         cdef Py_ssize_t weight
         cdef Rows each
-        self.fields.size = 0
-        if self.limits.depth < 1 or not (take_fields_of(rest, &self.limits, &self.fields, &weight) and self.page.take_prefix(prefix)):
+        if self.limits.depth < 1 or not self.page.take_prefix(prefix):
             return False
-        if not self.page.was_new:
-            if self.bucket.objects.get(self.bucket, name_of(prefix), False, True) != b"" or not self.page.is_unlisted(prefix):
-                return False
+        if self.page.was_new and self.add_new_record(&record, prefix):
+            rest[0] = record
+            return True
+        self.fields.size = 0
+        if not take_fields_of(rest, &self.limits, &self.fields, &weight):
+            return False
         each.at, each.end = self.fields.data, self.fields.data + self.fields.size
-        return self.page.add_record(prefix, each)
+        return self.page.assign(name_of(prefix), prefix, each)
+
+    cdef inline bint add_new_record(self, BlockText* rest, bytes prefix) except -1:
+        """Pack a record's fields as they are read. False: nothing was added."""
+        cdef BlockText name, value
+        cdef Py_ssize_t count
+        if not (take_container(rest, 0x80, 0xDE, &count) and count and self.page.begin_record(prefix)):
+            return False
+        name.data = NULL
+        for _ in range(count):
+            if not (take_encoded_field(rest, &self.limits, &name, &value) and pack_field(&self.page.record, name, value)):
+                return False
+        return self.page.finish_record(prefix)

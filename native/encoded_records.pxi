@@ -24,13 +24,7 @@ cdef bint take_fields_of(BlockText* rest, const Limits* limits, Buffer* out, Py_
         return False
     weight[0], name.data = 0, NULL
     for _ in range(count):
-        if not take_row_name(rest, &name) or <Py_ssize_t>name.size > limits.key_bytes:
-            return False
-        value = rest[0]
-        if not take_canonical(rest, limits.depth):
-            return False
-        value.size -= rest.size
-        if <Py_ssize_t>value.size > limits.value_bytes or (limits.nested and is_map_head(value.data[0])):
+        if not take_encoded_field(rest, limits, &name, &value):
             return False
         reserve(out, ROW_HEAD + name.size + 2 + value.size)
         at = out.data + out.size
@@ -41,6 +35,17 @@ cdef bint take_fields_of(BlockText* rest, const Limits* limits, Buffer* out, Py_
         out.size = set_text(at + 2, value) - out.data
         weight[0] += OPERATION_BYTES + value.size
     return True
+
+
+cdef inline bint take_encoded_field(BlockText* rest, const Limits* limits, BlockText* name, BlockText* value) noexcept:
+    """Read the field of a flat record that follows the one called `name`, or the first if that has no data."""
+    if not take_row_name(rest, name) or <Py_ssize_t>name.size > limits.key_bytes:
+        return False
+    value[0] = rest[0]
+    if not take_canonical(rest, limits.depth):
+        return False
+    value.size -= rest.size
+    return <Py_ssize_t>value.size <= limits.value_bytes and not (limits.nested and is_map_head(value.data[0]))
 
 
 cdef inline bint is_map_head(unsigned char tag) noexcept:

@@ -11,6 +11,7 @@ cdef enum:
     SORT_ROUNDS = 4  # radix sorts by successive parts of the keys, after which a comparison sort does the rest
     INSERTED_MAX = 16  # entries that an insertion sort handles, such as the fields of a record
     ENTRIES_AHEAD = 12  # prefetch distance: sorted entries are scattered over their data
+    WRITE_AHEAD = 1024  # prefetch distance in bytes, for new entries
 
 
 cdef struct Entry:
@@ -157,9 +158,10 @@ cdef class Entries:
     cdef inline int make(self, Py_ssize_t key, Py_ssize_t value, Fresh* at) except -1 nogil:
         """Allocate an entry. It counts immediately, so nothing may fail before the caller has filled it."""
         cdef Entry* entry
-        cdef size_t more = <size_t>key + <size_t>value
+        cdef size_t more = <size_t>key + <size_t>value, ahead
         if more > <size_t>0xFFFFFFFF:
-            return fail_too_long()
+            fail_too_long()
+            return -1
         if self.size == self.room or self.used + more > self.space:
             self.grow(more)
         entry = &self.entries[self.size]
@@ -171,6 +173,9 @@ cdef class Entries:
         at.value = at.key + key
         self.size += 1
         self.used += more
+        hint(entry + ENTRIES_AHEAD)  # new memory is in no cache, and stores would queue up behind the misses
+        for ahead in range(0, min(more, <size_t>WRITE_AHEAD), 64):
+            hint(at.key + WRITE_AHEAD + ahead)
         return 0
 
     cdef inline void cut_last(self, const unsigned char* end) noexcept nogil:
@@ -185,13 +190,11 @@ cdef class Entries:
             self.resize_data(max(2 * self.space, self.used + more, <size_t>BLOCK_LEAST * BLOCK_LEAST))
         return 0
 
-    cdef int expect(self, Py_ssize_t count, size_t size) except -1 nogil:
-        """Make room for `count` more entries of `size` bytes in all, which saves copying them as the blocks grow."""
+    def expect(self, Py_ssize_t count, size_t size):
         if self.size + count > self.room:
             self.resize_entries(self.size + count)
         if self.used + size > self.space:
             self.resize_data(self.used + size)
-        return 0
 
     cdef int resize_entries(self, Py_ssize_t room) except -1 nogil:
         cdef void* held = PyMem_RawRealloc(self.entries, <size_t>room * sizeof(Entry))

@@ -1,7 +1,8 @@
 # Two indexes of key names.
 #
 # The name index finds a memtable's rows of one key without sorting the memtable. It is built on demand from
-# LayerState._fresh, which only grows, so writes pay nothing for it.
+# LayerState._fresh, which only grows, so writes pay nothing for it. It leaves out top-level registers, whose row key follows
+# from the name.
 #
 # The name filter is a Bloom filter of every key name that a bucket has had. It saves looking up the rows of a new key.
 
@@ -11,6 +12,8 @@ cdef enum:
     FILTER_GROWTH = 8  # from one level to the next
     NAMES_PER_WORD = 4  # a full level has 0.5 % false positives
     NAMES_PER_WORD_MAX = 24  # at 40 % false positives, a filter that cannot grow is given up
+
+cdef uint64_t STEM_BITS = 0xFFFFFFFFC0  # of a name's hash: they choose a group of 64 words, and the others a word and its bits
 
 
 cdef struct NameSlot:
@@ -29,13 +32,14 @@ cdef class _NameIndex:
     cdef NameSlot* slots  # open addressing, at most half full
     cdef size_t mask
     cdef size_t names
+    cdef bint has_registers  # among the keys that it covers
 
     def __dealloc__(self):
         PyMem_Free(self.previous)
         PyMem_Free(self.slots)
 
     cdef int collect(self, bytes prefix, uint32_t hashed, Py_ssize_t most, list found) except -1:
-        """Append the row keys that start with `prefix`. False: its key name has more than `most` rows."""
+        """Append the indexed row keys that start with `prefix`. False: its key name has more than `most` of them."""
         cdef NameSlot* slot
         cdef uint32_t at, left
         cdef bytes rowkey
@@ -69,6 +73,10 @@ cdef class _NameIndex:
                 hint_object(PyList_GET_ITEM(self.keys, self.indexed + DICT_PROBES))
             rowkey = <bytes?>self.keys[self.indexed]
             size = name_size(rowkey)
+            if size + 1 == PyBytes_GET_SIZE(rowkey) and text_of(rowkey)[size] == c"l":
+                self.has_registers = True
+                self.indexed += 1
+                continue
             if slot == NULL or not self.is_named(slot, text_of(rowkey), size):  # a record's rows are adjacent
                 if 2 * self.names >= self.mask:
                     self.grow()
@@ -117,6 +125,19 @@ cdef _NameIndex names_of(LayerState layer):
         layer.names.keys = layer._fresh
         PyObject_GC_UnTrack(<void*>layer._fresh)  # bytes only, and it grows long
     return layer.names
+
+
+cdef bint collect_rows(LayerState layer, bytes head, uint32_t hashed, list found) except -1:
+    """Append a memtable's row keys of the key whose name with its NUL is `head`. False: they are too many to cache."""
+    cdef _NameIndex index = names_of(layer)
+    layer.unpack_key(head)
+    if not index.collect(head, hashed, OBJECT_ROWS_MAX, found):
+        return False
+    if index.has_registers:
+        rowkey = joined(head, <const unsigned char*>b"l", 1)
+        if rowkey in layer.loose:
+            found.append(rowkey)
+    return True
 
 
 @cython.final
@@ -185,17 +206,19 @@ cdef inline uint64_t name_hash(bytes rowkey) noexcept:
     return hash_of_name(text_of(rowkey), name_size(rowkey) - 1)
 
 
-cdef inline uint64_t hash_of_name(const unsigned char* at, size_t left) noexcept:
-    cdef uint64_t hashed = left, word = 0
-    cdef size_t done
-    if left < 8:
-        for done in range(left):
+cdef inline uint64_t hash_of_name(const unsigned char* at, size_t size) noexcept:
+    """Names that differ only in their last byte get words that are close together, so a load misses fewer caches."""
+    cdef size_t stem = size - (size > 0), done
+    cdef uint64_t hashed = stem, word = 0
+    if stem < 8:
+        for done in range(stem):
             word = word << 8 | at[done]
     else:
-        for done in range(0, left - 8, 8):
+        for done in range(0, stem - 8, 8):
             hashed = scrambled(hashed ^ read64(at + done))
-        word = read64(at + left - 8)
-    return scrambled(scrambled(hashed ^ word))
+        word = read64(at + stem - 8)
+    hashed = scrambled(scrambled(hashed ^ word))
+    return hashed & STEM_BITS | scrambled(scrambled(hashed ^ (at[stem] if size else 0))) & ~STEM_BITS
 
 
 cdef inline uint64_t scrambled(uint64_t value) noexcept nogil:

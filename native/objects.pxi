@@ -365,12 +365,8 @@ cdef class ObjectCache:
         cdef list keys = []
         cdef uint32_t hashed = <uint32_t>bytes_hash(text_of(head), name_size(head))
         cdef Merge merge
-        bucket.active.unpack_key(head)
-        if bucket.frozen is not None:
-            (<LayerState?>bucket.frozen).unpack_key(head)
-        if not names_of(bucket.active).collect(head, hashed, OBJECT_ROWS_MAX, keys) or (
-            bucket.frozen is not None
-            and not names_of(<LayerState?>bucket.frozen).collect(head, hashed, OBJECT_ROWS_MAX, keys)
+        if not collect_rows(bucket.active, head, hashed, keys) or (
+            bucket.frozen is not None and not collect_rows(<LayerState?>bucket.frozen, head, hashed, keys)
         ):
             large[0] = True
             return None

@@ -1,5 +1,7 @@
 # The fields of a map as one entry of the row table. Contract: crdtsync/kernels/pure/packed_entries.py.
 
+from libc.string cimport memmove
+
 from buffer cimport set_varint
 
 cdef enum:
@@ -54,8 +56,11 @@ cdef inline BlockText text_from(const unsigned char* data, size_t size) noexcept
 
 cdef inline void copy_short(unsigned char* to, const unsigned char* data, size_t size) noexcept nogil:
     """Like memcpy, but without a call for the few bytes of most names and values."""
-    if size > 32:
-        memcpy(to, data, size)
+    if size > 64:
+        memmove(to, data, size)  # GCC turns a memcpy of a bounded size into `rep movs`, which is slow to start
+    elif size > 32:
+        memcpy(to, data, 32)
+        memcpy(to + size - 32, data + size - 32, 32)
     elif size >= 16:
         memcpy(to, data, 16)
         memcpy(to + size - 16, data + size - 16, 16)

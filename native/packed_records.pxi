@@ -84,30 +84,47 @@ cdef struct Packing:
     Py_ssize_t saved_bytes  # that those would add to a WAL record
 
 
-cdef bytes record_pack(bytes prefix, uint64_t actor, uint64_t first, uint64_t stamp, Rows each, Packing* total):
-    """Return the packed record for the argument of a record operation, and add to `total`. None: it cannot be packed."""
-    cdef Rows counted = each
-    cdef size_t stem = PyBytes_GET_SIZE(prefix), count = 0, size = 0, unpacked = 0, payload
-    cdef size_t fixed = 3 + 2 * varint_size(actor) + varint_size(stamp)  # as in `Fields`
-    if stamp >= NUMBER_LIMIT or first >= NUMBER_LIMIT // 2:
-        return None
-    while next_row(&counted):
-        if stem + counted.tail_size > FIELD_KEY_MAX:
-            return None
-        payload = varint_size(counted.image_size) + counted.image_size
-        size += varint_size(counted.tail_size - 2) + counted.tail_size - 2 + payload
-        unpacked += logged_size(stem + counted.tail_size) + logged_size(fixed + 2 * varint_size(first + count) + payload)
-        count += 1
-    size += 1 + varint_size(actor) + varint_size(first) + varint_size(stamp) + varint_size(count)
-    cdef bytes record = PyBytes_FromStringAndSize(NULL, size)
+cdef struct NewRecord:
+    # A packed record that is being made. It is given its fields one by one.
+    Buffer fields
+    size_t stem  # the size of its prefix
+    uint64_t actor, first, stamp, count
+    size_t fixed  # as in `Fields`
+    Py_ssize_t unpacked  # bytes of the fields' rows in a WAL record
+
+
+cdef inline bint begin_record(NewRecord* made, bytes prefix, uint64_t actor, uint64_t first, uint64_t stamp) noexcept:
+    """Return False if it cannot be packed. `made.fields` must be open."""
+    made.stem, made.actor, made.first, made.stamp = PyBytes_GET_SIZE(prefix), actor, first, stamp
+    made.fields.size = made.count = made.unpacked = 0
+    made.fixed = 3 + 2 * varint_size(actor) + varint_size(stamp)
+    return stamp < NUMBER_LIMIT and first < NUMBER_LIMIT // 2
+
+
+cdef inline bint pack_field(NewRecord* made, BlockText name, BlockText payload) except -1:
+    """Return False if the record cannot be packed."""
+    cdef size_t key = made.stem + name.size + 2
+    cdef size_t row = made.fixed + 2 * varint_size(made.first + made.count) + varint_size(payload.size) + payload.size
+    if key > FIELD_KEY_MAX:
+        return False
+    reserve(&made.fields, 2 * VARINT_MAX + name.size + payload.size)
+    cdef unsigned char* at = set_text(set_varint(made.fields.data + made.fields.size, name.size), name)
+    made.fields.size = set_text(set_varint(at, payload.size), payload) - made.fields.data
+    made.unpacked += logged_size(key) + logged_size(row)
+    made.count += 1
+    return True
+
+
+cdef inline bytes finish_record(const NewRecord* made, Packing* total):
+    """Return the packed record, and add it to `total`."""
+    cdef size_t head = 1 + varint_size(made.actor) + varint_size(made.first) + varint_size(made.stamp) + varint_size(made.count)
+    cdef bytes record = PyBytes_FromStringAndSize(NULL, head + made.fields.size)
     cdef unsigned char* at = <unsigned char*>PyBytes_AS_STRING(record)
     at[0] = PACKED_RECORD
-    at = set_varint(set_varint(set_varint(set_varint(at + 1, actor), first), stamp), count)
-    while next_row(&each):
-        at = set_text(set_varint(at, each.tail_size - 2), text_from(each.tail, each.tail_size - 2))
-        at = set_text(set_varint(at, each.image_size), text_from(each.image, each.image_size))
-    total.rows += count
-    total.saved_bytes += <Py_ssize_t>unpacked - logged_size(stem) - logged_size(size)
+    at = set_varint(set_varint(set_varint(set_varint(at + 1, made.actor), made.first), made.stamp), made.count)
+    memcpy(at, made.fields.data, made.fields.size)
+    total.rows += made.count
+    total.saved_bytes += made.unpacked - logged_size(made.stem) - logged_size(PyBytes_GET_SIZE(record))
     return record
 
 
@@ -209,16 +226,8 @@ cdef class _RecordEncoder:
             if not (is_owned_bytes(pair[0]) and is_owned_bytes(pair[1])):
                 return fail_record_type()
             walk_fields(text_in(pair[0]), text_in(pair[1]), &walk)
-            if at == 0:
-                self.expect(text_in(pair[0]).size + text_in(pair[1]).size)
             self.encode(&walk)
         return 0
-
-    cdef int expect(self, size_t first_size) except -1 nogil:
-        """Make room for all records, if they are about as large as the first. Pages that stay unused cost nothing."""
-        cdef size_t size = min((first_size + first_size // 2 + 32) * self.count, <size_t>EXPECTED_BYTES_MAX)
-        self.rows.expect(self.count, size)
-        return self.log.expect(self.count, size)
 
     cdef int encode(self, Fields* walk) except -1 nogil:
         cdef Owner owner

@@ -1,5 +1,7 @@
 # Batches of writes to distinct registers and flat records. Contract: `Draft.run_page` in kernels/pure/drafts.py.
 
+from cpython.tuple cimport PyTuple_GET_ITEM
+
 
 @cython.final
 @cython.internal
@@ -12,15 +14,18 @@ cdef class _Page:
     cdef uint64_t seq  # of the next event
     cdef Py_hash_t* written  # the hashes of the objects' row key prefixes, by open addressing; 0: a free slot
     cdef size_t written_mask
+    cdef NewRecord record
     cdef bint caches  # see `Draft.is_page`
     cdef bint was_new  # whether the key taken last has never had a row; the next ones probably have none either
     cdef uint64_t stamp  # of every row that has no later one already; 0 until the clock has been read
 
     def __cinit__(self, Draft draft):
+        open_buffer(&self.record.fields)
         self.draft, self.bucket, self.rows = draft, draft.bucket, BulkRows.__new__(BulkRows)
         self.events, self.seq = [], draft.first
 
     def __dealloc__(self):
+        close_buffer(&self.record.fields)
         PyMem_Free(self.written)
 
     cdef int expect(self, Py_ssize_t count) except -1:
@@ -45,8 +50,7 @@ cdef class _Page:
         for at in range(len(operations)):
             if at % DICT_PROBES == 0 and not self.was_new and len(operations) - at > FEW_OPERATIONS:
                 self.draft.hint_registers(operations, at)
-            if at + AHEAD < len(operations) and (place := (<tuple?>operations[at + AHEAD])[1]) is not None:
-                self.bucket.objects.hint_name(place.prefix)
+            self.hint_ahead(operations, at)
             verb, place, argument = <tuple?>operations[at]
             if verb is not last:
                 last, fast_path = verb, verb.fast_path
@@ -54,13 +58,33 @@ cdef class _Page:
                 return at
             count, events = PyList_GET_SIZE(self.rows.keys), PyList_GET_SIZE(self.events)
             try:
-                done = self.assign(place, argument) if fast_path == BY_FIELDS else self.set(place.prefix, argument)
+                if fast_path == BY_FIELDS:
+                    done = self.assign(place.name, place.prefix, walk_rows(argument))
+                else:
+                    done = self.set(place.prefix, argument)
             except (ValueError, TypeError, OverflowError):  # the slow path raises the error
                 done = False
             if not done:
                 del self.rows.keys[count:], self.rows.images[count:], self.rows.before[count:], self.events[events:]
                 return at
         return len(operations)
+
+    cdef inline int hint_ahead(self, list operations, Py_ssize_t at) except -1:
+        """Prefetch what the next operations read. Each of these objects is found through the one before."""
+        cdef PlaceState place
+        cdef tuple operation
+        if at + 4 * AHEAD >= len(operations):
+            return 0
+        hint_object(PyList_GET_ITEM(operations, at + 4 * AHEAD))
+        operation = <tuple?>operations[at + 3 * AHEAD]
+        if len(operation) == 3:
+            hint_object(PyTuple_GET_ITEM(operation, 1))
+            hint_object(PyTuple_GET_ITEM(operation, 2))
+        if (place := (<tuple?>operations[at + 2 * AHEAD])[1]) is not None:
+            hint_object(<PyObject*>place.prefix)
+        if (place := (<tuple?>operations[at + AHEAD])[1]) is not None:
+            self.bucket.objects.hint_name(place.prefix)
+        return 0
 
     cdef int put_into_draft(self) except -1:
         """Hand the rows over to an ordinary transaction."""
@@ -101,19 +125,19 @@ cdef class _Page:
             return False
         return self.add(rowkey, None if self.was_new else self.draft.get(rowkey), text_of(payload), len(payload))
 
-    cdef bint assign(self, PlaceState place, bytes fields) except -1:
+    cdef bint assign(self, str name, bytes prefix, Rows each) except -1:
         """Assign a flat record's fields, like `Draft.assign_fields`. False: the slow path is needed."""
-        cdef Rows each = walk_rows(fields), found
+        cdef Rows found
         cdef Image row
         cdef bytes rowkey, before, packed = b""
         if not self.was_new:
-            packed = self.bucket.objects.get(self.bucket, place.name, False, not self.caches)
+            packed = self.bucket.objects.get(self.bucket, name, False, not self.caches)
             if packed is None:
                 return False
-        if (self.was_new or (not packed and self.is_unlisted(place.prefix))) and self.add_record(place.prefix, each):
+        if (self.was_new or (not packed and self.is_unlisted(prefix))) and self.add_record(prefix, each):
             return True
         while next_row(&each):
-            rowkey, before = joined(place.prefix, each.tail, each.tail_size), None
+            rowkey, before = joined(prefix, each.tail, each.tail_size), None
             if PyBytes_GET_SIZE(packed):
                 if not fits_field(packed, rowkey, &found):
                     return False
@@ -126,19 +150,26 @@ cdef class _Page:
         return True
 
     cdef bint is_unlisted(self, bytes prefix) except -1:
-        """Return whether the active memtable has nothing of a key, not even a row that has been collected."""
+        """Return whether the active memtable has nothing of a key's map, not even a row that has been collected."""
         cdef uint32_t hashed = <uint32_t>bytes_hash(text_of(prefix), name_size(prefix))
         return names_of(self.bucket.active).collect(prefix, hashed, 0, None)
 
-    cdef bint add_record(self, bytes prefix, Rows fields) except -1:
+    cdef bint add_record(self, bytes prefix, Rows each) except -1:
         """Add the fields of a new key as a packed record. False: they cannot be packed."""
-        cdef Py_ssize_t before = self.rows.packing.rows
-        cdef bytes record = record_pack(prefix, self.draft.actor, self.seq, self.first_stamp(), fields, &self.rows.packing)
-        if record is None:
+        if not self.begin_record(prefix):
             return False
-        self.rows.records[prefix] = record
+        while next_row(&each):
+            if not pack_field(&self.record, text_from(each.tail, each.tail_size - 2), text_from(each.image, each.image_size)):
+                return False
+        return self.finish_record(prefix)
+
+    cdef inline bint begin_record(self, bytes prefix) except -1:
+        return begin_record(&self.record, prefix, self.draft.actor, self.seq, self.first_stamp())
+
+    cdef inline bint finish_record(self, bytes prefix) except -1:
+        self.rows.records[prefix] = finish_record(&self.record, &self.rows.packing)
         self.events.append(prefix)
-        self.seq += self.rows.packing.rows - before
+        self.seq += self.record.count
         return True
 
     cdef inline uint64_t first_stamp(self) except? 0:

@@ -12,7 +12,6 @@ cdef enum:
     # Less work keeps the GIL, because getting it back from a busy thread takes far longer.
     ROWS_WITHOUT_GIL = 2000
     BYTES_WITHOUT_GIL = 1 << 20
-    EXPECTED_BYTES_MAX = 32 << 20  # allocated on the strength of the first slice, whose rows may be unusually large
 
 
 cdef struct DirtyRow:
@@ -25,12 +24,9 @@ cdef struct DirtyRow:
 
 def table_rows(uint32_t number, dict rows not None, dict origin not None, changes, physical):
     cdef _RowEncoder encoder = _RowEncoder(number, changes)
-    cdef Py_ssize_t position = 0, total = PyDict_GET_SIZE(rows), done = 0
+    cdef Py_ssize_t position = 0, total = PyDict_GET_SIZE(rows)
     while encoder.gather(rows, &position):
         encoder.complete(origin, physical)
-        if done == 0 and total > SLICE_ROWS:
-            encoder.expect(total)
-        done += encoder.count
         if encoder.count >= ROWS_WITHOUT_GIL or encoder.gathered_bytes >= BYTES_WITHOUT_GIL:
             with nogil:
                 encoder.encode_all()
@@ -111,18 +107,6 @@ cdef class _RowEncoder:
                 self.own(&row.long_key, long_key)
         return 0
 
-    cdef int expect(self, Py_ssize_t total) except -1:
-        """Make room for `total` rows like those of the current slice, each with an entry in the event log."""
-        cdef size_t keys = 0, images = 0, row_bytes, log_bytes
-        cdef Py_ssize_t at
-        for at in range(self.count):
-            keys += text_in(self.rows[at].rowkey).size
-            images += text_in(self.rows[at].image).size
-        row_bytes = (PREFIX + 5 + (keys + images) // self.count) * total
-        log_bytes = (LOG_KEY + 4 + keys // self.count) * total
-        self.put.expect(total, min(row_bytes + row_bytes // 4, <size_t>EXPECTED_BYTES_MAX))
-        return self.log.expect(total, min(log_bytes + log_bytes // 4, <size_t>EXPECTED_BYTES_MAX))
-
     cdef int hint_origins(self, dict origin, Py_ssize_t first) except -1:
         """Prefetch the entries in `origin` of the next rows."""
         cdef Py_hash_t hashes[DICT_PROBES]
@@ -157,13 +141,16 @@ cdef class _RowEncoder:
     cdef inline void hint_row(self, Py_ssize_t at) noexcept nogil:
         if at < self.count:
             hint(self.rows[at].rowkey)
-            hint(self.rows[at].image)
+            hint_object(self.rows[at].image)
             hint(self.rows[at].old)
 
     cdef int encode_all(self) except -1 nogil:
         cdef Py_ssize_t at
         for at in range(self.count):
-            self.hint_row(at + 4)
+            self.hint_row(at + 2 * AHEAD)
+            if at + AHEAD < self.count:
+                hint_start(text_in(self.rows[at + AHEAD].image))
+                hint_start(text_in(self.rows[at + AHEAD].old))
             self.encode(&self.rows[at])
         return 0
 
@@ -221,6 +208,13 @@ cdef inline BlockText text_in(PyObject* data) noexcept nogil:
     if data != NULL:
         text.data, text.size = <const unsigned char*>owned_bytes_data(data), owned_bytes_size(data)
     return text
+
+
+cdef inline void hint_start(BlockText text) noexcept nogil:
+    """Prefetch the first cache lines of a text. The processor foresees the others."""
+    cdef size_t at
+    for at in range(0, min(text.size, <size_t>512), 64):
+        hint(text.data + at + 63)
 
 
 cdef struct Key:

@@ -26,7 +26,7 @@ STATEFUL |= {"keys_between", "keys_bounds", "layer_last"}  # test_memtable.py
 STATEFUL |= {"batch_records", "batch_registers"}  # test_bulk_in_batches.py
 STATEFUL |= {"items_read", "maps_read", "registers_read"}  # test_ranges.py, test_fast_paths.py, test_extensions.py
 STATEFUL |= {"layer_put_records", "puts_unpack", "table_records"}  # test_packing.py
-STATEFUL |= {"records_keys", "records_rows", "records_size"}  # likewise
+STATEFUL |= {"records_keys", "records_rows"}  # likewise
 STATEFUL |= {"push_pack", "push_unpack"}  # fast paths, compared with protobuf in test_small_pushes.py
 BULK = {
     "cells_gather",

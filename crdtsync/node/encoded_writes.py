@@ -1,7 +1,8 @@
 """Writes registers and records that the caller has encoded: `Bucket.write_encoded`.
 
 A program that moves many records from one encoding to another spends most of its time on their objects. The compiled
-kernels take new records without making any. Everything else is decoded, and written as an ordinary batch.
+kernels take registers and flat records without making any. Everything else is decoded, and written as an
+ordinary batch.
 """
 
 from __future__ import annotations

@@ -20,6 +20,7 @@ from crdtsync.storage.table.checkpoint_encode import (
     TableDelta,
     finish_checkpoint,
     freeze,
+    make_room,
     purge_dropped,
     write_bucket,
     write_record,
@@ -260,6 +261,7 @@ class Checkpointer:
 
     def _write_buckets(self, buckets: list[FrozenBucket], changes: Changes) -> list[tuple[FrozenBucket, TableDelta]]:
         written = []
+        make_room(buckets, changes)
         for frozen in buckets:
             tally = write_bucket(frozen, changes)
             write_record(frozen, tally, frozen.bucket.fold_frozen(tally.digest), changes)

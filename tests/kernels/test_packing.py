@@ -84,15 +84,15 @@ def test_a_packed_record_stands_for_the_rows_of_single_writes(implementation: st
     assert kernels.records_rows(records) == (keys, images)
     assert kernels.records_keys([b"x\0l", b"key\0m", b"y\0l"], records) == [b"x\0l", *keys, b"y\0l"]
     saved = len(payload_of([(keys, images)])) - len(payload_of([(list(records), list(records.values()))]))
-    assert kernels.records_size(records) == (3, saved)
+    assert packed_records.records_size(records) == (3, saved)
 
 
 def test_a_malformed_record_is_refused_alike() -> None:
     record, rng = record_pack(1, 200, STAMP, [(b"name", b"value"), (b"other", b"")]), random.Random(1)
     changed = [record[:at] + rng.randbytes(1) + record[at + 1 :] for at in range(len(record)) for _ in range(5)]
     for bad in (*(record[:size] for size in range(len(record))), record + b"\0", *changed):
-        for call in ("records_rows", "records_size"):
-            results = [outcome(getattr(load(each), call), {b"k\0m": bad}) for each in implementations()]
+        for call in (lambda each, records: load(each).records_rows(records), puts_of):
+            results = [outcome(call, each, {b"k\0m": bad}) for each in implementations()]
             assert results[0] == results[-1]
             assert results[0][0] != "ok" or len(bad) == len(record)
 
@@ -116,6 +116,7 @@ def test_a_checkpoint_puts_records_as_the_entries_of_their_rows(count: int) -> N
 def test_a_memtable_unpacks_only_what_is_asked_for(implementation: str) -> None:
     kernels, records = load(implementation), random_records(random.Random(1), [b"a", b"ab", b"b", b"c"])
     layer = kernels.LayerState()
+    layer.is_shared = False
     layer.loose, layer.records, layer.packed_rows, layer.origin, layer.pending, layer._fresh = {}, {}, 0, {}, {}, []
     rows = dict(zip(*kernels.records_rows(records), strict=True))
     for _ in range(2):
@@ -127,6 +128,16 @@ def test_a_memtable_unpacks_only_what_is_asked_for(implementation: str) -> None:
     assert list(layer.records) == [b"ab\0m", b"c\0m"] and len(layer.loose) + layer.packed_rows == len(rows)
     assert layer.rows == rows | {key: None} and not layer.origin and not layer.records and not layer.packed_rows
     assert sorted(layer._fresh) == sorted(rows) and layer.pending == dict.fromkeys(rows)
+
+
+@pytest.mark.parametrize("implementation", implementations())
+def test_unpacking_leaves_the_dicts_alone_that_a_checkpoint_reads(implementation: str) -> None:
+    kernels, records = load(implementation), random_records(random.Random(1), [b"a", b"b"])
+    layer, loose, packed = kernels.LayerState(), {}, dict(records)
+    layer.loose, layer.records, layer.packed_rows, layer.pending, layer._fresh = loose, packed, 0, None, []
+    layer.is_shared = True
+    assert layer.rows == dict(zip(*kernels.records_rows(records), strict=True))
+    assert (loose, packed) == ({}, records)
 
 
 class Commits:

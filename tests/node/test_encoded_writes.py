@@ -98,6 +98,18 @@ def test_new_records_are_not_decoded_and_watchers_see_their_fields(node):
     assert list(node.keys("item:")) == ["item:1"]
 
 
+@COMPILED
+@pytest.mark.parametrize("is_in_table", [False, True])
+def test_edits_of_records_are_not_decoded_either(node, is_in_table):
+    bucket = node.bucket("default")
+    with mock.patch.object(bucket_module, "decoded", side_effect=AssertionError):
+        bucket.write_encoded(encoded({"row": 1}), encoded({"old": RECORD}))
+        if is_in_table:
+            node._store.checkpoint()
+        bucket.write_encoded(encoded({"row": 2}), encoded({"old": {"count": 5, "more": None}, "new": RECORD}))
+    assert (node.get("row"), node.get("old"), node.get("new")) == (2, RECORD | {"count": 5, "more": None}, RECORD)
+
+
 @pytest.mark.parametrize(
     ("registers", "records", "error", "message"),
     [

@@ -35,7 +35,7 @@ class Draft:
     def run_encoded(self, backend: Any, registers: bytes, records: bytes) -> BulkRows | None:
         """Like `run_page` for a whole transaction, with the arguments of `write_encoded` and the limits of `backend`.
 
-        Returns None, and has changed nothing, unless all is certainly valid and each record's key has no row.
+        Returns None, and has changed nothing, unless all is certainly valid and belongs in a page.
         """
         return None
 

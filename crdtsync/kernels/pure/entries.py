@@ -28,6 +28,9 @@ class Entries:
         """Yield all keys."""
         yield from map(_key, self._pairs)
 
+    def expect(self, count: int, size: int) -> None:
+        """Make room for `count` more entries of `size` bytes in all, so that the compiled class need not move them."""
+
     def add(self, pairs: list[tuple[bytes, bytes]]) -> None:
         """Add keys with their values."""
         for key, value in pairs:

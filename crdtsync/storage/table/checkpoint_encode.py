@@ -7,13 +7,16 @@ from typing import Any, NamedTuple
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.kernels import TableChanges, table_records, table_rows
 from crdtsync.storage.bucket import HIDDEN, Bucket
-from crdtsync.storage.memtable import Memtable
+from crdtsync.storage.memtable import ROW_OVERHEAD, Memtable
 from crdtsync.storage.table.encoding import BUCKETS, DEAD, LOG, ROWS, encode_meta, physical, prefix
 from crdtsync.storage.table.kv import Changes, Snapshot
 from crdtsync.storage.util.assign import Attribute
 
 DROP_ROWS = 20_000  # rows of dropped buckets that one checkpoint deletes from each database
 DROPPABLE = (ROWS, LOG, DEAD)
+ENTRY_BYTES = 16  # that a row's entry has beyond its size in the WAL, generously
+LOG_ENTRY_BYTES = 128  # of an entry of the event log, generously
+ROW_BYTES_MAX, EXPECTED_BYTES_MAX = 4096, 30 << 20  # that are allocated on an estimate, for one row and for all
 
 
 class FrozenBucket(NamedTuple):
@@ -54,6 +57,15 @@ class TableDelta:
         self.rows = self.dead = self.size = 0
         self.digest = 0  # amount to add to the digest
         self.long_keys = False  # whether a row key is too long for the table
+
+
+def make_room(buckets: list[FrozenBucket], changes: Changes) -> None:
+    """Allocate a commit's puts at once, since growing would copy them. Pages that stay unused cost nothing."""
+    count = sum(len(each.rows) + len(each.packed) for each in buckets)
+    logged = sum(max(each.layer.size - ROW_OVERHEAD * each.layer.row_count(), 0) for each in buckets)
+    size = min(logged + ENTRY_BYTES * count, ROW_BYTES_MAX * count, EXPECTED_BYTES_MAX)
+    changes.puts[ROWS].expect(count, size)
+    changes.puts[LOG].expect(count, min(size, LOG_ENTRY_BYTES * count))
 
 
 def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
