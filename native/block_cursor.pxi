@@ -82,7 +82,7 @@ cdef class BlockCursor:
         memcpy(room + prefix.size, suffix.data, suffix.size)
         item.key = text_from(room, prefix.size + suffix.size)
         item.value = block_string(&self.block, KEY_STRINGS + self.block.count + self.at)
-        item.shape = block_shape(&self.block, self.at)
+        item.shape, item.fresh, item.source, item.place = block_shape(&self.block, self.at), False, 0, 0
         return True
 
     cdef inline bint is_packed(self) noexcept:

@@ -42,7 +42,7 @@ cdef class _EncodedPage:
     cdef bytes take_key(self, BlockText* rest, unsigned char code):
         """Return the prefix of the next key's object, or None if that does not belong in a page."""
         cdef BlockText name
-        name.data = NULL
+        name = text_from(NULL, 0)
         if not (take_row_name(rest, &name) and 0 < <Py_ssize_t>name.size <= self.limits.key_bytes):
             return None
         cdef bytes prefix = PyBytes_FromStringAndSize(NULL, name.size + 2)
@@ -84,7 +84,7 @@ cdef class _EncodedPage:
         cdef Py_ssize_t count
         if not (take_container(rest, 0x80, 0xDE, &count) and count and self.page.begin_record(prefix)):
             return False
-        name.data = NULL
+        name = text_from(NULL, 0)
         for _ in range(count):
             if not (take_encoded_field(rest, &self.limits, &name, &value) and pack_field(&self.page.record, name, value)):
                 return False

@@ -22,7 +22,7 @@ cdef bint take_fields_of(BlockText* rest, const Limits* limits, Buffer* out, Py_
     cdef Py_ssize_t count
     if not take_container(rest, 0x80, 0xDE, &count) or count == 0:
         return False
-    weight[0], name.data = 0, NULL
+    weight[0], name = 0, text_from(NULL, 0)
     for _ in range(count):
         if not take_encoded_field(rest, limits, &name, &value):
             return False
@@ -82,17 +82,19 @@ cdef inline bint take_next_name(BlockText* rest, BlockText* name) noexcept:
 
 cdef inline bint take_row_name(BlockText* rest, BlockText* name) noexcept:
     """Like `take_next_name`, for a name that becomes part of a row key, and so must have no NUL."""
-    cdef BlockText last = name[0], packed
+    cdef BlockText last = name[0]
     cdef size_t size = rest.data[0] ^ 0xA0 if rest.size else 0
-    if 0 < size < min(32, rest.size) and is_ascii_name(rest.data + 1, size):  # the usual case
-        take_span(rest, 1 + size, &packed)
-        name[0] = text_from(packed.data + 1, size)
+    if is_short_ascii(rest, size):
+        name[0], rest[0] = text_from(rest.data + 1, size), text_from(rest.data + 1 + size, rest.size - 1 - size)
         return last.data == NULL or name_order(last, name[0]) < 0
     return take_next_name(rest, name) and memchr(name.data, 0, name.size) == NULL
 
 
-cdef inline bint is_ascii_name(const unsigned char* data, size_t size) noexcept:
-    """Return whether each byte, of at least one, is from 1 to 127."""
+cdef inline bint is_short_ascii(const BlockText* rest, size_t size) noexcept:
+    """Return whether a head of one byte is followed by `size` bytes, 1 to 31 of them, that are each from 1 to 127."""
+    if not (0 < size < 32 and size < rest.size):
+        return False
+    cdef const unsigned char* data = rest.data + 1
     cdef uint64_t word, found = 0
     cdef size_t at = 0
     if size >= 8:
@@ -128,7 +130,7 @@ cdef inline bint take_canonical(BlockText* rest, Py_ssize_t depth) noexcept:
     cdef size_t size = rest.data[0] ^ 0xA0  # if it is a short text
     if rest.data[0] < 0x80:
         return take_span(rest, 1, &part)
-    if 0 < size < min(32, rest.size) and is_ascii_name(rest.data + 1, size):
+    if is_short_ascii(rest, size):
         return take_span(rest, 1 + size, &part)
     return take_any_canonical(rest, depth)
 
@@ -145,7 +147,7 @@ cdef bint take_any_canonical(BlockText* rest, Py_ssize_t depth) noexcept:
         return take_scalar(rest, &part)
     if depth <= 0 or not take_container(rest, 0x80 if is_map else 0x90, 0xDE if is_map else 0xDC, &count):
         return False
-    part.data = NULL
+    part = text_from(NULL, 0)
     for _ in range(count):
         if (is_map and not take_next_name(rest, &part)) or not take_canonical(rest, depth - 1):
             return False

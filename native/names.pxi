@@ -11,6 +11,8 @@ cdef enum:
     FILTER_FIRST = 512  # words of the first level
     FILTER_GROWTH = 8  # from one level to the next
     NAMES_PER_WORD = 4  # a full level has 0.5 % false positives
+    # The levels' false positives add up, and each costs a lookup in the table. So the cheap levels stay half empty.
+    SMALL_LEVEL = 32768  # words
     NAMES_PER_WORD_MAX = 24  # at 40 % false positives, a filter that cannot grow is given up
 
 cdef uint64_t STEM_BITS = 0xFFFFFFFFC0  # of a name's hash: they choose a group of 64 words, and the others a word and its bits
@@ -172,13 +174,17 @@ cdef class _NameFilter:
         """Add a name. False: there is no room for it, and the filter must not be used again."""
         if self.holds(hashed):
             return True
-        if self.levels == 0 or self.names >= NAMES_PER_WORD * (self.masks[self.levels - 1] + 1):
+        if self.levels == 0 or self.is_full():
             self.grow()
         if self.levels == 0 or self.names >= NAMES_PER_WORD_MAX * (self.masks[self.levels - 1] + 1):
             return False
         self.words[self.levels - 1][hashed & self.masks[self.levels - 1]] |= filter_bits(hashed)
         self.names += 1
         return True
+
+    cdef inline bint is_full(self) noexcept:
+        cdef size_t words = self.masks[self.levels - 1] + 1
+        return self.names >= NAMES_PER_WORD * words // (2 if words <= SMALL_LEVEL else 1)
 
     cdef void grow(self) noexcept:
         """Add a level, if one fits that is larger than the last."""

@@ -13,8 +13,10 @@ from hypothesis import strategies as st
 
 import crdtsync
 from crdtsync.errors import BatchMisuse, CrdtsyncError, InvalidKey, InvalidValue, ValueTooLarge
+from crdtsync.kernels.pure.packed_records import records_size
 from crdtsync.node import bucket as bucket_module
 from crdtsync.rows import values
+from crdtsync.storage import memtable
 from tests.node.test_fast_paths import COMPILED
 
 ZONES = st.none() | st.sampled_from([datetime.UTC, datetime.timezone(-datetime.timedelta(hours=5, minutes=30))])
@@ -27,6 +29,7 @@ VALUES = st.recursive(
     SCALARS, lambda inner: st.lists(inner) | st.dictionaries(st.text(max_size=3), inner), max_leaves=6
 )
 RECORDS = st.dictionaries(st.sampled_from(["a", "b", "é", "name", ""]), VALUES, min_size=1)
+BAD_BYTES = b"\0", b"\x80"
 RECORD = {
     "count": -300,
     "day": datetime.date(2024, 2, 29),
@@ -108,6 +111,37 @@ def test_edits_of_records_are_not_decoded_either(node, is_in_table):
             node._store.checkpoint()
         bucket.write_encoded(encoded({"row": 2}), encoded({"old": {"count": 5, "more": None}, "new": RECORD}))
     assert (node.get("row"), node.get("old"), node.get("new")) == (2, RECORD | {"count": 5, "more": None}, RECORD)
+
+
+@COMPILED
+def test_a_page_knows_the_size_of_its_records_as_rows(node):
+    records = {f"key:{size}": RECORD | {"text": "x" * size} for size in (0, 100, 120, 220, 300, 70_000)}
+
+    def compare_sizes(txn):
+        assert txn.run_encoded(node.bucket("default"), encoded({}), encoded(records))
+        assert (txn.packed_rows, txn.saved_bytes) == records_size(txn.records) and txn.packed_rows
+
+    node._store.transact("default", compare_sizes)
+
+
+@COMPILED
+def test_a_single_write_after_a_page_makes_no_row_keys_for_its_fields(node):
+    with mock.patch.object(memtable, "records_keys", side_effect=AssertionError):
+        for number in range(4):
+            node.lwwregister("heartbeat").set(number)
+            node.bucket("default").write_encoded(encoded({}), encoded({f"item:{number}": RECORD}))
+    assert node.get("heartbeat") == 3
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 4, 7, 8, 9, 16, 17, 31])
+def test_a_bad_byte_is_found_at_any_place_of_a_short_text(size):
+    with crdtsync.open(None) as node:
+        for at in range(size):
+            with_nul, not_utf8 = (bytes([0xA0 | size]) + b"x" * at + bad + b"x" * (size - at - 1) for bad in BAD_BYTES)
+            for record in b"\x81" + with_nul + b"\1", b"\x81" + not_utf8 + b"\1", b"\x81\xa1a" + not_utf8:
+                with pytest.raises((InvalidKey, InvalidValue)):
+                    node.bucket("default").write_encoded(encoded({}), encoded({"key": record}))
+        assert not list(node.keys())
 
 
 @pytest.mark.parametrize(
