@@ -14,21 +14,22 @@ from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc, PyMem_Realloc
 from cpython.memoryview cimport PyMemoryView_GET_BUFFER
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF, Py_INCREF, Py_XDECREF
+from cpython.tuple cimport PyTuple_GET_ITEM
 from cpython.unicode cimport PyUnicode_DATA, PyUnicode_DecodeUTF8, PyUnicode_GET_LENGTH
 from libc.errno cimport errno
 from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc, qsort, strtoll
-from libc.string cimport memchr, memcmp, memcpy, memset, strcmp, strlen
+from libc.string cimport memchr, memcmp, memcpy, memmove, memset, strcmp, strlen
 from posix.time cimport CLOCK_REALTIME, clock_gettime, timespec
 from posix.unistd cimport fdatasync, pwrite
 
 from buffer cimport (
     Buffer, PyMem_RawFree, PyMem_RawMalloc, PyMem_RawRealloc, VARINT_MAX, close_buffer, open_buffer, out_of_memory, put,
-    put_byte, put_bytes, reserve, set_count, taken, varint_size,
+    put_byte, put_bytes, reserve, set_count, set_varint, taken, varint_size,
 )
 from cursor cimport Cursor, fail, skim, take
 from dicts cimport DICT_PROBES, bytes_hash, dict_entry, dict_probe, hint, hint_object
-from xxh3 cimport HASHED_LEAST, Hash, xxh3_128
+from xxh3 cimport HASHED_LEAST, Hash, read64, xxh3_128
 
 cdef extern from "Python.h":
     Py_ssize_t PyDict_GET_SIZE(object held)
@@ -53,6 +54,7 @@ cdef extern from "Python.h":
 
 cdef extern from *:
     ctypedef long long int128 "__int128"
+    int trailing_zeros "__builtin_ctzll"(uint64_t value) nogil
 
 from functools import update_wrapper as _update_wrapper
 from os import register_at_fork as _register_at_fork, strerror as _strerror

@@ -1,10 +1,5 @@
 # Sorted key-value pairs in two blocks of memory. Contract: crdtsync/kernels/pure/entries.py.
 
-from xxh3 cimport read64
-
-cdef extern from *:
-    int trailing_zeros "__builtin_ctzll"(uint64_t value) nogil
-
 cdef enum:
     BLOCK_LEAST = 64  # initial capacity: this many entries of this many bytes each
     FREED_WITHOUT_GIL = 4 << 20  # bytes; the system takes milliseconds to unmap that much

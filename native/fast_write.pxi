@@ -689,13 +689,16 @@ cdef inline int log_local_event(LayerState layer, uint64_t actor, uint64_t seq, 
 
 
 cdef int close_gap(LayerState layer, uint64_t actor, uint64_t seq) except -1:
-    """Move the transactions' events just before `seq` to `recent`. A gap would turn that list into a far larger dict."""
+    """Move the transactions' events just before `seq` to `recent`. A gap would turn that list into a far larger dict.
+
+    The events of packed records stay where they are, since they have no row keys yet.
+    """
     cdef uint64_t end = layer.recent_first + <uint64_t>PyList_GET_SIZE(layer.recent)
     cdef Py_ssize_t at = len(layer.runs)
     while at and seq > end and actor == layer.recent_actor:
         at -= 1
         who, first, keys = layer.runs[at]
-        if who != actor or first + len(keys) != seq:
+        if who != actor or type(keys) is not list or first + len(keys) != seq:
             return 0
         seq = first
     if seq == end:

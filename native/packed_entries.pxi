@@ -1,9 +1,5 @@
 # The fields of a map as one entry of the row table. Contract: crdtsync/kernels/pure/packed_entries.py.
 
-from libc.string cimport memmove
-
-from buffer cimport set_varint
-
 cdef enum:
     OF_ROWS = 1
     OF_LOG = 2

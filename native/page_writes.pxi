@@ -1,7 +1,5 @@
 # Batches of writes to distinct registers and flat records. Contract: `Draft.run_page` in kernels/pure/drafts.py.
 
-from cpython.tuple cimport PyTuple_GET_ITEM
-
 
 @cython.final
 @cython.internal

@@ -76,8 +76,8 @@ class LocalWrites:
             if core.writer.guard is not None:
                 core.writer.guard(keys, images)
                 core.writer.guard(*records_rows(txn.records))
-            packed = [(list(txn.records), list(txn.records.values()))] if txn.records else []
-            data = record_types.payload_of([(keys, images), *packed], *head, bucket.number, txn.actor, txn.next - 1)
+            items = (*head, bucket.number, txn.actor, txn.next - 1)
+            data = record_types.payload_of(keys, images, *items, records=txn.records)
             size = self._checked_size(txn, len(keys), len(data))
             if new_bucket:
                 self._catalog.add(bucket)

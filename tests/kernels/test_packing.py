@@ -83,7 +83,7 @@ def test_a_packed_record_stands_for_the_rows_of_single_writes(implementation: st
     images = [latest_set(None, 3, seq, STAMP, payload) for seq, (_, payload) in enumerate(fields, 127)]
     assert kernels.records_rows(records) == (keys, images)
     assert kernels.records_keys([b"x\0l", b"key\0m", b"y\0l"], records) == [b"x\0l", *keys, b"y\0l"]
-    saved = len(payload_of([(keys, images)])) - len(payload_of([(list(records), list(records.values()))]))
+    saved = len(payload_of(keys, images)) - len(payload_of([], [], records=records))
     assert packed_records.records_size(records) == (3, saved)
 
 

@@ -177,7 +177,9 @@ def _is_suspect(mine: Image, theirs: Image) -> bool:
     return False
 
 
-def pairs_pack(keys: list[bytes], images: Images, head: bytes = b"", records: dict[bytes, bytes] | None = None) -> bytes:
+def pairs_pack(
+    keys: list[bytes], images: Images, head: bytes = b"", records: dict[bytes, bytes] | None = None
+) -> bytes:
     """Append key, row, key, row, ... to `head` as MessagePack array items. None marks a row that was removed.
 
     Packed `records` follow the rows, in the same form.

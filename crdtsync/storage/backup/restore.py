@@ -97,7 +97,7 @@ class BackupLoader:
     ) -> None:
         core = self._core
         if keys:
-            data = payload_of([(keys, images)], record_types.ROWS, bucket.number)
+            data = payload_of(keys, images, record_types.ROWS, bucket.number)
             core.wal.journal.append(data)
             bucket.install(keys, images, before)
             core.add_dirty(bucket, len(data), len(keys))

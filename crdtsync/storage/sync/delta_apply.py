@@ -176,7 +176,7 @@ class DeltaApplier:
             results.append(self.merge(keys, [None] * len(keys), images, {}))
         changed: list[bytes] = []
         encoded: list[bytes] = []
-        for joined in results:  # as one pair of columns, which `payload_of` encodes without a second copy
+        for joined in results:
             changed += joined.keys
             encoded += joined.images
         applied = ApplyResult(rows=len(changed))
@@ -184,7 +184,7 @@ class DeltaApplier:
         if applied.rows or new_events or new_floor or stamp_floor > bucket.stamp_floor:
             core.keep_actors()
             versions = flat(new_events), flat(new_floor), stamp_floor
-            data = payload_of([(changed, encoded)], record_types.JOIN, bucket.number, *versions)
+            data = payload_of(changed, encoded, record_types.JOIN, bucket.number, *versions)
 
             def apply() -> None:
                 if new_floor:

@@ -100,7 +100,7 @@ class ReplayNotes:
         before = [held.peek(key) for key in keys]
         floor = missing(held.floor, self.acknowledged)
         clock = join(clock, floor)
-        data = payload_of([(keys, images)], record_types.JOIN, held.number, flat(clock), flat(floor), 0)
+        data = payload_of(keys, images, record_types.JOIN, held.number, flat(clock), flat(floor), 0)
 
         def apply() -> None:
             held.install(keys, images, before)

@@ -186,7 +186,7 @@ class SnapshotStaging:
 
         This bypasses `WriteAheadLog.record`: rows missing from memory are staged again, so the store need not stop.
         """
-        data = payload_of([(keys, images)], *head)
+        data = payload_of(keys, images, *head)
         self._core.wal.journal.append(data)
         hidden.install(keys, images, before)
         self._core.add_dirty(hidden, len(data), len(keys))

@@ -110,13 +110,9 @@ def collect_payload(bucket: int, floor: list[int], stamp_floor: int, rowkeys: li
     return bytes(buffer)
 
 
-def payload_of(parts: Sequence[tuple[list[bytes], Sequence[bytes | None]]], *items: Any) -> bytes:
-    """Encode a payload of `items` followed by rows in the layout of `rows_flat`. `parts` has the rows as columns."""
-    count, columns = 0, []
-    for keys, images in parts:
-        count += len(keys)
-        columns.append((keys, images if type(images) is list else list(images)))
-    prefix = pack((*items, msgspec.Raw(rows_head(count))))  # ends with the array header; the rows are appended to it
-    if len(columns) == 1:  # the common case, which saves a copy
-        return pairs_pack(*columns[0], prefix)
-    return b"".join((prefix, *(pairs_pack(keys, images) for keys, images in columns)))
+def payload_of(
+    keys: list[bytes], images: Sequence[bytes | None], *items: Any, records: dict[bytes, bytes] | None = None
+) -> bytes:
+    """Encode a payload of `items` followed by rows, and then packed `records`, in the layout of `rows_flat`."""
+    head = pack((*items, msgspec.Raw(rows_head(len(keys) + len(records or ())))))  # ends with the array's header
+    return pairs_pack(keys, images if type(images) is list else list(images), head, records)
