@@ -192,7 +192,7 @@ def test_packed_blocks_hold_what_a_dict_would(seed: int) -> None:
         assert results[0] == results[-1]
         blocks, written = results[0]
         assert len(set(written)) == len(written)
-        assert all(len(block) <= size or Block(block).count == 1 for _, block in blocks)
+        assert all(len(block) <= size or Block(block).count <= 1 for _, block in blocks)
         assert read_all(implementations()[-1], blocks) == sorted(commits.model.items())
     keys = sorted(commits.model)
     for each in implementations():

@@ -133,7 +133,7 @@ def blocks_merge(
 
     `spans` gives the start and stop index in `puts` and then in `deletes`, which are both sorted. Deletes come first,
     and the last put of a key wins. Without `blocks`, the result is a new database. Each block is filled up to `size`
-    bytes, which only a block with a single entry exceeds. Raises ValueError.
+    bytes, which only a block with a single entry, or with none and long bounds, exceeds. Raises ValueError.
     """
     if not SIZE_MIN <= size <= SIZE_MAX:
         raise ValueError("the size of a block is out of range")
