@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store.records.shared_links import SHARED
 from tests.hub.helpers import until
@@ -21,14 +22,21 @@ def confirmed(monkeypatch):
     class Confirmed(list):
         before = staticmethod(lambda: None)
 
-    found, confirm = Confirmed(), TwoWay.confirm
+    found, confirm, confirm_pages = Confirmed(), TwoWay.confirm, PageCreations.confirm
 
     def noting(self, items, results, attempts):
         found.before()
         found.extend((item.write.key, result.event is not None) for item, result in zip(items, results, strict=True))
         confirm(self, items, results, attempts)
 
+    def noting_pages(self, planned, pages):
+        found.before()
+        left = confirm_pages(self, planned, pages)  # those go on to `TwoWay.confirm`
+        found.extend((key, False) for key in planned.creations.rows if key not in left)
+        return left
+
     monkeypatch.setattr(TwoWay, "confirm", noting)
+    monkeypatch.setattr(PageCreations, "confirm", noting_pages)
     return found
 
 
