@@ -190,8 +190,8 @@ def column_values(writes, str column not None):
 
 def plain_numbers(writes, str column not None):
     """`packed.reference_plain_numbers`."""
-    if is_unread(writes) and (<NewRows>writes).is_key(column):
-        return (<NewRows>writes).plain_keys()
+    if is_unread(writes) and column in (<NewRows>writes).builder.key_columns:
+        return (<NewRows>writes).plain_keys((<NewRows>writes).builder.key_columns.index(column))
     cdef list numbers = column_values(writes, column)
     cdef Py_ssize_t index
     cdef uint64_t number

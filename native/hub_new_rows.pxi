@@ -111,24 +111,37 @@ cdef class NewRows:
         self.builder.row.read_values(&rest)
         return self.builder.row
 
-    cdef bint is_key(self, column) except -1:
-        return self.builder.key_columns == (column,)
-
     cdef list values_of(self, column):
-        if self.is_key(column):
-            return [decoded_utf8(self.rows[index].key) for index in range(self.count)]
+        if column in self.builder.key_columns:
+            place = self.builder.key_columns.index(column)
+            return [self.builder.key_parts(decoded_utf8(self.rows[index].key))[place] for index in range(self.count)]
         return [self.builder.value_of(self.read(index), decoded_utf8(self.rows[index].key), column) for index in range(self.count)]
 
-    cdef list plain_keys(self):
-        """`plain_numbers` of a key that is one column."""
+    cdef list plain_keys(self, Py_ssize_t place):
+        """`plain_numbers` of one of the key's columns."""
         cdef list numbers = []
         cdef uint64_t number
+        cdef bint is_composite = len(self.builder.key_columns) > 1
         for index in range(self.count):
-            number = plain_digits(self.rows[index].key)
+            number = plain_digits(part_of_key(self.rows[index].key, place) if is_composite else self.rows[index].key)
             if not number:
                 return None
             numbers.append(number)
         return numbers
+
+
+cdef Span part_of_key(Span key, Py_ssize_t place) noexcept:
+    """One part of a composite key's text, with its escapes."""
+    cdef Py_ssize_t size = 0
+    while size < key.size:
+        if key.data[size] != c"/":
+            size += 1
+        elif place:
+            skip_bytes(&key, size + 1)
+            place, size = place - 1, 0
+        else:
+            break
+    return Span(key.data, size)
 
 
 cdef bint take_creation(Span* rest, NewRow* row) noexcept:

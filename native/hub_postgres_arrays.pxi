@@ -205,6 +205,7 @@ cdef struct CopyColumn:
     bint of_json
     bint of_integers
     bint of_time_stamps
+    bint of_arrays
     bint is_generated
     Py_ssize_t field  # its index in the rows of `CopyText.builder`
 
@@ -243,7 +244,8 @@ cdef bint append_extension(Buffer* out, Span value, CopyColumn* column) except -
 
 @cython.final
 cdef class CopyText:
-    cdef Buffer out, json_source
+    cdef Buffer out
+    cdef Buffer cell  # the text of a document or an array, before it is escaped
     cdef CopyColumn* traits
     cdef list columns
     cdef tuple names
@@ -254,20 +256,21 @@ cdef class CopyText:
 
     def __cinit__(self, tuple names, Py_ssize_t key_count, list columns, json_parser, time_stamp_parser, text_of, dumps):
         open_buffer(&self.out)
-        open_buffer(&self.json_source)
+        open_buffer(&self.cell)
         self.names, self.key_count, self.columns, self.text_of, self.dumps = names, key_count, columns, text_of, dumps
         self.traits = <CopyColumn*>PyMem_Realloc(NULL, len(columns) * sizeof(CopyColumn))
         if self.traits == NULL:
             raise MemoryError
         for index, column in enumerate(columns):
             parser = None if column is None else column.parser
+            of_arrays = column is not None and column.is_plain_array
             self.traits[index] = CopyColumn(
-                parser is json_parser, parser is int, parser == time_stamp_parser, column is None, 0
+                parser is json_parser, parser is int, parser == time_stamp_parser, of_arrays, column is None, 0
             )
 
     def __dealloc__(self):
         close_buffer(&self.out)
-        close_buffer(&self.json_source)
+        close_buffer(&self.cell)
         PyMem_Free(self.traits)
 
     cdef int append_value(self, object value, Py_ssize_t place) except -1:
@@ -309,21 +312,49 @@ cdef class CopyText:
                 return append_copy_text(&self.out, <const char*>text.data, text.size)
             if append_extension(&self.out, value, &self.traits[place]):
                 return 0
+            if self.traits[place].of_arrays and self.find_array_text(value):
+                return append_copy_text(&self.out, <const char*>self.cell.data, self.cell.size)
         elif self.find_json_source(value):
-            return append_copy_text(&self.out, <const char*>self.json_source.data, self.json_source.size)
+            return append_copy_text(&self.out, <const char*>self.cell.data, self.cell.size)
         text = value
         if take_integer(&text, &number):
             return append_digits(&self.out, number)
         return self.append_value(row.decoded(value), place)
 
     cdef bint find_json_source(self, Span value) except -1:
-        """Put the text of an ordinary document into `json_source`."""
+        """Put the text of an ordinary document into `cell`."""
         cdef unsigned char code
         cdef Span payload
-        self.json_source.size = 0
+        self.cell.size = 0
         if find_extension(value, &code, &payload):
-            return code == JSON_TEXT_CODE and put_json_source(&self.json_source, payload)
-        return value.data[0] & 0xE0 == MAP and put_as_json(&self.json_source, &value, 0)  # a short dict or list
+            return code == JSON_TEXT_CODE and put_json_source(&self.cell, payload)
+        return value.data[0] & 0xE0 == MAP and put_as_json(&self.cell, &value, 0)  # a short dict or list
+
+    cdef bint find_array_text(self, Span rest) except -1:
+        """Put `values.array_text` of a list into `cell`, if it has only ordinary texts and whole numbers."""
+        cdef Buffer* out = &self.cell
+        cdef Py_ssize_t count, index
+        cdef int64_t number
+        cdef Span item
+        if not take_count(&rest, ARRAY, &count):
+            return False
+        out.size = 0
+        append_chars(out, b"{", 1)
+        for index in range(count):
+            if not take_value(&rest, &item):
+                return False
+            append_chars(out, b",", index > 0)
+            if is_text(item):
+                if not put_json_string(out, text_in(item)):
+                    return False
+            elif take_integer(&item, &number):
+                append_chars(out, b'"', 1)
+                append_digits(out, number)
+                append_chars(out, b'"', 1)
+            else:
+                return False
+        append_chars(out, b"}", 1)
+        return True
 
     cdef bint has_known_fields(self, ItemBuilder builder, Row row) except -1:
         cdef Py_ssize_t index

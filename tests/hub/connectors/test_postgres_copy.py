@@ -60,13 +60,22 @@ def new_rows(count=10):
     return [new(f"k{number}", a=number) for number in range(count)]
 
 
-def packed_writes(keys, rows, correlation=""):
+def item_builder():
     types = Write, Item, packed.PackedWrite, PackedItem
-    builder = compiled.native.ItemBuilder(
+    return compiled.native.ItemBuilder(
         codec.COMPILED, codec.unpack, ("id", "part"), None, lambda name: name != "withheld", types, "undo-", EMPTY_KEY
     )
+
+
+def packed_writes(keys, rows, correlation=""):
     stored = [Settled(1, 0.0, correlation, True, False, {"withheld": 1, **row}).pack() for row in rows]
-    return [item and item.write for item in builder.packed_records(keys, stored, "flow", lambda _: "digest")]
+    return [item and item.write for item in item_builder().packed_records(keys, stored, "flow", lambda _: "digest")]
+
+
+def whole_page(keys, row):
+    page = compiled.native.NewRows(item_builder(), "flow", lambda _: "digest")
+    assert page.add_rows(dict.fromkeys(keys, Settled(1, 0.0, "", True, False, row).pack()))
+    return page
 
 
 @needs_compiled
@@ -95,6 +104,25 @@ def test_compiled_and_reference_give_the_same_text(data, keys):
         assert codec.pack(found) == codec.pack(packed.reference_column_values(plain, name))
     assert {type(write) for write in stored} == {packed.PackedWrite}
     assert [write.key_data for write in stored] == [write.key_data for write in plain]
+
+
+@needs_compiled
+@pytest.mark.parametrize("items", [[], [0, 300], [-1], ["", 'a"\\', "NULL", "{é,}"], ["\t"], ["a"] * 20, ["a", None]])
+def test_compiled_and_reference_give_the_same_text_of_an_array(items):
+    names = ("id", "part", "list")
+    columns, writes = [COPY_COLUMNS[name] for name in names], packed_writes(["1/2"], [{"list": items}])
+    text = copying.compiled_copy_text(writes, names, 2, columns)
+    assert text == copying.reference_copy_text(writes, names, 2, columns)
+
+
+@needs_compiled
+@pytest.mark.parametrize("keys", [["1/20", "300/4"], ["1/0", "2/1"], ["1%2F2/3"], ["/5"], ["5/"]])
+def test_the_parts_of_a_pages_keys_are_read_without_making_its_writes(keys):
+    page, plain = whole_page(keys, {"a": 1}), list(whole_page(keys, {"a": 1}))
+    for name in "id", "part":
+        assert packed.plain_numbers(page, name) == packed.reference_plain_numbers(plain, name)
+        assert packed.column_values(page, name) == packed.reference_column_values(plain, name)
+    assert compiled.native.is_unread(page)
 
 
 @needs_compiled

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.postgres.database import Column, Relation
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
-from crdtsync.hub.kit.packed import plain_numbers
+from crdtsync.hub.kit.packed import column_values, plain_numbers
 
 INTEGER = re.compile(r"\s*[-+]?[0-9]{1,100}\s*")
 
@@ -44,11 +44,15 @@ class SimilarKeys:
             self._owners.release(old)
 
     def _are_all_unchanged(self, writes: Sequence[Write]) -> bool:
-        """The common cases, quickly."""
-        if self._owners.has_claims or any(column.fixed_length for column in self._columns):
+        """Whether the table stores each key as it is given.  This decodes no packed write."""
+        if self._owners.has_claims:
             return False
-        integers = [name for name, column in zip(self._keys, self._columns, strict=True) if column.parser is int]
-        return all(plain_numbers(writes, name) is not None for name in integers)
+        for name, column in zip(self._keys, self._columns, strict=True):
+            if column.fixed_length or (column.parser is int and plain_numbers(writes, name) is None):
+                texts = set(map(str, column_values(writes, name)))
+                if any(self._stored_form(column, text) != text for text in texts):
+                    return False
+        return True
 
     def compared(self, writes: Sequence[Write], found: list[Sequence[str]], *, deletes: bool) -> dict[int, Result]:
         """The same for the rows that the server has `found`: each is the index of a write, and then a row's key.
