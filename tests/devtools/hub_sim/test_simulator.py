@@ -19,6 +19,7 @@ from crdtsync.devtools.hub_sim.shrink import shrink
 from crdtsync.devtools.sim.campaign import FAULT
 from crdtsync.devtools.sim.shrink import kind_of
 from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.kernels import IMPLEMENTATION
 from tests.lengths import long_cases
 
 PLANS, ORDERS, PLANS_IN_A_TEST = long_cases(300, at_least=100), 3, 5
@@ -169,7 +170,8 @@ def test_shrinking_keeps_only_what_the_failure_needs(tmp_path):
     replayed = simulate("--case", file, "--plant", "no-brake")
     assert replayed.returncode == 1
     assert "FAILED brake: " in replayed.stdout
-    assert f"Replay it: crdtsync simulate --hub --case {file} --order 2 --plant no-brake --trace" in replayed.stdout
+    command = f"CRDTSYNC_KERNELS={IMPLEMENTATION} crdtsync simulate --hub --case {file} --order 2 --plant no-brake"
+    assert f"Replay it: {command} --trace" in replayed.stdout
 
 
 def test_a_job_that_yields_under_the_lock_fails_the_run(monkeypatch):
