@@ -142,3 +142,33 @@ def test_an_order_that_verification_finds_before_the_poll_beats_the_hubs_forgott
             time.may_step = lambda task, held=held: task.name.rpartition("/")[2] not in held
             time.sleep(4)
         assert time.run_until(lambda: erp.rows("orders")[1]["payment"] == "refunded", 20, every=0.1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("trace", ["echo", "row"])
+def test_a_refund_in_the_second_of_the_backup_beats_the_update_that_the_hub_has_forgotten(tmp_path, trace):
+    world = World(0)
+    time, text = world.time, "[hub]\nfailover_after = 1\n" + hub_file(FLOWS % {"shops": ["woo"]}, ["a"], ["woo"])
+    with SimulatedCluster(time, ["a"]) as cluster, Network(tmp_path, world.clock) as network:
+        erp = network["erp"] = Database(network, SCHEMA)
+        shop = network["woo"] = Shop(network, world.random, world.later)
+        shop.site.add_product("A", "A", "1", 50)
+        run(cluster.node("a"), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        time.sleep(3)
+        order = shop.site.sell({"A": 2})
+        time.sleep(3.6 - world.clock.time() % 1)
+        backup, second = cluster.backup("a"), shop.site.shop.now()
+        now = shop.site.shop.now
+        time.may_step = lambda task: task.name != "stream/erp" or trace == "row"
+        shop.site.refund(order, {"A": 1})
+        assert time.run_until(lambda: erp.rows("orders")[0]["payment"] == "partially_refunded", 20, every=0.01)
+        shop.go_down()
+        time.sleep(3)
+        shop.site.shop.now = lambda: second  # as if the staff had been quicker than the poll
+        shop.site.refund(order, {"A": 1})
+        shop.site.shop.now = now
+        cluster.kill("a")
+        shop.come_up()
+        time.may_step = lambda task: True
+        run(cluster.restore("a", backup), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        assert time.run_until(lambda: erp.rows("orders")[0]["payment"] == "refunded", 20, every=0.1)

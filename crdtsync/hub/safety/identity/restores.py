@@ -15,6 +15,7 @@ from crdtsync.hub.safety.identity.witnesses import Witnesses
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import TICK
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.state import Rows
 
@@ -67,10 +68,20 @@ def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
     with pipeline.lock:
         store.rows.put(RESTORED, now)
         for flow in pipeline.config.flows:
+            since = _start_of_lost_time(pipeline, flow, state_time)
             if flow.inbound and not flow.dry_run:
                 store.rows.put(OUTDATED + flow.name, now)
-                store.rows.put(LOST_SINCE + flow.name, lost_since(store.rows, flow.name) or state_time)
-            verify_at_once(pipeline, flow, "lost", reason, state_time=state_time)
+                store.rows.put(LOST_SINCE + flow.name, lost_since(store.rows, flow.name) or since)
+            verify_at_once(pipeline, flow, "lost", reason, state_time=since)
+
+
+def _start_of_lost_time(pipeline: Pipeline, flow: Flow, state_time: float) -> float:
+    """Return a time before every edit of the flow's records that the restore has lost.
+
+    The hub's forgotten writes get that time.  A shop dates a later edit at the start of its second.
+    """
+    readers = (pipeline.routes[each.name] for each in pipeline.config.flows_about(flow.entity) if each.inbound)
+    return state_time // 1 - TICK if any(route.rules.history for route in readers) else state_time
 
 
 def verify_at_once(

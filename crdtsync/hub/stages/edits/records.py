@@ -22,7 +22,7 @@ from crdtsync.hub.stages.mapping.validation import Validator
 from crdtsync.hub.store.links.edit import COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Rules, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.store.logs.verifications import CORRELATION, OpenGap
+from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.store.pii import masked
 from crdtsync.hub.store.records.places import Places
 from crdtsync.hub.store.records.record import Record
@@ -234,8 +234,6 @@ class RecordReader:
         time = arrival.time
         if arrival.may_be_unknown_write and (record.merged.exists or not self._written_counts):
             time = COPIED  # it looks like a trigger's edit, so it counts, but as early as it can have been
-        if gap and gap.state_time and event.correlation == CORRELATION and self._has_coarse_rival and not link.known:
-            time = time // 1 - TICK  # it may be a forgotten insert, which a shop's edits of that second have followed
         rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
         before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)

@@ -35,11 +35,11 @@ def date_lost_changes(arrivals: list[Arrival], lost_since: float) -> None:
     """Let the rows of a scan count as edits if their system has changed them in the time that a restored hub has lost.
 
     A poll or a webhook would bring them as such, but may come later than the scan.  As first values, they would lose to
-    the older copies that the hub has written to other systems and forgotten.  The system's times may be whole seconds.
+    the older copies that the hub has written to other systems and forgotten.
     """
     for arrival in arrivals:
         event = arrival.event
-        if event.time is not None and event.time >= lost_since // 1:
+        if event.time is not None and event.time > lost_since:
             arrival.origin = replace(arrival.origin, baseline=False)
 
 
