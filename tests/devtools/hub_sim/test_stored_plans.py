@@ -90,3 +90,8 @@ def test_a_row_that_was_created_again_is_moved_if_the_echo_of_its_deletion_comes
 @pytest.mark.long
 def test_a_restored_hub_takes_the_status_of_an_order_that_verification_finds_after_the_echo_of_its_insert():
     assert_passes(load("verification-finds-an-order-of-the-lost-time"))
+
+
+@pytest.mark.long
+def test_a_cascade_through_two_tables_is_not_blamed_on_an_unread_deletion_of_the_row_between():
+    assert_passes(load("cascade-takes-a-parent-that-was-deleted-elsewhere"))

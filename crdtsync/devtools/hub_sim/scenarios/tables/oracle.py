@@ -107,7 +107,11 @@ class Oracle:
             there = [step for step in self.steps[cascade.tag] if step.system == deletion.system and not step.is_undone]
             if not any(since <= step.time <= deletion.time and _value_of(step, REFERENCE) == parent for step in there):
                 return True
-        return not deletions and self._may_go(parent, cascade.time)  # the same cascade took the parent
+        # If the same cascade took the parent, then no deletion of that parent in another database was its cause.
+        together = (step for step in self.steps[parent] if step.change.transaction == cascade.change.transaction)
+        if any(self._was_unseen(step) for step in together if step.after is None and step.change.cause == "cascade"):
+            return True
+        return not deletions and self._may_go(parent, cascade.time)
 
     def _check_deletions(self, tag: str) -> None:
         for step in self.steps[tag]:
