@@ -1,5 +1,6 @@
 """A large one-way copy gets its unique keys after its first copy, and its ids are skipped before it."""
 
+import re
 import threading
 from contextlib import closing
 
@@ -14,7 +15,7 @@ from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.schema.tables import awaited_keys
 from tests.hub.helpers import until
 from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step, owned  # noqa: F401
-from tests.hub.whole_databases.databases import has, status_of
+from tests.hub.whole_databases.databases import has, init, status_of
 
 # ruff: noqa: F811
 
@@ -155,6 +156,66 @@ def test_a_key_is_there_for_a_table_that_refers_to_it(databases, connect, first,
     copy_may_begin.set()
     become_equal(source, target)
     has(target, KEYS, BOTH)
+
+
+@cases("mariadb postgres one way")
+def test_an_enum_in_a_late_key_is_a_text_like_one_in_any_key(databases, connect, first, options):
+    source, target = databases
+    source.run(
+        "CREATE TABLE plans (name enum('free', 'paid') PRIMARY KEY)",
+        """CREATE TABLE customers (
+            id integer PRIMARY KEY, plan enum('free', 'paid'), kind enum('shop', 'person'), number integer,
+            UNIQUE (kind, number), FOREIGN KEY (plan) REFERENCES plans (name))""",
+        "INSERT INTO plans VALUES ('free'), ('paid')",
+        "INSERT INTO customers VALUES (1, 'free', 'shop', 1), (2, 'paid', 'person', 1)",
+    )
+    running = connect(source, target, options=options)
+    types = """SELECT data_type FROM information_schema.columns
+        WHERE table_name = 'customers' AND column_name IN ('plan', 'kind')"""
+    until(lambda: target.rows(types))
+    assert target.run(types) == [("text",)] * 2
+    has(target, "SELECT convalidated FROM pg_constraint WHERE contype = 'f'", [(True,)])
+    until(lambda: {row["phase"] for row in status_of(running)["flows"]} == {"following"})
+    assert (target.run(KEYS), status_of(running)["warnings"]) == ([("UNIQUE (kind, number)",)], [])
+
+
+@cases("sqlite sqlite one way")
+def test_a_flow_without_a_model_awaits_no_keys(databases, hub, tmp_path, first, options):
+    source, target = databases
+    for database in databases:
+        database.run("CREATE TABLE customers (id integer PRIMARY KEY, email text UNIQUE)")
+    source.run("INSERT INTO customers VALUES (1, 'a@example.com')")
+    assert init(tmp_path, source, target, options=options).code == 0
+    text, count = re.subn(r"(?m)^(table_like|follow_renames) = .*\n", "", (tmp_path / "hub.toml").read_text())
+    assert count and '\nschema = "whole"' in text
+    with hub(text) as running:
+        become_equal(source, target)
+        until(lambda: phase(running) == "following")
+
+
+@cases("mariadb postgres one way", "postgres postgres one way")
+def test_a_unique_value_may_move_before_and_after_its_key_is_added(databases, connect, first, options, copy_may_begin):
+    source, target = databases
+    fill(source, first)
+    running = connect(source, target, options=options)
+    has(target, INDEXES, [(1,)])
+    source.run(
+        "UPDATE customers SET email = 'c@example.com' WHERE id = 1",
+        f"UPDATE customers SET email = 'a@example.com' WHERE id = {HIGHEST}",
+        "INSERT INTO customers (id, email) VALUES (2, 'b@example.com')",
+    )
+    copy_may_begin.set()
+    become_equal(source, target)
+    until(lambda: phase(running) == "following" and not status_of(running)["warnings"])
+    assert target.run(KEYS) == BOTH
+    source.run(  # the writes have to know of the new key to get past it
+        "BEGIN",
+        "UPDATE customers SET email = '' WHERE id = 1",
+        "UPDATE customers SET email = 'c@example.com' WHERE id = 2",
+        "UPDATE customers SET email = 'b@example.com' WHERE id = 1",
+        "COMMIT",
+    )
+    become_equal(source, target)
 
 
 @cases("postgres postgres one way", "postgres postgres two ways")

@@ -15,6 +15,7 @@ import msgspec
 from crdtsync.hub.config.ids import has_local_ids
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.sql import key_columns
+from crdtsync.hub.connectors.sql.ddl import is_in_a_key
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
 from crdtsync.hub.schema.tables.copies import Copies
@@ -53,14 +54,24 @@ def without_awaited_keys(
         known, ids = Known.load(store, flow), [key_id(flow, key) for key in unique]
         msgspec.structs.replace(known, awaited_keys=foreign, awaited_unique_keys=ids).save(store, flow)
         kept = tuple(key for key in table.unique_keys if key not in unique)
-        tables[table.name] = replace(table, unique_keys=kept, foreign_keys=() if foreign else table.foreign_keys)
+        foreign_keys = () if foreign else table.foreign_keys
+        tables[table.name] = replace(_with_text_in_keys(table), unique_keys=kept, foreign_keys=foreign_keys)
     if large:
         store.node.sync()
     return list(tables.values())
 
 
+def _with_text_in_keys(table: TableDefinition) -> TableDefinition:
+    """Make the enums in the table's keys texts, as `create_tables` does only for the keys that it is given.
+
+    A foreign key could not compare an enum with a column of another table.
+    """
+    columns = (replace(column, labels=()) if is_in_a_key(column, table) else column for column in table.columns)
+    return replace(table, columns=tuple(columns))
+
+
 def _awaited_foreign_keys(flow: Flow, table: TableDefinition) -> list[str]:
-    """All or none.
+    """Return the ids of all the table's foreign keys, or of none.
 
     The keys of a cycle stay, since its rows rely on their deferral.  So do those of a table that has two on the same
     columns, since a key is noted by its columns.

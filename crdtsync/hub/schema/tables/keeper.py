@@ -286,7 +286,8 @@ class TableKeeper:
         self.worker.details[INCOMPLETE] = [name for name in self.worker.details[INCOMPLETE] if name not in complete]
 
     def _is_incomplete(self, flow: Flow) -> bool:
-        return self._known(flow).lacks_keys or not has_had_first_copy(self._store, flow)
+        """Return whether the flow's table may still lack keys.  One without a model gets none from the hub."""
+        return bool(flow.table_like) and (self._known(flow).lacks_keys or not has_had_first_copy(self._store, flow))
 
     def _finish(self, copies: Copies, revisions: dict[str, int]) -> None:
         self._is_unfinished |= self._is_blocked or copies.is_unfinished or copies.refusals.has_any

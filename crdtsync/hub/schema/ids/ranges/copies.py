@@ -18,7 +18,8 @@ def copied_flows(config: HubConfig, system: str) -> list[Flow]:
     if any(flow.inbound or has_ranges(config, flow) for flow in flows):
         return []
     kind = config.systems[system].type
-    return [flow for flow in flows if flow.schema == "whole" and config.systems[flow.table_like].type == kind]
+    copies = (flow for flow in flows if flow.schema == "whole" and flow.table_like)
+    return [flow for flow in copies if config.systems[flow.table_like].type == kind]
 
 
 class Follower:
