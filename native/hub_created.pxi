@@ -12,7 +12,8 @@ cdef class CreatedBatch:
 
     cdef Buffer registers, records, log
     cdef Py_ssize_t stored_bytes  # an upper estimate
-    cdef readonly dict rows  # by key
+    cdef readonly Py_ssize_t count
+    cdef readonly dict rows  # by key; empty unless `Created.keeps_rows`
 
     def __cinit__(self, Py_ssize_t bytes_max):
         open_buffer(&self.registers)
@@ -35,20 +36,20 @@ cdef class CreatedBatch:
         for key, packed in other_rows.items():
             put_text(&self.registers, key)
             put_binary(&self.registers, span_of(packed))
-        encoded = with_head(0xDF, len(self.rows) + len(other_rows), &self.registers)
+        encoded = with_head(0xDF, self.count + len(other_rows), &self.registers)
         self.registers.size = size
         return encoded
 
     def encoded_records(self):
         """For `write_encoded`: their maps."""
-        return with_head(0xDF, len(self.rows), &self.records)
+        return with_head(0xDF, self.count, &self.records)
 
     def packed_changes(self):
         """As a list of `change_log.Change`."""
         cdef Buffer out
         open_buffer(&out)
         try:
-            put_container(&out, ARRAY, len(self.rows))
+            put_container(&out, ARRAY, self.count)
             put_span(&out, Span(self.log.data, self.log.size))
             return taken(&out)
         finally:
@@ -91,13 +92,19 @@ cdef class Created:
     cdef Py_ssize_t batch_bytes, log_bytes  # with which a batch is full
     cdef readonly str link  # the name of the link that has created them
     cdef readonly list batches
+    cdef bint keeps_rows  # for a two-way flow, or because a key may come again
+    cdef Buffer packed  # the row that is being added
 
     def __cinit__(
         self, str link not None, str row_prefix not None, str map_prefix not None, Py_ssize_t batch_bytes,
-        Py_ssize_t log_bytes,
+        Py_ssize_t log_bytes, bint keeps_rows,
     ):
+        open_buffer(&self.packed)
         self.link, self.row_prefix, self.map_prefix = link, row_prefix.encode(), map_prefix.encode()
-        self.batch_bytes, self.log_bytes, self.batches = batch_bytes, log_bytes, []
+        self.batch_bytes, self.log_bytes, self.batches, self.keeps_rows = batch_bytes, log_bytes, [], keeps_rows
+
+    def __dealloc__(self):
+        close_buffer(&self.packed)
 
     cpdef bint has(self, key) except -1:
         for batch in self.batches:
@@ -105,14 +112,17 @@ cdef class Created:
                 return True
         return False
 
-    cdef bint add(self, str key, Row row, bytes packed, Span change) except -1:
-        """Returns false, and has changed nothing, if the record's map needs a dict."""
+    cdef bint add(self, str key, Row row, Py_ssize_t row_bytes_max, Span change) except -1:
+        """Returns false, and has changed nothing, if the record is too large or its map needs a dict."""
         cdef Span name
+        self.packed.size = 0
+        row.put(&self.packed)
+        cdef Span packed = Span(self.packed.data, self.packed.size)
         cdef CreatedBatch batch = self.batches[len(self.batches) - 1] if self.batches else None
         name.data = <const unsigned char*>PyUnicode_AsUTF8AndSize(key, &name.size)
         cdef Py_ssize_t keys = (1 + row.field_count) * (STORED_OVERHEAD + len(self.row_prefix) + name.size)
-        cdef Py_ssize_t size = keys + 3 * len(packed) + change.size
-        if change.size > self.log_bytes or size > self.batch_bytes:
+        cdef Py_ssize_t size = keys + 3 * packed.size + change.size
+        if packed.size > row_bytes_max or change.size > self.log_bytes or size > self.batch_bytes:
             return False
         if batch is None or batch.stored_bytes + size > self.batch_bytes or batch.log.size + change.size > self.log_bytes:
             batch = CreatedBatch(self.batch_bytes)
@@ -122,10 +132,12 @@ cdef class Created:
             batch.records.size = start
             return False
         put_joined(&batch.registers, span_of(self.row_prefix), name)
-        put_binary(&batch.registers, span_of(packed))
+        put_binary(&batch.registers, packed)
         put_span(&batch.log, change)
         batch.stored_bytes += size
-        if not batch.rows:
+        if not batch.count:
             self.batches.append(batch)
-        batch.rows[key] = packed
+        batch.count += 1
+        if self.keeps_rows:
+            batch.rows[key] = bytes_of(packed)
         return True

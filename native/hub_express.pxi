@@ -15,6 +15,7 @@ cdef class Lane:
     cdef ColumnReader columns
     cdef public SettledReader reader  # set it once `keys` are loaded
     cdef public bint may_overtake  # after one of its events was left to the stages, other records' may be taken
+    cdef public bint are_all_new  # see `EntityWork.are_all_new`; then `keys` need not be loaded
     cdef readonly list keys, edited_keys  # of all its events, and of those that are no echoes
     cdef readonly list delays  # s from change to arrival, of the latter
     cdef readonly Py_ssize_t applied, unchanged
@@ -37,19 +38,27 @@ cdef class Express:
     cdef list found  # the lane and the key of each event that may be taken, in turn
     cdef readonly dict lanes  # like `readers`, those that have events
     cdef readonly list entries  # for each event, its packed entry in the event log, or None
+    cdef Buffer correlation  # of the present event, packed
 
     def __cinit__(self, Codec codec not None, event_type, dict readers not None, checksum, origin):
         self.codec, self.events, self.readers, self.checksum = codec, maker_of(event_type), readers, checksum
         self.origin, self.is_scan, self.found, self.lanes = origin, origin.baseline, [], {}
+        open_buffer(&self.correlation)
+
+    def __dealloc__(self):
+        close_buffer(&self.correlation)
 
     def find_keys(self, list events not None, double latest):
         """Give the lanes the keys of the leading events that each concern one record, up to the time `latest`."""
-        cdef Lane lane
-        decoded_type = dataclass_of(self.events.kind)
+        cdef Lane lane = None
+        decoded_type, last_resource = dataclass_of(self.events.kind), MISSING
         for event in events:
             if not (type(event) is self.events.kind or type(event) is decoded_type):
                 return
-            lane = self.lane_of(self.events.get(event, RESOURCE), len(events)) if self.is_ordinary(event, latest) else None
+            if not self.is_ordinary(event, latest):
+                return
+            if (resource := self.events.get(event, RESOURCE)) is not last_resource:
+                lane, last_resource = self.lane_of(resource, len(events)), resource
             key = None if lane is None else self.key_of(event, lane.columns)
             if key is None:
                 return
@@ -102,6 +111,7 @@ cdef class Express:
         cdef Lane lane
         cdef list left = []
         cdef set left_records = set()
+        cdef bytes correlation_start = prefix.encode()
         self.entries = [None] * len(events)
         snapshot.received, snapshot.baseline, snapshot.trace = self.origin.received, self.is_scan, ""
         while 2 * number < len(self.found):
@@ -111,7 +121,7 @@ cdef class Express:
             if number % EVENTS_BETWEEN_PAUSES == EVENTS_BETWEEN_PAUSES - 1:
                 with nogil:  # or a writer would wait for a whole page after each answer of its database
                     pass
-            snapshot.correlation = f"{prefix}{number}"
+            snapshot.correlation, snapshot.is_new = self.correlation_of(correlation_start, number), lane.are_all_new
             follows_left = left and lane.reader.prefix + snapshot.key in left_records
             if follows_left or not self.take_event(lane, events[number], number, snapshot):
                 if not lane.may_overtake:
@@ -121,6 +131,17 @@ cdef class Express:
             number += 1
         left.extend(range(number, len(events)))
         return left
+
+    cdef Span correlation_of(self, bytes start, Py_ssize_t number) except *:
+        cdef char digits[DECIMAL_MAX]
+        cdef int width = 1
+        cdef Py_ssize_t limit = 10
+        while number >= limit:
+            width, limit = width + 1, 10 * limit
+        set_digits(digits, width, number)
+        self.correlation.size = 0
+        put_joined(&self.correlation, span_of(start), Span(<const unsigned char*>digits, width))
+        return Span(self.correlation.data, self.correlation.size)
 
     cdef bint take_event(self, Lane lane, event, Py_ssize_t number, Snapshot snapshot) except -1:
         cdef Maker fields = self.events
@@ -166,7 +187,7 @@ cdef class Express:
             self.codec.put_value(&out, snapshot.time, 0)
             put_text(&out, outcome)
             put_text(&out, self.checksum(packed))
-            put_text(&out, snapshot.correlation)
+            put_span(&out, snapshot.correlation)
             put_container(&out, ARRAY, 1)
             put_text(&out, lane.reader.prefix + snapshot.key)
             put_span(&out, NIL_SPAN)

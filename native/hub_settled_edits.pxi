@@ -16,8 +16,10 @@ cdef bytes CREATE = b"\xa6create", UPDATE = b"\xa6update"
 cdef class Snapshot:
     """What the routines need of a reading."""
 
-    cdef object key, time, version, received, ref, correlation, transaction, trace
+    cdef object key, time, version, received, ref, transaction, trace
+    cdef Span correlation  # packed
     cdef bint baseline, own
+    cdef bint is_new  # the hub is known to have no trace of its record
     cdef bint has_created  # its record; this is a result
     cdef bytes packed  # the fields: typed, and with personal data sealed
     cdef dict clear  # the fields in clear text; None if they are in `packed`
@@ -65,8 +67,9 @@ cdef class SettledReader:
         if type(sealed) is not dict:
             return None
         cdef Snapshot snapshot = Snapshot()
+        cdef bytes correlation = self.row.codec.pack(arrival.correlation)
         snapshot.key, snapshot.packed, snapshot.clear = key, self.row.codec.pack(sealed), values
-        snapshot.time, snapshot.version, snapshot.correlation = arrival.time, arrival.version, arrival.correlation
+        snapshot.time, snapshot.version, snapshot.correlation = arrival.time, arrival.version, span_of(correlation)
         snapshot.received, snapshot.baseline = arrival.origin.received, arrival.origin.baseline
         snapshot.own, snapshot.ref, snapshot.transaction = event.own, event.ref, event.transaction
         snapshot.trace = arrival.trace
@@ -75,7 +78,7 @@ cdef class SettledReader:
 
     cdef str take_snapshot(self, Snapshot snapshot):
         """Return the outcome, or None."""
-        snapshot.has_created = self.records.is_absent(snapshot.key)
+        snapshot.has_created = snapshot.is_new or self.records.is_absent(snapshot.key)
         if snapshot.has_created:
             return self.create(snapshot)
         return self.update(snapshot) if self.records.load(snapshot.key) else None
@@ -267,7 +270,7 @@ cdef class SettledReader:
         cdef Row row = self.row
         row.version = max(row.version + VERSION_STEP, self.version_min)
         row.time = row.packed(snapshot.received if snapshot.baseline else snapshot.time)
-        row.correlation = row.packed(snapshot.correlation)
+        row.correlation = snapshot.correlation
         if snapshot.trace:
             row.traces = row.packed(self.flow.extend_traces(row.decoded(row.traces), row.version, snapshot.trace))
         else:

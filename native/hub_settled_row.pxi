@@ -427,25 +427,28 @@ cdef class Row:
 
     cdef bytes pack(self):
         cdef Buffer out
-        cdef int link
         open_buffer(&out)
         try:
-            put_span(&out, span_of(MARK))
-            put_container(&out, ARRAY, RECORD_FIELDS)
-            put_whole(&out, self.version)
-            put_span(&out, self.time)
-            put_span(&out, self.correlation)
-            put_span(&out, span_of(EXISTS_NOT_ERASED))
-            self.put_values(&out)
-            put_container(&out, ARRAY, self.link_count)
-            for link in range(self.link_count):
-                self.put_link(&out, link)
-            self.put_winners(&out)
-            put_span(&out, self.conflicts)
-            put_span(&out, self.traces)
+            self.put(&out)
             return taken(&out)
         finally:
             close_buffer(&out)
+
+    cdef int put(self, Buffer* out) except -1:
+        cdef int link
+        put_span(out, span_of(MARK))
+        put_container(out, ARRAY, RECORD_FIELDS)
+        put_whole(out, self.version)
+        put_span(out, self.time)
+        put_span(out, self.correlation)
+        put_span(out, span_of(EXISTS_NOT_ERASED))
+        self.put_values(out)
+        put_container(out, ARRAY, self.link_count)
+        for link in range(self.link_count):
+            self.put_link(out, link)
+        self.put_winners(out)
+        put_span(out, self.conflicts)
+        return put_span(out, self.traces)
 
     cdef int put_values(self, Buffer* out) except -1:
         cdef Py_ssize_t index

@@ -82,8 +82,7 @@ cdef class SettledRows:
 
     cdef bint store_created(self, key, Span change) except -1:
         """Like `store`, for a new record that goes into `created`. Returns false if it cannot."""
-        cdef bytes packed = self.row.pack()
-        return len(packed) <= self.bytes_max - LINK_BYTES and self.created.add(key, self.row, packed, change)
+        return self.created.add(key, self.row, self.bytes_max - LINK_BYTES, change)
 
     cdef bint is_due(self, int link) except -1:
         cdef Py_ssize_t index

@@ -10,7 +10,6 @@ from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import compiled
-from crdtsync.hub.store.records.work import LOOKUPS_PER_LISTING
 from tests.hub.helpers import flow, system
 
 FILE = "[entities.item]" + system("a") + flow("a", "in")
@@ -40,7 +39,7 @@ def test_only_the_first_copy_of_a_lone_hub_lists_link_rows(monkeypatch, origin, 
             return keys(self, prefix, after)
 
         monkeypatch.setattr(bucket_type, "keys", noting)
-        ids = range(LOOKUPS_PER_LISTING)
+        ids = range(100)
         intake.apply([Event("", {"id": id, "x": 1}, time=1000.0, version=1, type="insert") for id in ids], origin)
         assert (pipeline.routes["a.item"].link_prefix in listed) == lists
         assert [node.get(f"item:{id}") for id in ids] == [{"x": 1}] * len(ids)

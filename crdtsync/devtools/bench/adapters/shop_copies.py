@@ -67,13 +67,15 @@ class ShopCopy(Adapter, Generic[Source, Target]):
 
     def await_answer(self, statement: str) -> None:
         """Wait until the target answers a query as the source does."""
-        expected = self.source.query(statement)
+        self._await_result(statement, self.source.query(statement))
+
+    def _await_result(self, statement: str, expected: object) -> None:
         self._poll(lambda: self.target.query(statement) == expected)
 
     def await_rows(self) -> None:
-        """Wait until each of the target's tables has as many rows as the source's."""
+        """Wait until each of the target's tables has as many rows as `fill` has made."""
         for table in reversed(shop.TABLES):
-            self.await_answer(f"SELECT count(*) FROM {table}")
+            self._await_result(f"SELECT count(*) FROM {table}", [(getattr(self.sizes, table),)])
 
     def await_change(self) -> None:
         """Change a row of the source, and wait until the target has the change."""

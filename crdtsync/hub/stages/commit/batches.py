@@ -155,7 +155,7 @@ class Committer:
 
     def _bystanders(self, work: Work, parts: list[Part]) -> list[Consumer]:
         """The followers of other entities, if a batch is so large that telling each costs less than its reading."""
-        records = sum(len(part.created.rows if part.created else part.keys) for part in parts)
+        records = sum(part.created.count if part.created else len(part.keys) for part in parts)
         if records < BYSTANDER_RECORDS or any(part.expanded for part in parts):
             return []
         if any(key.startswith(state.ENTITIES) for part in parts if not part.entity for key in part.rows):
@@ -190,7 +190,7 @@ class Committer:
 
     def _write_created(self, entity: str, created: CreatedBatch, step: float, ignored_by: list[Consumer]) -> None:
         stamp = self._boundaries.stamp(entity, step)
-        logged = self._change_log.rows_of_creations(entity, len(created.rows), created.packed_changes(), stamp)
+        logged = self._change_log.rows_of_creations(entity, created.count, created.packed_changes(), stamp)
         registers, records = created.encoded_registers(logged), created.encoded_records()
         require_current_term()
         self._store.bucket.write_encoded(registers, records, ignored_by=ignored_by)

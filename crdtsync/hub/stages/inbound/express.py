@@ -82,12 +82,14 @@ class Express:
         used = [(ways[resource], lane) for resource, lane in express.lanes.items() if lane.keys]
         for way, lane in used:
             records = work.entity(way.flow.entity)
-            records.load(lane.keys, is_first_copy=origin.baseline and origin.flow in origin.filling)
-            work.recent_rows.discard(way.flow.entity, lane.keys)  # mostly for their echoes, which are their last use
+            lane.are_all_new = origin.baseline and origin.flow in origin.filling and records.are_all_new(lane.keys)
+            if not lane.are_all_new:
+                records.load(lane.keys)
+                work.recent_rows.discard(way.flow.entity, lane.keys)  # mostly for their echoes, their last use
             records.load_maps(lane.edited_keys)
             lane.reader, lane.may_overtake = way.reader.settled.reader(work), way.reader.may_be_overtaken(work)
             if origin.baseline:
-                _hold_creations(records, way.flow)
+                _hold_creations(records, way.flow, are_all_new=lane.are_all_new)
         left = express.take(events, f"{page_id}-")
         for way, lane in used:
             if lane.reader is not None:
@@ -109,11 +111,12 @@ class Express:
         return {}, {}
 
 
-def _hold_creations(records: EntityWork, flow: Flow) -> None:
+def _hold_creations(records: EntityWork, flow: Flow, *, are_all_new: bool) -> None:
     """Let new records skip the dicts of the unit.  They are logged first, which only a backfill can allow."""
     if records.settled is not None and not records.layout.copies:
         prefixes = records.prefix, f"{records.entity}:"
-        records.settled.created = compiled.native.Created(flow.link, *prefixes, BATCH_BYTES, PAGE_BYTES_MAX)
+        keeps_rows = bool(records.layout.writers) or not are_all_new
+        records.settled.created = compiled.native.Created(flow.link, *prefixes, BATCH_BYTES, PAGE_BYTES_MAX, keeps_rows)
 
 
 def _share_links(work: Work, flow: Flow, page: Page, created: bytearray) -> None:

@@ -6,7 +6,6 @@ import dataclasses
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from operator import attrgetter
-from types import NoneType
 
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.config.routes import Route
@@ -96,8 +95,10 @@ class Writer:
                 results = connector.write(self._flow, writes if self._takes_packed else list(writes))
             except ITEM_ERRORS:
                 return False
-        outcomes = set(map(attrgetter("status"), results)), set(map(type, map(attrgetter("event"), results)))
-        return len(results) == len(writes) and outcomes == ({"ok"}, {NoneType})
+        if not results or len(results) != len(writes):
+            return False
+        distinct = results[:1] if results.count(results[0]) == len(results) else results  # mostly all are one object
+        return all(result.status == "ok" and result.event is None for result in distinct)
 
     @contextmanager
     def _sending(self, count: int, items: list[Item]) -> Iterator[None]:

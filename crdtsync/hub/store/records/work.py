@@ -22,7 +22,6 @@ from crdtsync.hub.store.state import LinkInfo, State
 if TYPE_CHECKING:
     from crdtsync.hub._native import CreatedBatch, SettledRows
 
-LOOKUPS_PER_LISTING = 100  # that cost as much as finding out that a prefix has no rows
 NO_ROWS: Mapping[str, bytes] = {}
 
 
@@ -109,11 +108,21 @@ class EntityWork:
         created = self.settled and self.settled.created
         return created.batches if created else []
 
-    def load(self, keys: Iterable[str], *, is_first_copy: bool = False) -> None:
-        """Read the rows of many records in bulk.  Any other record is read when it is asked for.
+    def are_all_new(self, keys: list[str]) -> bool:
+        """Whether the keys differ from each other, and the hub has no trace of any.  False may mean that it is unsure.
 
-        A first copy usually has no link rows, which one listing shows.  Later that would pass over every removed row.
+        This is for a first copy, which usually has no link rows.  Later, their listing would pass over removed ones.
         """
+        rows = self._store.rows
+        if self.rows or not self.layout.alone or len(set(keys)) < len(keys) or any(rows.packed(self.prefix, keys)):
+            return False
+        for prefix in self.layout.links:
+            if next(rows.bucket.keys(prefix), None) is not None and any(rows.packed(prefix, keys)):
+                return False
+        return True
+
+    def load(self, keys: Iterable[str]) -> None:
+        """Read the rows of many records in bulk.  Any other record is read when it is asked for."""
         rows, new = self._store.rows, list(filterfalse(self.rows.__contains__, keys) if self.rows else keys)
         if self._recent and any(known := list(map(self._recent.get, new))):
             self.rows.update(compress(zip(new, known, strict=True), known))
@@ -123,10 +132,7 @@ class EntityWork:
         self.rows.update(zip(new, found, strict=True))
         if self.layout.alone and any(found):
             new = [key for key, row in zip(new, found, strict=True) if row is None or not row.startswith(MARK)]
-        lists = is_first_copy and self.layout.alone and len(new) >= LOOKUPS_PER_LISTING
         for prefix in self.layout.links if new else ():
-            if lists and next(rows.bucket.keys(prefix), None) is None:
-                continue
             for key, row in zip(new, rows.packed(prefix, new), strict=True):
                 if row is not None:
                     self._link_rows.setdefault(key, {})[prefix] = row
