@@ -78,7 +78,8 @@ def test_all_rows_arrive_in_pages_and_later_changes_follow(databases, connect, o
     ],
     ids=["update", "deletion", "new key"],
 )
-def test_a_record_changes_while_its_page_is_sent(databases, connect, options, pages, statements):  # noqa: F811
+def test_a_record_changes_while_its_page_is_sent(databases, connect, options, pages, statements, monkeypatch):  # noqa: F811
+    monkeypatch.setattr("crdtsync.hub.stages.inbound.backfills.SCAN_STEP", ROWS)  # a later page would not be whole
     source, target = databases
     fill(source)
     hubs = []
