@@ -158,18 +158,6 @@ def test_once_a_second_hub_has_joined_the_shared_links_hold_and_no_longer_change
     assert list(hub.node.items(SHARED)) == shared
 
 
-def test_creations_are_confirmed_without_reading_their_rows(hub, monkeypatch):
-    items, read, packed = hub.writer.plan(KEYS).items, [], state.Rows.packed
-
-    def noting(rows, prefix, keys):
-        read.extend(keys)
-        return packed(rows, prefix, keys)
-
-    monkeypatch.setattr(state.Rows, "packed", noting)
-    hub.writer.confirm(items, [Result()] * len(items), Counter())
-    assert not read
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("system", ["a", "b"])
 def test_a_record_that_changes_before_the_response_is_confirmed_by_itself(hub, system):

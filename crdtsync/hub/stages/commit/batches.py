@@ -20,7 +20,6 @@ from crdtsync.hub.store.logs.boundaries import Boundaries
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog, PackedChange
 from crdtsync.hub.store.logs.copies import Copies
 from crdtsync.hub.store.pieces import ids_in
-from crdtsync.hub.store.records.recent_rows import RecentRows
 from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
@@ -46,7 +45,6 @@ class Committer:
         self.map_followers: dict[str, MapFollower] = {}  # by entity
         self.flow_followers: dict[str, dict[str, FlowFollower]] = defaultdict(dict)  # by entity and flow
         self.link_followers: dict[str, Consumer] = {}  # by entity; they look for the edits that other nodes have read
-        self.recent_rows = RecentRows()
         self._noted: dict[int, set[str]] = {}  # see `noting_references`
 
     @contextmanager
@@ -107,14 +105,11 @@ class Committer:
                 ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)] + merged_for
                 copied = [self._copied(work, batch)] if is_copied else []
                 bystanders = self._bystanders(work, batch)
-                for part in batch:
-                    self.recent_rows.discard(part.entity, part.keys)
                 if batch and (created := batch[0].created):
                     self._write_created(batch[0].entity, created, step, ignored_by + bystanders)
                 else:
                     self._write([*batch, self._logged(changes, step), *copied], ignored_by + bystanders)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
-            self._keep_created_rows(work)
             is_written = True
         finally:
             for flow in flows:
@@ -123,12 +118,6 @@ class Committer:
             for follower in followers:
                 if follower.is_idle or follower in concerned:
                     follower.news.set()
-
-    def _keep_created_rows(self, work: Work) -> None:
-        for entity, records in work.entities.items():
-            if records.settled is not None and records.shared_links is not None and records.shared_links.has_begun:
-                rows = {key: row for key in records.settled.changed if (row := records.rows[key])}
-                self.recent_rows.add_created(entity, rows)
 
     def _erase_copies(self, work: Work) -> None:
         """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""

@@ -121,10 +121,7 @@ class Pipeline:
     @contextmanager
     def _unit(self, heads: dict[str, Head] | None) -> Iterator[Work]:
         """`heads` are the other nodes' from before it has read anything, if rows are copied."""
-        recent_rows = self.committer.recent_rows
-        if not self.layouts.standing.alone:
-            recent_rows.clear()
-        work = Work(self.state, self.layouts, self.committer.is_untouched, partial(self._finish, heads), recent_rows)
+        work = Work(self.state, self.layouts, self.committer.is_untouched, partial(self._finish, heads))
         yield work
         self._finish(heads, work)
 

@@ -85,7 +85,6 @@ class Express:
             lane.are_all_new = origin.baseline and origin.flow in origin.filling and records.are_all_new(lane.keys)
             if not lane.are_all_new:
                 records.load(lane.keys)
-                work.recent_rows.discard(way.flow.entity, lane.keys)  # mostly for their echoes, their last use
             records.load_maps(lane.edited_keys)
             lane.reader, lane.may_overtake = way.reader.settled.reader(work), way.reader.may_be_overtaken(work)
             if origin.baseline:

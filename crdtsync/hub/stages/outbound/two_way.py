@@ -79,8 +79,6 @@ class TwoWay:
             self._spell(work, plan.items)
             if self._missing is not None:
                 self._missing.guard(plan.items)
-            if records.layout.alone:  # the commit takes out those that have changed
-                work.recent_rows.add_planned(self._flow.entity, creations.rows)
             self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
         return plan
 

@@ -76,7 +76,6 @@ class SharedLinks:
         self._rows, self._prefix = rows, f"{SHARED}{entity}/"
         self._pages: dict[Page, dict[str, SharedLink]] = {}
         self._changed: dict[Page, None] = {}
-        self.has_begun = False  # whether `begin` has added a page
 
     def of(self, version: int, page_id: str) -> dict[str, SharedLink]:
         page = Page(version, page_id)
@@ -93,7 +92,6 @@ class SharedLinks:
             return False
         self._pages[page] = {name: SharedLink(created.copy()) for name in sorted(links)}
         self.note_changed(*page)
-        self.has_begun = True
         return True
 
     def note_changed(self, version: int, page_id: str) -> None:

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from itertools import compress, filterfalse
-from operator import not_
+from itertools import filterfalse
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
@@ -13,7 +12,6 @@ from crdtsync.hub.store import codec, compiled, state
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.change_log import Change, PackedChange
 from crdtsync.hub.store.records import stored
-from crdtsync.hub.store.records.recent_rows import RecentRows
 from crdtsync.hub.store.records.record import PostedMovement, Record
 from crdtsync.hub.store.records.settled import MARK, SETTLED_BYTES_MAX
 from crdtsync.hub.store.records.shared_links import SharedLinks
@@ -21,8 +19,6 @@ from crdtsync.hub.store.state import LinkInfo, State
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import CreatedBatch, SettledRows
-
-NO_ROWS: Mapping[str, bytes] = {}
 
 
 class Layout(Struct, frozen=True):
@@ -60,19 +56,8 @@ class Post(Struct):
 class EntityWork:
     """The records of one entity in a unit of work."""
 
-    def __init__(
-        self,
-        store: State,
-        entity: str,
-        layout: Layout,
-        *,
-        untouched: bool = False,
-        recent: Mapping[str, bytes] = NO_ROWS,
-    ) -> None:
-        """`untouched`: every write by a service to one of the entity's maps has been merged.
-
-        `recent` are rows that need not be read; see `recent_rows.py`.
-        """
+    def __init__(self, store: State, entity: str, layout: Layout, *, untouched: bool = False) -> None:
+        """`untouched`: every write by a service to one of the entity's maps has been merged."""
         self.entity, self.layout, self.prefix = entity, layout, state.merged_prefix(entity)
         self.clock = store.clock
         self.expanded: dict[str, Record] = {}
@@ -83,7 +68,7 @@ class EntityWork:
         # By key, the movements of records that are not expanded.  `stages/merge/moved_rows.py` changes their `rows`.
         self.moved: dict[str, list[PostedMovement]] = {}
         self.merged_in_rows: list[str] = []
-        self._store, self._recent = store, recent
+        self._store = store
         self.rows: dict[str, bytes | None] = {}  # by key, the records' own rows as far as they were read
         self._link_rows: dict[str, dict[str, bytes]] = {}  # by key and prefix; only keys that have any
         self.maps: dict[str, dict[str, Any]] | None = None if untouched else {}  # by key; see `load_maps`
@@ -123,11 +108,8 @@ class EntityWork:
 
     def load(self, keys: Iterable[str]) -> None:
         """Read the rows of many records in bulk.  Any other record is read when it is asked for."""
-        rows, new = self._store.rows, list(filterfalse(self.rows.__contains__, keys) if self.rows else keys)
-        if self._recent and any(known := list(map(self._recent.get, new))):
-            self.rows.update(compress(zip(new, known, strict=True), known))
-            new = list(compress(new, map(not_, known)))
-        new = list(dict.fromkeys(new))
+        rows = self._store.rows
+        new = list(dict.fromkeys(filterfalse(self.rows.__contains__, keys) if self.rows else keys))
         found = rows.packed(self.prefix, new)
         self.rows.update(zip(new, found, strict=True))
         if self.layout.alone and any(found):
@@ -220,11 +202,10 @@ class Work:
         layouts: Mapping[str, Layout] | None = None,
         is_untouched: Callable[[str], bool] = lambda entity: False,
         finish: Callable[[Work], None] | None = None,
-        recent_rows: RecentRows | None = None,
     ) -> None:
         """`finish` merges and commits."""
         self.state, self._layouts, self._is_untouched = store, layouts or {}, is_untouched
-        self.clock, self._finish, self.recent_rows = store.clock, finish, recent_rows or RecentRows()
+        self.clock, self._finish = store.clock, finish
         self.flushes = 0
         self._begin()
 
@@ -251,8 +232,7 @@ class Work:
         found = self.entities.get(name)
         if found is None:
             layout = self._layouts.get(name) or _layout_for_reading(self.state.links(name))
-            untouched, recent = self._is_untouched(name), self.recent_rows.of(name)
-            found = self.entities[name] = EntityWork(self.state, name, layout, untouched=untouched, recent=recent)
+            found = self.entities[name] = EntityWork(self.state, name, layout, untouched=self._is_untouched(name))
         return found
 
     def record(self, entity: str, key: str) -> Record:
