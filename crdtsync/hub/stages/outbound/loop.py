@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, nullcontext, suppress
 
 from crdtsync.hub.runtime.tasks.feeds import Changes, idle_refresh_seconds, refresh_seconds
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
@@ -22,6 +22,7 @@ from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.stages.outbound.batches import Batch, Batches, BeforeWrite, Dues, Piece
 from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted, Postponement
 from crdtsync.hub.stages.outbound.dues import Due, WholePages
+from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.boundaries import OPEN
 
@@ -231,15 +232,22 @@ class DeliveryLoop:
             self._write(batch)
             if not batch.is_postponed:
                 break
+        outcome = self._confirm(batch, attempts)
+        self._batches.note_written(batch)
+        return outcome
+
+    def _confirm(self, batch: Batch, attempts: dict[str, Counter[str]]) -> tuple[Piece, float]:
+        """Two-way flows hold the lock together, or each of them would wait for it behind another page of a backlog."""
         again, delay = Piece(), 0.0
-        for flow, part in batch.parts.items():
-            if part.items:
+        parts = {flow: part for flow, part in batch.parts.items() if part.items}
+        needs_lock = any(isinstance(part.delivery.planner, TwoWay) for part in parts.values())
+        with self._batches.lock if needs_lock else nullcontext():
+            for flow, part in parts.items():
                 results = [part.results[item.write.key] for item in part.items]
                 keys, wait = part.delivery.confirm(part.items, results, attempts[flow], part.repeated)
                 if keys:
                     again.keys[flow], again.forced[flow] = keys, [key for key in keys if key in part.repeated]
                 delay = max(delay, wait)
-        self._batches.note_written(batch)
         return again, delay
 
     def _plan(self, dues: Dues, piece: Piece, batch: Batch) -> Steps[None]:
