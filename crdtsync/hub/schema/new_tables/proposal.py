@@ -135,7 +135,8 @@ class LaterTables:
             waiting |= reasons
         if self._store is not None and self._is_two_way:
             self._declare_references(old, subjects, new_columns)
-            self._compare_rows(old, subjects, targets)
+            if subjects:
+                self._compare_rows(old, subjects, targets)
             references.keep_needed([*old, *subjects])
             added = [self._addition(subject, targets) for subject in subjects]
         completions = list(self._completions(old)) if self._group.new_tables else []
