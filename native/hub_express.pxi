@@ -3,7 +3,6 @@
 
 cdef enum:
     TEXT_MAX = 256  # as in `inbound.arrivals`
-    EVENTS_BETWEEN_PAUSES = 256  # they take less than the switch interval of a node
 
 cdef bytes NO_ID = b"\xa0"
 
@@ -118,9 +117,7 @@ cdef class Express:
             lane, snapshot.key = self.found[2 * number], self.found[2 * number + 1]
             if lane.reader is None:
                 break
-            if number % EVENTS_BETWEEN_PAUSES == EVENTS_BETWEEN_PAUSES - 1:
-                with nogil:  # or a writer would wait for a whole page after each answer of its database
-                    pass
+            let_others_run(number)
             snapshot.correlation, snapshot.is_new = self.correlation_of(correlation_start, number), lane.are_all_new
             follows_left = left and lane.reader.prefix + snapshot.key in left_records
             if follows_left or not self.take_event(lane, events[number], number, snapshot):

@@ -18,6 +18,14 @@ cdef enum EventField:
 
 cdef enum:
     SLOTS_MAX = 32
+    EVENTS_BETWEEN_PAUSES = 256  # they take less than the switch interval of a node
+
+
+cdef inline void let_others_run(Py_ssize_t number) noexcept:
+    """Call it for each event of a page, or a writer would wait for the whole page after each answer of its database."""
+    if number % EVENTS_BETWEEN_PAUSES == EVENTS_BETWEEN_PAUSES - 1:
+        with nogil:
+            pass
 
 
 @cython.final

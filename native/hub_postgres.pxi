@@ -292,11 +292,12 @@ def read_page(read, waits, decoder, confirmed, stored, tuple limits not None, tr
     cdef Maker transactions = maker_of(transaction_type)
     cdef list events = decoder.events
     cdef dict layouts = decoder._layouts
-    cdef Py_ssize_t messages_max, events_max, bytes_max, size = 0
+    cdef Py_ssize_t messages_max, events_max, bytes_max, number, size = 0
     cdef bytes payload
     cdef bint may_confirm = True
     messages_max, events_max, bytes_max = limits
-    for _ in range(messages_max):
+    for number in range(messages_max):
+        let_others_run(number)
         message = read()
         if message is None:
             if not waits():

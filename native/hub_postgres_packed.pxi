@@ -22,6 +22,7 @@ def packed_events(resource, list columns not None, rows, version, event_type):
     cdef tuple fields = (resource, None, False, "", None, version, True)
     cdef Maker maker
     for texts in rows:
+        let_others_run(len(events))
         data = packed_texts(codec, names, parsers, tuple(texts))
         maker = decoded if data is None else packed
         event = maker.make(fields)

@@ -360,12 +360,15 @@ class Database(FencedConnection):
         """The rows of a frequent catalog query with one parameter.  Planning it costs far more than running it."""
         literal, planning = self.literal(argument), "" if self.in_transaction else ONE_PLAN
         if self._prepared is not None:
+            needs_savepoint = self.is_joined and name not in self.answers  # a transaction stays in one session
             try:
-                with Transaction(self) if self.is_joined else nullcontext(self) as session:
+                with Transaction(self) if needs_savepoint else nullcontext(self) as session:
                     if name not in self._prepared:
                         session.query(f"PREPARE {name} AS {statement}")
                         self._prepared.add(name)
-                    return session.query(f"{planning}EXECUTE {name} ({literal})")
+                    rows = session.query(f"{planning}EXECUTE {name} ({literal})")
+                self.answers[name] = True
+                return rows
             except (errors.InvalidSqlStatementName, errors.DuplicatePreparedStatement):
                 self._prepared = None  # a pooler gives each transaction another session
         return self.query(statement.replace("$1", literal))
@@ -468,14 +471,17 @@ class Transaction:
 
     def copy(self, statement: str, data: bytes) -> None:
         """Run a COPY FROM STDIN."""
-        self.query("SELECT")
         with self._db.connection.cursor() as cursor:
-            cursor.copy_expert(statement, BytesIO(data), COPY_CHUNK)
+            cursor.copy_expert(self._after_unsent(statement), BytesIO(data), COPY_CHUNK)
 
     def query(self, statement: str, *, as_text: bool = False) -> list[Any]:
+        return self._db.query(self._after_unsent(statement), as_text=as_text)
+
+    def _after_unsent(self, statement: str) -> str:
+        """Return the text of one round trip: the statements that were added, and then this one."""
         statements, self._unsent = [*self._unsent, statement], []
         text = "; ".join(statements)
         if not text.isascii():
             text.encode()  # raises before anything is sent, so that no savepoint is taken to exist
         self._has_begun = True
-        return self._db.query(text, as_text=as_text)
+        return text
