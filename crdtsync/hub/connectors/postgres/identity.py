@@ -39,7 +39,11 @@ PROMOTED = (
 )
 SLOT = "SELECT confirmed_flush_lsn - '0/0' FROM pg_replication_slots WHERE slot_name = %s AND datoid = %s"
 
-TABLE_OID = "SELECT oid FROM pg_class WHERE oid = to_regclass(%s) AND relkind IN ('r', 'p')"
+# A table's OID, and the session that answers.  Behind a proxy, that can change although the connection lasts.
+TABLE_AND_SESSION = f"""
+    SELECT (SELECT oid FROM pg_class WHERE oid = to_regclass(%s) AND relkind IN ('r', 'p')), pg_backend_pid(), process.*
+    FROM ({PROCESS}) process
+"""
 # A crash of one backend empties unlogged tables and resets the statistics, but does not restart the server.
 CONTROL = """
     SELECT system_identifier, timeline_id, pg_stat_get_bgwriter_stat_reset_time()::text
@@ -117,15 +121,16 @@ class Epochs:
 
     def __init__(self, db: Database) -> None:
         self._db, self._reads_control = db, True
-        self._server: tuple[object, list[object]] = None, []  # a connection, and what cannot change while it lasts
+        self._session: object = None
+        self._session_control: object = None  # a crash or a restart, which changes it, ends the session
 
     def of(self, resource: str) -> str:
-        oid = self._db.one(TABLE_OID, table_name(resource)) or self._db.table(resource).oid  # which raises
-        entries = shapes.read_catalog(self._db, [oid]).values()
+        ((oid, backend, database, started),) = self._db.query(TABLE_AND_SESSION, table_name(resource))
+        entries = shapes.read_catalog(self._db, [oid or self._db.table(resource).oid]).values()  # `table` raises
         storage = [(entry.parts, [each.digest for each in entry.attributes]) for entry in entries]
-        if self._server[0] is not self._db.connection:
-            self._server = self._db.connection, [self._db.query(PROCESS), self._control()]
-        return f"{zlib.crc32(ascii([*self._server[1], storage]).encode()):08x}"
+        if self._session != (session := (self._db.connection, backend, database, started)):
+            self._session, self._session_control = session, self._control()
+        return f"{zlib.crc32(ascii([[(database, started)], self._session_control, storage]).encode()):08x}"
 
     def _control(self) -> object:
         try:

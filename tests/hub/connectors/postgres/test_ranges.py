@@ -7,10 +7,12 @@ import pytest
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.store import codec
 from tests.hub.connectors.test_postgres import AS_HISTORY, HISTORY, LONG_TEXT, put
+from tests.hub.servers.pgbouncer import PgBouncer
+from tests.hub.servers.postgres import execute
 
 pytest.importorskip("psycopg2")
 
-from crdtsync.hub.connectors.postgres import paging, replication, snapshot
+from crdtsync.hub.connectors.postgres import paging, poolers, replication, snapshot
 
 pytestmark = pytest.mark.long
 
@@ -174,6 +176,21 @@ def test_the_epoch_changes_when_rows_may_be_gone_but_not_with_writes(db):
         db.run(accident)
         epochs.append(connector.data_epoch(connector.flows[0]))
     assert len(set(epochs)) == 5
+
+
+def test_the_epoch_changes_when_a_lasting_connection_reaches_another_database(db, postgres_server, monkeypatch):
+    """The pooler stands for any proxy that keeps its clients through a failover."""
+    monkeypatch.setattr(poolers, "require_own_session", lambda *_: None)
+    name, replica = postgres_server.create_database(), "replica_behind_a_pooler"
+    execute(postgres_server.dsn(name), "CREATE TABLE products (sku text PRIMARY KEY)")
+    execute(postgres_server.dsn(), f"CREATE DATABASE {replica} TEMPLATE {name}")
+    with PgBouncer(postgres_server, "transaction") as pool:
+        connector = db.connector(dsn=pool.dsn(name), direction="out")
+        before, connection = connector.data_epoch(connector.flows[0]), connector.db.connection
+        postgres_server.drop_database(name)
+        execute(postgres_server.dsn(), f"ALTER DATABASE {replica} RENAME TO {name}")
+        assert connector.data_epoch(connector.flows[0]) != before and connector.db.connection is connection
+    postgres_server.drop_database(name)
 
 
 def test_rows_behind_a_policy_do_not_pass_for_absent(db):
