@@ -1,4 +1,4 @@
-"""Hub processes of versions 0.2.0 and 0.3.0 are replaced by this version.  The releases come from the git history."""
+"""Hub processes of releases 0.2.0 to 0.4.0 are replaced by this version.  The releases come from the git history."""
 
 import base64
 import io
@@ -483,7 +483,7 @@ def test_goods_that_return_count_once_although_both_versions_have_read_the_order
         assert levels(a) == levels(b) == [0, -5, -5]
 
 
-# -- from 0.3.0, with the file that its `hub init` has written
+# -- from 0.3.0 and 0.4.0, with the file that its `hub init` has written
 
 STORE_TABLES = """
     CREATE TABLE customer (id serial PRIMARY KEY, name varchar(40) NOT NULL, since timestamp);
@@ -534,24 +534,26 @@ def come_to_rest(member, version, source, target):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", ["mariadb", "sqlite"])
 @pytest.mark.parametrize("options", [(), ("--two-way",)], ids=["one-way", "two-way"])
-def test_a_hub_from_before_the_gate_asks_nothing_and_writes_nothing(before_the_gate, kind, options, tmp_path, request):
+@pytest.mark.parametrize("version", ["0.3.0", "0.4.0"])
+def test_an_upgraded_hub_asks_nothing_and_writes_nothing(version, kind, options, tmp_path, tmp_path_factory, request):
+    release = unpacked(version, tmp_path_factory)
     source, file = Postgres(request.getfixturevalue("postgres_dsn")), tmp_path / "hub.toml"
     target = MariaDB(request.getfixturevalue("mariadb_url")) if kind == "mariadb" else SQLite(tmp_path / "copy.db")
     source.run(STORE_TABLES)
-    init = invocation(before_the_gate, "hub", "init", file, "--from", source.url, "--to", target.url, *options)
+    init = invocation(release, "hub", "init", file, "--from", source.url, "--to", target.url, *options)
     subprocess.run(**init, check=True, capture_output=True)
     member = Member(tmp_path, "a", file)
     with ExitStack() as stack:
         stack.callback(member.kill)
-        member.start(before_the_gate)
-        come_to_rest(member, before_the_gate, source, target)
+        member.start(release)
+        come_to_rest(member, release, source, target)
         source.run("UPDATE invoice SET cents = 0 WHERE id <= 20", "DELETE FROM invoice WHERE id > 280")
         if options:
             target.run("INSERT INTO customer (name) VALUES ('Of the copy')", "DELETE FROM country WHERE code = 'C9'")
-        come_to_rest(member, before_the_gate, source, target)
+        come_to_rest(member, release, source, target)
         audit(source)
         audit(target)
-        come_to_rest(member, before_the_gate, source, target)
+        come_to_rest(member, release, source, target)
         member.stop() if kind == "mariadb" else member.kill()
 
         for _ in range(2):  # the second start finds what the first has stored

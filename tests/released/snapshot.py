@@ -1,6 +1,7 @@
 """Writes VERSION.json from a built checkout of a new release.  Do not run it to make a failing test pass.
 
-cd RELEASE && PYTHONPATH=.:THIS_CHECKOUT/tests CRDTSYNC_KERNELS=pure python -m released.snapshot VERSION
+mkdir EMPTY && ln -s THIS_CHECKOUT/tests/released EMPTY  # with all of tests/ on the path, tests/redis would hide redis
+cd RELEASE && PYTHONPATH=.:EMPTY CRDTSYNC_KERNELS=pure python -m released.snapshot VERSION
 """
 
 from __future__ import annotations
