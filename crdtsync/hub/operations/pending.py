@@ -11,7 +11,7 @@ from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.status import heartbeats, runner_of, status
-from crdtsync.hub.runtime.lifecycle.copies import INCOMPLETE
+from crdtsync.hub.runtime.lifecycle.copies import INCOMPLETE, REFUSED_KEYS
 from crdtsync.hub.runtime.lifecycle.phases import Phase
 from crdtsync.hub.store.logs import queues, runs
 from crdtsync.hub.store.state import State
@@ -141,9 +141,11 @@ def _read_until(row: Row, tasks: dict[str, Row]) -> float:
 def _undelivered(row: Row, tasks: dict[str, Row]) -> str:
     if row["lag"]:
         return f"Changes that have not reached {row['system']}: {row['lag']:,}."
-    is_incomplete = row["name"] in tasks.get(f"tables/{row['system']}", {}).get(INCOMPLETE, ())
-    if is_incomplete and row["phase"] == Phase.COPYING:
-        return f"{_unfinished(row)} Its table is yet to get keys or indexes. The status warns if one is refused."
+    keeper = tasks.get(f"tables/{row['system']}", {})
+    if row["name"] in keeper.get(INCOMPLETE, ()) and row["phase"] == Phase.COPYING:
+        if warning := keeper.get(REFUSED_KEYS, {}).get(row["name"]):
+            return f"{warning} With --force, the table stays without that key."
+        return f"{_unfinished(row)} Its table is yet to get keys or indexes, which can take longer than --wait."
     return _unfinished(row) or ("It has not begun to deliver." if row["lag"] is None else "")
 
 

@@ -12,8 +12,11 @@ from crdtsync.hub.connectors.postgres import Postgres, ids
 from crdtsync.hub.connectors.postgres.alterations import PostgresAlterations
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.settings import Settings
-from crdtsync.hub.schema.tables import awaited_keys
+from crdtsync.hub.operations import Rejected, actions
+from crdtsync.hub.schema.tables import awaited_keys, retries
+from crdtsync.hub.schema.tables.keeper import TableKeeper
 from tests.hub.helpers import until
+from tests.hub.leaving.removing import remove, warnings
 from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step, owned  # noqa: F401
 from tests.hub.whole_databases.databases import has, init, status_of
 
@@ -27,6 +30,10 @@ KEYS = """
 INDEXES = "SELECT count(*) FROM pg_indexes WHERE tablename = 'customers'"
 BOTH = [("UNIQUE (email)",), ("UNIQUE (region, number)",)]
 HIGHEST = 70_000
+LETTERS = """CREATE TABLE letters (
+    id integer PRIMARY KEY, email varchar(60), note text, FOREIGN KEY (email) REFERENCES customers (email))"""
+FOREIGN_KEYS = "SELECT convalidated FROM pg_constraint WHERE contype = 'f'"
+DUPLICATES = "INSERT INTO customers (id, email) VALUES (-1, 'x@example.com'), (-2, 'x@example.com')"
 
 
 @pytest.fixture(autouse=True)
@@ -36,16 +43,30 @@ def _every_table_is_large(monkeypatch):
 
 @pytest.fixture
 def copy_may_begin(monkeypatch):
-    """No row is written until it is set."""
+    """No row is written until it is set, except to the tables in its `exempt`."""
     allowed, write = threading.Event(), Postgres.write
+    allowed.exempt = set()
 
-    def held(*arguments):
-        if not allowed.is_set():
+    def held(connector, flow, writes):
+        if not (allowed.is_set() or flow.resource in allowed.exempt):
             raise Unavailable("The test holds the rows back.")
-        return write(*arguments)
+        return write(connector, flow, writes)
 
     monkeypatch.setattr(Postgres, "write", held)
     return allowed
+
+
+@pytest.fixture
+def pass_looks(monkeypatch):
+    """`pass_looks(n)` waits until the keeper has looked at its tables that many times."""
+    looks, look = [], TableKeeper._look
+    monkeypatch.setattr(TableKeeper, "_look", lambda *arguments: looks.append(look(*arguments)))
+
+    def wait(count):
+        goal = len(looks) + count
+        until(lambda: len(looks) >= goal)
+
+    return wait
 
 
 def fill(source, first):
@@ -61,8 +82,14 @@ def fill(source, first):
     )
 
 
-def phase(running):
-    return next(row["phase"] for row in status_of(running)["flows"] if row["direction"] == "out")
+def phase(running, entity="customers"):
+    return next(
+        row["phase"] for row in status_of(running)["flows"] if (row["direction"], row["entity"]) == ("out", entity)
+    )
+
+
+def come_to_follow(running):
+    until(lambda: {row["phase"] for row in status_of(running)["flows"]} == {"following"} and not warnings(running))
 
 
 @cases("mariadb postgres one way", "sqlite postgres one way")
@@ -144,18 +171,150 @@ def test_a_key_that_the_model_drops_meanwhile_is_not_added(databases, connect, f
 def test_a_key_is_there_for_a_table_that_refers_to_it(databases, connect, first, options, copy_may_begin, is_later):
     source, target = databases
     fill(source, first)
-    letters = """CREATE TABLE letters (
-        id integer PRIMARY KEY, email varchar(60), FOREIGN KEY (email) REFERENCES customers (email))"""
     if not is_later:
-        source.run(letters)
-    connect(source, target, options=options)
+        source.run(LETTERS)
+    running = connect(source, target, options=options)
     if is_later:
         has(target, INDEXES, [(1,)])
-        source.run(letters)
-    has(target, "SELECT count(*) FROM pg_constraint WHERE contype = 'f'", [(1,)])
+        source.run(LETTERS)
+    has(target, "SELECT count(*) FROM letters", [(0,)])
+    assert target.run(INDEXES) == [(1 if is_later else 2,)]
     copy_may_begin.set()
     become_equal(source, target)
-    has(target, KEYS, BOTH)
+    come_to_follow(running)
+    assert (target.run(KEYS), target.run(FOREIGN_KEYS)) == (BOTH, [(True,)])
+
+
+@cases("mariadb postgres one way", "postgres postgres one way")
+def test_a_foreign_key_waits_for_a_refused_unique_key(databases, connect, first, options, copy_may_begin, pass_looks):
+    source, target = databases
+    fill(source, first)
+    running = connect(source, target, options=options)
+    has(target, INDEXES, [(1,)])
+    target.run(DUPLICATES)
+    source.run(LETTERS)
+    has(target, "SELECT count(*) FROM letters", [(0,)])
+    copy_may_begin.set()
+    source.run("INSERT INTO letters (id, email) VALUES (1, 'a@example.com')")
+    has(target, "SELECT count(*) FROM letters", [(1,)])
+    named = "cannot get its foreign key to customers yet" if first == "mariadb" else "customers_email_key"
+    until(lambda: named in warnings(running))
+    pass_looks(10)
+    assert (phase(running, "letters"), target.run(FOREIGN_KEYS)) == ("copying", [])
+    target.run("DELETE FROM customers WHERE id < 0")
+    come_to_follow(running)
+    assert (target.run(KEYS), target.run(FOREIGN_KEYS)) == (BOTH, [(True,)])
+
+
+@cases("postgres postgres one way")
+def test_a_table_that_is_not_exact_gets_its_key_to_an_exact_one(databases, hub, tmp_path, first, options):
+    source, target = databases
+    fill(source, first)
+    source.run(LETTERS, "CREATE INDEX by_note ON letters (note)")
+    assert init(tmp_path, source, target, options=options).code == 0
+    text = (tmp_path / "hub.toml").read_text()
+    flow = text.rpartition("[[flows]]")[2].partition("\n[entities")[0]
+    others = flow.replace('entity = "*"\n', 'entity = "*"\nexcept = ["letters"]\n')
+    own = flow.replace('entity = "*"\n', 'entity = "letters"\nmap = { email = "email" }\n')
+    own = re.sub(r"(?m)^(all_columns|follow_renames) = .*\n", "", own)
+    with hub(text.replace(flow, f"{others}\n[[flows]]{own}")) as running:
+        has(target, FOREIGN_KEYS, [(True,)])
+        come_to_follow(running)
+
+
+@cases("mariadb postgres one way")
+@pytest.mark.parametrize("event", ["nothing", "a pause of the parent", "a drop of the key"])
+def test_a_child_is_copying_while_it_awaits_its_parent(
+    databases, connect, first, options, copy_may_begin, pass_looks, event
+):
+    source, target = databases
+    fill(source, first)
+    source.run(LETTERS, "INSERT INTO letters (id, email) VALUES (1, 'a@example.com')")
+    copy_may_begin.exempt.add("letters")
+    running = connect(source, target, options=options)
+    store, rows = running.pipeline.state, status_of(running)["flows"]
+    parent = next(row["name"] for row in rows if (row["direction"], row["entity"]) == ("out", "customers"))
+    has(target, "SELECT count(*) FROM letters", [(1,)])
+    if event == "a pause of the parent":
+        actions.pause(store, parent, by="test")
+    pass_looks(15)
+    assert (phase(running, "letters"), target.run(FOREIGN_KEYS)) == ("copying", [])
+    if event == "a drop of the key":
+        source.run("ALTER TABLE letters DROP FOREIGN KEY letters_ibfk_1")
+        until(lambda: phase(running, "letters") == "following")
+    elif event == "a pause of the parent":
+        actions.resume(store, parent)
+    copy_may_begin.set()
+    come_to_follow(running)
+    assert target.run(FOREIGN_KEYS) == ([] if event == "a drop of the key" else [(True,)])
+
+
+@cases("mariadb postgres one way")
+def test_a_refused_key_is_not_built_at_every_look(
+    databases, connect, first, options, copy_may_begin, pass_looks, monkeypatch
+):
+    source, target = databases
+    fill(source, first)
+    attempts, complete = [], PostgresAlterations.complete_unique_key
+
+    def counted(*arguments):
+        attempts.append(arguments)
+        complete(*arguments)
+
+    monkeypatch.setattr(PostgresAlterations, "complete_unique_key", counted)
+    monkeypatch.setattr(retries, "RETRY_SECONDS", retries.RETRY_SECONDS_MAX)
+    running = connect(source, target, options=options)
+    has(target, INDEXES, [(1,)])
+    target.run(DUPLICATES)
+    copy_may_begin.set()
+    until(lambda: "cannot get its unique key on email" in warnings(running))
+    pass_looks(3)  # the other key has changed the schema, which is worth another attempt
+    attempts.clear()
+    pass_looks(5)
+    assert not attempts and "cannot get its unique key on email" in warnings(running)
+    target.run("DELETE FROM customers WHERE id < 0", "CREATE TABLE ends_the_pause (id integer)")
+    come_to_follow(running)
+    assert target.run(KEYS) == BOTH
+
+
+@cases("mariadb postgres one way")
+def test_a_lock_that_keeps_a_key_away_becomes_a_warning(
+    databases, connect, first, options, copy_may_begin, monkeypatch
+):
+    monkeypatch.setattr(retries, "SILENT_ATTEMPTS", 1)
+    source, target = databases
+    fill(source, first)
+    running = connect(source, target, options=options)
+    has(target, "SELECT last_value FROM customers_id_seq", [(HIGHEST,)])
+    with closing(psycopg2.connect(target.url)) as application:
+        application.cursor().execute("LOCK customers IN ROW EXCLUSIVE MODE")
+        copy_may_begin.set()
+        until(lambda: re.search("unique key on email: .*lock timeout. End the transactions", warnings(running)))
+    come_to_follow(running)
+    assert target.run(KEYS) == BOTH
+
+
+@cases("mariadb postgres one way", "postgres postgres one way")
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_removal_says_which_key_it_waits_for(databases, connect, first, options, copy_may_begin, is_forced):
+    source, target = databases
+    fill(source, first)
+    running = connect(source, target, options=options)
+    has(target, INDEXES, [(1,)])
+    target.run(DUPLICATES)
+    copy_may_begin.set()
+    until(lambda: "email" in warnings(running))
+    advice = "Find the rows whose values are equal" if first == "mariadb" else "Remove the cause"
+    reason = f"email.*{advice}.*tries again within 5 minutes. With --force, the table stays without that key"
+    if is_forced:
+        (undelivered,) = remove(running, force=True, patience=3)["undelivered"]
+        assert re.search(reason, undelivered) and target.run(KEYS) == BOTH[1:]
+        return
+    with pytest.raises(Rejected, match=f"Nothing was removed.*{reason}"):
+        remove(running, patience=3)
+    target.run("DELETE FROM customers WHERE id < 0")
+    assert not remove(running)["undelivered"]
+    assert target.run(KEYS) == BOTH
 
 
 @cases("mariadb postgres one way")

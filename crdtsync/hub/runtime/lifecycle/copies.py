@@ -10,6 +10,7 @@ from crdtsync.hub.store.state import State
 COPIED = state.ROOT + "copied/"  # + flow: its fingerprint, once it has delivered what its sources had at first
 BEGUN = ""  # in its place until then
 INCOMPLETE = "incomplete"  # in the status of the task tables/SYSTEM: the flows whose tables await keys or indexes
+REFUSED_KEYS = "refused_keys"  # likewise: by flow, the warning about a key or an index that its table cannot get
 COMPUTED = state.ROOT + "computed/"  # + derived entity: true, once its query has been computed for all records
 
 

@@ -29,6 +29,7 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `questions`        | asks a person before those four lose data                        |
 | `copies`           | what they share during a look                                    |
 | `refusals`         | turns what a database refuses into warnings                      |
+| `retries`          | when a refused object or key is tried again                      |
 | `erasures`         | deletes forgotten records in the tables of old data              |
 | `withdrawals`      | finds the old records that lose their consent with present ones  |
 | `declared`         | the tables of flows with `create_table`, which have no model     |

@@ -17,15 +17,13 @@ from crdtsync.hub.kit.catalogue import NOT_NULL, Catalogue, ObjectId, SchemaObje
 from crdtsync.hub.schema.tables.choice import Choice, Scope, lacking
 from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges
 from crdtsync.hub.schema.tables.leftovers import Leftovers, with_name
+from crdtsync.hub.schema.tables.retries import Retries
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
-RETRY_SECONDS = 1.0  # after a refusal.  It doubles with each, and a change of either schema ends the wait
-RETRY_SECONDS_MAX = 300.0
-SILENT_ATTEMPTS = 4  # after which a refusal that may pass is a warning too
 STAND_IN = ""  # in place of the digest of a column that was refused, so that the keeper adds a plain one
 KEY_KINDS = ("foreign key", "unique constraint", "index")
 OMISSIONS_NAMED = 20
@@ -82,13 +80,6 @@ class Copied:
 
 
 @dataclass
-class Refusal:
-    error: SchemaRefused
-    attempts: int
-    retry_at: float
-
-
-@dataclass
 class Pass:
     """What one call of `Copier.copy` knows."""
 
@@ -100,13 +91,19 @@ class Pass:
     late_columns: dict[ObjectId | None, ObjectId] = field(default_factory=dict)  # by table.  Its later ones wait
     made: list[ObjectId] = field(default_factory=list)
 
+    def late_keys(self) -> dict[ObjectId, ObjectId]:
+        """Return the keys and indexes that are held by themselves or by another key.  Those left out never come."""
+        wanted = ((id, cause) for id, cause in self.held.items() if id not in self.choice.obstacles)
+        return {id: cause for id, cause in wanted if id.kind in KEY_KINDS and cause.kind in KEY_KINDS}
+
 
 class Copier:
     def __init__(self, store: State, system: str, model: str) -> None:
-        self._clock, self._system, self._model_system = store.clock, system, model
+        self._system, self._model_system = system, model
         self._model, self._target, self._copied = Listing(), Listing(), Copied(store, system, model)
-        self._refusals: dict[ObjectId, Refusal] = {}
+        self._retries = Retries[ObjectId](store.clock)
         self._held: dict[ObjectId, ObjectId] = {}
+        self._late_keys: dict[ObjectId, ObjectId] = {}  # see `Pass.late_keys`
         self._settled: tuple[Scope, set[str]] | None = None  # of the last pass, unless a schema has changed since
         self._undropped: dict[ObjectId, SchemaRefused] = {}  # the rules that the model has given up
         self._has_unwanted_index = False  # which the copy has refused to drop
@@ -118,24 +115,28 @@ class Copier:
 
     @property
     def warnings(self) -> list[str]:
-        return [*self._about_refusals(), *self._warnings]
+        return [*filter(None, map(self._about_refusal, self._retries.refusals)), *self._warnings]
 
     @property
     def is_retry_due(self) -> bool:
-        return any(each.retry_at <= self._clock.monotonic() for each in self._refusals.values())
+        return self._retries.is_any_due
 
     @property
     def is_blocked(self) -> bool:
         """Whether the copy may refuse or delete rows that its model keeps, while the hub tries to correct that."""
-        refused = (id for id, each in self._refusals.items() if each.error.is_passing and id in self._target.objects)
+        passing = (id for id, each in self._retries.refusals.items() if each.error.is_passing)
+        refused = (id for id in passing if id in self._target.objects)
         unexpected = (self._target.objects[id] for id in refused if id not in self.converted)
         return bool(self._undropped) or any(each.id.kind == "column" or is_rule(each) for each in unexpected)
 
     @property
-    def tables_lacking_keys(self) -> set[str]:
-        """Those with a key or an index that is yet to be made, or was refused."""
-        lacking = (id for id in self._held if id not in self._target.objects)
-        return {id.table for id in lacking if id.kind in KEY_KINDS and self._held[id] == id}
+    def tables_lacking_keys(self) -> dict[str, str]:
+        """Those with a key or an index that is yet to be made, each with the warning about its refusal, if any."""
+        tables: dict[str, str] = {}
+        for id, cause in self._late_keys.items():
+            if id not in self._target.objects:
+                tables[id.table] = tables.get(id.table) or self._about_refusal(cause)
+        return tables
 
     def note_rename(self, table: str, column: str, name: str) -> None:
         self._copied.note_rename(table, column, name)
@@ -155,8 +156,7 @@ class Copier:
 
     def _unsettle(self) -> None:
         self._settled = None
-        for refusal in self._refusals.values():
-            refusal.retry_at = 0
+        self._retries.end_pauses()
 
     def can_copy(self, table: str) -> bool:
         return ObjectId.of_table(table) in self._model.objects
@@ -169,13 +169,14 @@ class Copier:
 
     def is_coming(self, id: ObjectId) -> bool:
         """Whether an object that was not made will be, without anybody's help."""
-        refusal = self._refusals.get(self._held.get(id, id))
+        refusal = self._retries.refusals.get(self._held.get(id, id))
         return refusal is not None and refusal.error.is_passing
 
     def reason_against(self, id: ObjectId) -> str:
         """Why an object was not made."""
         cause = self._held.get(id, id)
-        reason = str(self._refusals[cause].error) if cause in self._refusals else "it is not copied"
+        refusal = self._retries.refusals.get(cause)
+        reason = str(refusal.error) if refusal else "it is not copied"
         return reason if cause == id else f"it needs the {cause}, but {reason}"
 
     def plan(self, scope: Scope) -> Iterator[tuple[str, ObjectId, str]]:
@@ -210,7 +211,7 @@ class Copier:
         present = self._target.objects
         choice = Choice(list(self._model.objects.values()), present, scope)
         self._note(choice.wanted)
-        self._held, self._settled, self.awaits_changes = {}, None, False
+        self._held, self._late_keys, self._settled, self.awaits_changes = {}, {}, None, False
         new = {each.id for each in lacking(choice.wanted, present)}
         gaining = {id.table for id in new if id.kind == "column"}
         due = [each for each in choice.wanted if each.id not in present or self._has_changed(each)]
@@ -222,14 +223,14 @@ class Copier:
                 self._make_all(work, objects, new)
                 if are_together and len(work.made) > made_before:
                     finish()
-        self._refusals = {id: each for id, each in self._refusals.items() if work.held.get(id) == id}
+        self._retries.keep_only(lambda id: work.held.get(id) == id)
         outdated = [present[each.id] for each in due if each.id in present and self._is_in_the_way(work, each)]
         removed += self._drop(catalogue, outdated)
-        absent: dict[ObjectId, str | None] = {id: None for id in self._refusals if id not in present}
+        absent: dict[ObjectId, str | None] = {id: None for id in self._retries.refusals if id not in present}
         absent |= {id: STAND_IN for id in new if id.kind == "column" and id in work.held}
         self._copied.note(absent | {id: _digest(self._model.objects[id]) for id in work.made})
         removed += self._drop_ordinary_indexes(catalogue, scope)
-        self._held, self._settled = work.held, (replace(scope), unfilled)
+        self._held, self._late_keys, self._settled = work.held, work.late_keys(), (replace(scope), unfilled)
         self._warnings = list(self._about_namesakes(choice))
         self._warnings += [*self._about_triggers(choice, scope), *self._about_leftovers(scope, removed)]
         self.notes = list(self._about_omissions(choice))
@@ -274,7 +275,7 @@ class Copier:
 
     def _is_in_the_way(self, work: Pass, wanted: SchemaObject) -> bool:
         """Whether it is a changed rule that has to wait for rows, which its earlier form may refuse."""
-        is_waiting = wanted.id in work.held and (wanted.id not in self._refusals or self.is_coming(wanted.id))
+        is_waiting = wanted.id in work.held and (wanted.id not in self._retries.refusals or self.is_coming(wanted.id))
         return is_waiting and is_rule(wanted) and wanted.id.kind not in ("foreign key", "trigger", "rule")
 
     def _drop(self, catalogue: Catalogue, rules: list[SchemaObject]) -> list[ObjectId]:
@@ -323,12 +324,12 @@ class Copier:
         if (wanted.waits or is_late_key) and work.unfilled:
             tables = work.choice.tables_needed_by(wanted.id)
             if not tables or not tables.isdisjoint(work.unfilled):
-                self._refusals.pop(wanted.id, None)
+                self._retries.refusals.pop(wanted.id, None)
                 return True
         if wanted.id in work.early:
             self.awaits_changes = True
             return True
-        return wanted.id in self._refusals and self._refusals[wanted.id].retry_at > self._clock.monotonic()
+        return self._retries.must_wait(wanted.id)
 
     def _make(self, work: Pass, wanted: SchemaObject) -> bool:
         try:
@@ -337,23 +338,23 @@ class Copier:
             else:
                 work.catalogue.create_object(wanted)
         except SchemaRefused as error:
-            attempts = self._refusals[wanted.id].attempts if wanted.id in self._refusals else 0
-            pause = min(RETRY_SECONDS * 2 ** min(attempts, 20), RETRY_SECONDS_MAX)
-            self._refusals[wanted.id] = Refusal(error, attempts + 1, self._clock.monotonic() + pause)
+            self._retries.note(wanted.id, error)
             return False
         work.made.append(wanted.id)
         return True
 
     # -- warnings
 
-    def _about_refusals(self) -> Iterator[str]:
-        for id, refusal in self._refusals.items():
-            if id not in self.converted and (not refusal.error.is_passing or refusal.attempts > SILENT_ATTEMPTS):
-                verb = "changed" if id in self._target.objects else "created"
-                yield (
-                    f"The {id} cannot be {verb} in {self._system} as it is in {self._model_system}: {refusal.error}. "
-                    "Remove the cause, or run the migration there yourself."
-                )
+    def _about_refusal(self, id: ObjectId) -> str:
+        """Empty unless the object was refused, and a person should know."""
+        refusal = self._retries.refusals.get(id)
+        if refusal is None or id in self.converted or not refusal.deserves_warning:
+            return ""
+        verb = "changed" if id in self._target.objects else "created"
+        return (
+            f"The {id} cannot be {verb} in {self._system} as it is in {self._model_system}: {refusal.error}. "
+            "Remove the cause, or run the migration there yourself."
+        )
 
     def _about_namesakes(self, choice: Choice) -> Iterator[str]:
         for id in (each.id for each in choice.wanted):

@@ -24,7 +24,7 @@ from crdtsync.hub.kit.data_versions import data_version
 from crdtsync.hub.operations import actions
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.runtime.lifecycle.copies import COPIED, INCOMPLETE, has_had_first_copy
+from crdtsync.hub.runtime.lifecycle.copies import COPIED, INCOMPLETE, REFUSED_KEYS, has_had_first_copy
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
@@ -33,10 +33,10 @@ from crdtsync.hub.schema.migrations.changes import holds_all_of
 from crdtsync.hub.schema.migrations.holds import HOLDS, HoldReader
 from crdtsync.hub.schema.tables import declared, dropped_columns, dropped_tables
 from crdtsync.hub.schema.tables.awaited_keys import (
-    add_awaited_keys,
-    add_unique_keys,
+    AwaitedKeys,
     awaits_large_copy,
     may_await_unique_keys,
+    with_coming_keys,
     without_awaited_keys,
 )
 from crdtsync.hub.schema.tables.choice import Scope
@@ -53,6 +53,7 @@ from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
 from crdtsync.hub.schema.tables.new_keys import NewKeys
 from crdtsync.hub.schema.tables.questions import Cases
 from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted, returning_columns
+from crdtsync.hub.schema.tables.retries import RETRY_SECONDS_MAX
 from crdtsync.hub.schema.tables.sequences import interleave_new_tables, set_new_sequences, skip_ids_of_model
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -115,7 +116,7 @@ class TableKeeper:
         self._second_retries: dict[str, tuple[float, list[Flow]]] = {}  # likewise: when, and of which flows
         self._retried_version = ""  # of the system's schema, when its dead letters were last tried again
         self._last_read: tuple[str, dict[str, TableDefinition | None]] = "", {}  # see `_definitions`
-        self._rules = Rules(self._store)
+        self._rules, self._awaited_keys = Rules(self._store), AwaitedKeys(pipeline.config, self._store, flows)
         self._unfilled = [flow for flow in flows if flow.schema == "whole"]  # before their first copy
         self.worker.details[INCOMPLETE] = [flow.name for flow in self._unfilled if self._is_incomplete(flow)]
         self._tracker, self._holds, self._migrated = context.tracker(system), HoldReader(self._store), Signal()
@@ -146,7 +147,8 @@ class TableKeeper:
                 migrations.take()
                 now = self._glance(catalogue) if self.has_begun else None, self._looks_of_trackers()
                 rest = REST_FACTOR * (clock.monotonic() - started)
-                if now != seen or started >= look_at or any(each.is_retry_due for each in self._copiers.values()):
+                self._awaited_keys.note_versions(now[0].versions if now[0] else [])
+                if now != seen or started >= look_at or self._is_retry_due():
                     self._look(catalogue)
                     self._begin()
                     seen, spent = now, clock.monotonic() - started
@@ -161,6 +163,9 @@ class TableKeeper:
             migrations.close()
             while self._model_systems:
                 self._model_systems.popitem()[1].close()
+
+    def _is_retry_due(self) -> bool:
+        return self._awaited_keys.is_retry_due or any(each.is_retry_due for each in self._copiers.values())
 
     def _begin(self) -> None:
         """Let the system's other tasks start."""
@@ -254,16 +259,18 @@ class TableKeeper:
         self._is_blocked = keys.refusals.has_any
         for each in present:
             keys.restore(each, [] if each.flow.name in exact else present, tables)
-            if not add_awaited_keys(self._store, copies, each, present, tables):
-                incomplete.add(each.flow.name)
+        lacking = self._awaited_keys.add(copies, present, tables)
+        warnings += [text for texts in lacking.values() for text in texts]
+        for each in present:
             warnings += self._follow(copies, each, tables[each.flow.resource], is_exact=each.flow.name in exact)
-        for copier in self._copiers.values():
+        for model, copier in self._copiers.items():
             copier.converted = copies.converted
             warnings += copier.warnings
             self._is_blocked |= copier.is_blocked
             self._is_unfinished |= copier.awaits_changes
-            lacking = copier.tables_lacking_keys
-            incomplete.update(each.flow.name for each in present if each.model.name in lacking)
+            late = copier.tables_lacking_keys
+            ours = (each for each in present if each.flow.table_like == model and each.model.name in late)
+            lacking |= {each.flow.name: [late[each.model.name]] for each in ours}
         closest = [each for each in likenesses if each.flow.schema == "whole" and each.flow.name not in exact]
         warnings += self._follow_rules(catalogue, closest, tables)
         for each in present:
@@ -272,7 +279,8 @@ class TableKeeper:
         warnings = [*keys.refusals.warnings, *keys.warnings, *warnings, *copies.refusals.warnings]
         self.worker.warn([*warnings, *self._retained.warnings()][:WARNINGS_MAX])
         self._retry_after_migration(catalogue, exact)
-        self._note_complete([each.flow for each in present], incomplete)
+        self._note_complete([each.flow for each in present], incomplete | lacking.keys())
+        self._note_refused_keys(lacking)
         self._finish(copies, {each: revisions[each] for each in revisions.keys() - unsettled - copies.waiting})
 
     def _note_complete(self, present: list[Flow], incomplete: set[str]) -> None:
@@ -284,6 +292,12 @@ class TableKeeper:
             if flow.name not in incomplete or not known.is_ours:
                 complete.add(flow.name)
         self.worker.details[INCOMPLETE] = [name for name in self.worker.details[INCOMPLETE] if name not in complete]
+
+    def _note_refused_keys(self, lacking: dict[str, list[str]]) -> None:
+        """Publish the first warning about the keys of each flow's table, which `hub remove` shows."""
+        retry = f"A running hub tries again within {RETRY_SECONDS_MAX / 60:.0f} minutes."
+        refused = [(name, f"{texts[0]} {retry}") for name, texts in lacking.items() if any(texts)]
+        self.worker.details[REFUSED_KEYS] = dict(refused[:WARNINGS_MAX])
 
     def _is_incomplete(self, flow: Flow) -> bool:
         """Return whether the flow's table may still lack keys.  One without a model gets none from the hub."""
@@ -619,10 +633,10 @@ class TableKeeper:
         fitted: list[Likeness] = []
         for name, model in models.items():
             fitted += without_triggers([self._fitted(each) for each in missing if each.flow.table_like == name], model)
-        planned = new_tables(fitted, present, tables | self._ready_parents(copies, fitted, present, tables))
+        planned = new_tables(fitted, present, tables | self._parents(copies, fitted, present, tables))
         self._note_creation(missing, is_exact=False)
         large = self._large(catalogue, missing)
-        catalogue.create_tables(without_awaited_keys(config, self._store, large, planned))
+        catalogue.create_tables(without_awaited_keys(config, self._store, missing, large, planned, tables))
         for flow in (each.flow for each in large):
             skip_ids_of_model(config, flow, self.worker.connector, models[flow.table_like])
         log.info("%s: created the tables %s", self._system, ", ".join(table.name for table in planned))
@@ -635,16 +649,16 @@ class TableKeeper:
         is_large = partial(awaits_large_copy, self._pipeline.config, self._store)
         return [each for each in missing if is_large(each.flow, self._model_systems[each.flow.table_like])]
 
-    def _ready_parents(
+    def _parents(
         self, copies: Copies, children: list[Likeness], present: list[Likeness], tables: dict[str, TableDefinition]
     ) -> dict[str, TableDefinition]:
         """A foreign key needs the collation of its parent, and a unique key that the parent may still await."""
-        referenced = {key.table for each in children for key in each.model.foreign_keys}
-        parents = [each for each in present if each.model.name in referenced]
-        for each in parents:
-            add_unique_keys(self._store, copies, each)
-        tables |= self._read_tables(copies.catalogue, copies.changed)
-        return {each.flow.resource: copies.catalogue.detailed(tables[each.flow.resource]) for each in parents}
+        referenced, parents = {key.table for each in children for key in each.model.foreign_keys}, {}
+        for each in (each for each in present if each.model.name in referenced):
+            table = copies.catalogue.detailed(tables[each.flow.resource])
+            may_await = copies.alterations.completes_keys
+            parents[each.flow.resource] = with_coming_keys(self._store, each, table) if may_await else table
+        return parents
 
     def _note_creation(self, missing: list[Likeness], *, is_exact: bool) -> None:
         for likeness in missing:
