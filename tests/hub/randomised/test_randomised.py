@@ -19,7 +19,7 @@ STEADY_FILE, CHANGING_FILE, MIGRATING = range(60), range(100, 130), range(200, 2
 INTERLEAVED = range(300, 330)
 SEEDS = [*STEADY_FILE, *CHANGING_FILE, *MIGRATING, *INTERLEAVED]
 QUICK = (7, 33)
-HAVE_FAILED = (257, 329)  # and have no test of their own
+HAVE_FAILED = (257, 329, 1002)  # and have no test of their own
 PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))
 SHRINK_SECONDS = float(os.environ.get("RANDOMISED_SHRINK", "0"))
 
