@@ -56,7 +56,8 @@ SAVEPOINT = (
 # In ms.  The application's statements queue behind one that waits for a lock.  It is below `deadlock_timeout`, so that
 # the hub gives way to a migration and never the other way round.
 PATIENCE = "SET LOCAL lock_timeout = 200"
-# The server would plan the first five runs anew.  In a transaction, the setting would reach the user's triggers.
+# Without this, the server plans a prepared statement again for each of its first five runs.  It is used only outside
+# transactions, where it cannot affect the user's triggers.
 ONE_PLAN = "SET LOCAL plan_cache_mode = force_generic_plan; "
 COPY_CHUNK = 1 << 20  # bytes.  After each, the thread has to wait for the GIL
 # SQLSTATEs that blame the row: its data, a constraint, a trigger, a size limit, a generated column.

@@ -134,9 +134,8 @@ class Look:
     copies: Copies
     present: Sequence[Likeness]
     tables: Mapping[str, TableDefinition]
-    refused: dict[KeyName, str] = field(
-        default_factory=dict
-    )  # with its warning, which is empty at first if it may pass
+    # The warning about each refused key.  It is empty during the first attempts if the refusal may be temporary.
+    refused: dict[KeyName, str] = field(default_factory=dict)
     lacking: dict[str, list[str]] = field(default_factory=dict)  # the flows that still await keys, with their warnings
 
     def note_lacking(self, flow: Flow, warning: str = "") -> None:

@@ -237,7 +237,11 @@ class DeliveryLoop:
         return outcome
 
     def _confirm(self, batch: Batch, attempts: dict[str, Counter[str]]) -> tuple[Piece, float]:
-        """Two-way flows hold the lock together, or each of them would wait for it behind another page of a backlog."""
+        """Store the batch's results.  Returns what to try again, and the seconds to wait before.
+
+        Two-way flows are confirmed under one hold of the lock.  Otherwise each would wait for it separately, behind a
+        further page of the stream.
+        """
         again, delay = Piece(), 0.0
         parts = {flow: part for flow, part in batch.parts.items() if part.items}
         needs_lock = any(isinstance(part.delivery.planner, TwoWay) for part in parts.values())

@@ -97,7 +97,8 @@ class Writer:
                 return False
         if not results or len(results) != len(writes):
             return False
-        distinct = results[:1] if results.count(results[0]) == len(results) else results  # mostly all are one object
+        # A connector usually returns the same result for every row, and then one check is enough.
+        distinct = results[:1] if results.count(results[0]) == len(results) else results
         return all(result.status == "ok" and result.event is None for result in distinct)
 
     @contextmanager

@@ -94,9 +94,10 @@ class EntityWork:
         return created.batches if created else []
 
     def are_all_new(self, keys: list[str]) -> bool:
-        """Whether the keys differ from each other, and the hub has no trace of any.  False may mean that it is unsure.
+        """Return True if no key occurs twice, and the hub has no row for any of them.
 
-        This is for a first copy, which usually has no link rows.  Later, their listing would pass over removed ones.
+        It also returns False in a cluster, and once the unit has loaded rows.  Use it only for a first copy: it lists
+        the link rows, and such a listing is slow after many of them have been removed.
         """
         rows = self._store.rows
         if self.rows or not self.layout.alone or len(set(keys)) < len(keys) or any(rows.packed(self.prefix, keys)):
