@@ -10,6 +10,7 @@ from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import compiled
+from crdtsync.hub.store.records.spellings import Spellings
 from tests.hub.helpers import flow, system
 
 FILE = "[entities.item]" + system("a") + flow("a", "in")
@@ -43,3 +44,26 @@ def test_only_the_first_copy_of_a_lone_hub_lists_link_rows(monkeypatch, origin, 
         intake.apply([Event("", {"id": id, "x": 1}, time=1000.0, version=1, type="insert") for id in ids], origin)
         assert (pipeline.routes["a.item"].link_prefix in listed) == lists
         assert [node.get(f"item:{id}") for id in ids] == [{"x": 1}] * len(ids)
+
+
+@pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
+def test_a_first_copy_finds_a_parent_of_the_same_page_without_leaving_the_shortcut():
+    text = '[entities.item]\nfields.parent = { references = "item" }' + system("a") + flow("a", "in")
+    with crdtsync.open(None) as node:
+        intake = Intake(Pipeline(node, parse(text)), "a")
+        intake.filling.add("a.item")
+        events = [Event("", {"id": id, "parent": id - 1 or None}, version=1) for id in (1, 2, 3)]
+        assert intake.apply(events, SCAN) == 0
+        assert node.get("item:3") == {"parent": 2}
+
+
+@pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
+def test_a_first_copy_looks_for_other_spellings_of_its_new_keys(monkeypatch):
+    guessed = []
+    monkeypatch.setattr(Spellings, "matter", True)
+    monkeypatch.setattr(Spellings, "guess", lambda self, keys: guessed.extend(keys) or [])
+    with crdtsync.open(None) as node:
+        intake = Intake(Pipeline(node, parse(FILE)), "a")
+        intake.filling.add("a.item")
+        intake.apply([Event("", {"id": id, "x": 1}, version=1) for id in (1, 2)], SCAN)
+    assert guessed == ["1", "2"]

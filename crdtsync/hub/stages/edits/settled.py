@@ -61,6 +61,10 @@ class SettledEdits:
             records.settled, self, records.maps, records.changes, is_valid, next_version(0, work.clock.time())
         )
 
+    def needs_loaded_keys(self, work: Work) -> bool:
+        """Return whether the unit must know even the keys of new records, for `_unusual_keys` or for references."""
+        return self._validator.needed or Places(work, self._route).any or Spellings(work, self._route).matter
+
     def _unusual_keys(self, work: Work, records: EntityWork) -> list[str]:
         """The loaded keys that may stand for another record in the system."""
         places, spellings = Places(work, self._route), Spellings(work, self._route)

@@ -82,7 +82,9 @@ class Express:
         used = [(ways[resource], lane) for resource, lane in express.lanes.items() if lane.keys]
         for way, lane in used:
             records = work.entity(way.flow.entity)
-            lane.are_all_new = origin.baseline and origin.flow in origin.filling and records.are_all_new(lane.keys)
+            is_first_copy = origin.baseline and origin.flow in origin.filling
+            may_skip_loading = is_first_copy and not way.reader.settled.needs_loaded_keys(work)
+            lane.are_all_new = may_skip_loading and records.are_all_new(lane.keys)
             if not lane.are_all_new:
                 records.load(lane.keys)
             records.load_maps(lane.edited_keys)
