@@ -32,6 +32,10 @@ class PostgresShop(Postgres):
         """A counter stands in for the time, so that a second run shows."""
         self.add_trigger("stamp", "BEFORE UPDATE OF name, stamp ON product", "NEW.stamp := coalesce(NEW.stamp, 0) + 1")
 
+    def add_number(self):
+        """It follows from the stock, and a write of only the number leaves it as it is written."""
+        self.add_trigger("number", "BEFORE INSERT OR UPDATE OF stock ON product", "NEW.stamp := NEW.stock * 10")
+
     def definitions(self):
         return self.run("SELECT pg_get_triggerdef(oid) FROM pg_trigger WHERE NOT tgisinternal ORDER BY 1")
 
@@ -50,6 +54,11 @@ class MySQLShop(MariaDB):
     def add_stamp(self):
         self.add_trigger("stamp", "BEFORE UPDATE ON product", "SET NEW.stamp = coalesce(NEW.stamp, 0) + 1")
 
+    def add_number(self):
+        self.add_trigger("first_number", "BEFORE INSERT ON product", "SET NEW.stamp = NEW.stock * 10")
+        next_number = "SET NEW.stamp = IF(NEW.stock = OLD.stock, NEW.stamp, NEW.stock * 10)"
+        self.add_trigger("next_number", "BEFORE UPDATE ON product", next_number)
+
     def definitions(self):
         return self.run(
             "SELECT trigger_name, action_order, definer, sql_mode, collation_connection, action_statement "
@@ -64,6 +73,11 @@ class SQLiteShop(SQLite):
     def add_stamp(self):
         stamp = "UPDATE product SET stamp = coalesce(stamp, 0) + 1 WHERE sku = NEW.sku"
         self.add_trigger("stamp", "AFTER UPDATE OF name ON product", stamp)
+
+    def add_number(self):
+        number = "UPDATE product SET stamp = NEW.stock * 10 WHERE sku = NEW.sku"
+        self.add_trigger("first_number", "AFTER INSERT ON product", number)
+        self.add_trigger("next_number", "AFTER UPDATE OF stock ON product", number)
 
     def definitions(self):
         return self.run("SELECT sql FROM sqlite_master WHERE type = 'trigger' AND name NOT LIKE 'crdtsync%'")

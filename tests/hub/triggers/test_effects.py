@@ -4,7 +4,9 @@ from functools import partial
 
 import pytest
 
-from crdtsync.hub.stages.outbound.two_way import TwoWay
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.outbound.batches import Batch
 from tests.cli.running import call
 from tests.hub.helpers import until
 from tests.hub.triggers.shops import (
@@ -371,17 +373,18 @@ def test_check_says_what_a_user_without_super_needs_for_copies_of_triggers(datab
 def test_a_stamp_of_one_side_stands_if_the_echo_overtakes_the_answer(
     database, write_file, start, monkeypatch, overtaken
 ):
-    def confirm_late(planner, items, *rest, confirm=TwoWay.confirm):
-        for name in (item.write.changed.get("name") for item in items if item.write.key == "lamp"):
-            if name and name[-1] in overtaken:
-                waiting.until(partial(has_echo, planner, name), 30)
-        confirm(planner, items, *rest)
+    def answer_late(batch, connector, write=Batch.write):
+        write(batch, connector)
+        for part in batch.parts.values():
+            for name in (item.write.changed.get("name") for item in part.items if item.write.key == "lamp"):
+                if name and name[-1] in overtaken:
+                    waiting.until(partial(has_echo, part.delivery.planner, name), 30)
 
     def has_echo(planner, name):
         with planner._pipeline.work() as work:
             return work.link(work.record("product", "lamp"), planner._route.link_prefix).known["name"] == name
 
-    monkeypatch.setattr(TwoWay, "confirm", confirm_late)
+    monkeypatch.setattr(Batch, "write", answer_late)
     office, branch = shops(database, "sqlite", "sqlite")
     office.add_stamp()
     start(write_file(office, branch))
@@ -389,6 +392,52 @@ def test_a_stamp_of_one_side_stands_if_the_echo_overtakes_the_answer(
     for number in (1, 2, 3):
         branch.run(f"UPDATE product SET name = 'n{number}' WHERE sku = 'lamp'")
         assert in_all(STAMP, office, branch) == [(f"n{number}", number)]
+
+
+def lose_answer(patches, stock, *, holds_echo_back):
+    """The database applies the write of this stock, and the hub learns of it only from the log."""
+    lost = []
+
+    def write_and_fail(batch, connector, write=Batch.write):
+        write(batch, connector)
+        if not lost and any(item.values.get("stock") == stock for part in batch.parts.values() for item in part.items):
+            lost.append(batch)
+            batch.give_up(is_undone=False)
+            raise Unavailable("The connection was lost.")
+
+    def apply_up_to_echo(intake, events, *rest, apply=Intake.apply):
+        if holds_echo_back and any(event.own and event.data.get("stock") == stock for event in events):
+            raise Unavailable("The connection was lost.")
+        return apply(intake, events, *rest)
+
+    patches.setattr(Batch, "write", write_and_fail)
+    patches.setattr(Intake, "apply", apply_up_to_echo)
+    return lambda: lost
+
+
+@pytest.mark.parametrize("kind", CHEAP_KINDS)
+@pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=long)])
+def test_a_stamp_of_one_side_stands_if_the_answer_is_lost(database, write_file, start, monkeypatch, kind, restarts):
+    office, branch = shops(database, kind, "sqlite")
+    office.add_number()
+    text = write_file(office, branch)
+    running = start(text)
+    has(branch, STOCK, [(100,)])
+    for stock, statement in [
+        (3, "INSERT INTO product VALUES ('desk', 'Desk', 3, NULL)"),
+        (4, "UPDATE product SET stock = 4 WHERE sku = 'desk'"),
+        (5, "INSERT INTO product VALUES ('sofa', 'Sofa', 5, 7)"),
+    ]:
+        with monkeypatch.context() as patches:
+            is_lost = lose_answer(patches, stock, holds_echo_back=restarts)
+            branch.run(statement)
+            until(is_lost)
+            if restarts:
+                running.stop()
+        running = start(text) if restarts else running
+        assert in_all(f"SELECT stamp FROM product WHERE stock = {stock}", office, branch) == [(10 * stock,)]
+    branch.run("UPDATE product SET stamp = NULL WHERE sku = 'desk'")
+    assert in_all("SELECT stamp FROM product WHERE sku = 'desk'", office, branch) == [(None,)]
 
 
 @long

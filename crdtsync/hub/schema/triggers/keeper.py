@@ -42,6 +42,7 @@ RETRY_SECONDS = 5.0  # after a refusal, since each attempt locks a table
 JUDGE_SECONDS = 300.0  # after which the triggers are read again in any case, since columns come and go
 WARNINGS_MAX = 50
 JUDGED = "triggers judged"  # a note
+STAMPED = "stamped fields"  # a note, by flow.  After a restart, the log is read before the triggers are
 GIVEN_UP = "guards given up"  # a note: the labels of the triggers that lose a needed guard by `guard_triggers = false`
 
 
@@ -62,6 +63,7 @@ class TriggerKeeper:
         self._inventory = StoredInventory(pipeline.state, system)
         self._drain: Drain | None = None  # while guards wait for it
         self._is_drained = False
+        self._tell_mappers_of_stamps()
 
     def before_write(self, connector: Connector, resources: Collection[str]) -> None:
         """Raises Unavailable while a write would set off a trigger that lacks its guard."""
@@ -180,9 +182,17 @@ class TriggerKeeper:
         tables = grouped(kept, lambda column: column.table)
         self._note(KEPT_COLUMNS, {table: [each.name for each in found] for table, found in tables.items()} or None)
         stamped = grouped((effect for each in verdicts for effect in each.stamped), lambda effect: effect.entity)
+        by_flow = {}
         for flow in self._pipeline.config.flows_of(self._system.name):
-            fields = frozenset(effect.field for effect in stamped.get(flow.entity, ()))
-            self._pipeline.routes[flow.name].mapper.stamped_fields = fields.union(computed.get(flow.name, ()))
+            if fields := {effect.field for effect in stamped.get(flow.entity, ())}.union(computed.get(flow.name, ())):
+                by_flow[flow.name] = sorted(fields)
+        self._note(STAMPED, by_flow or None)
+        self._tell_mappers_of_stamps()
+
+    def _tell_mappers_of_stamps(self) -> None:
+        by_flow = self._notes.get(STAMPED) or {}
+        for flow in self._pipeline.config.flows_of(self._system.name):
+            self._pipeline.routes[flow.name].mapper.stamped_fields = frozenset(by_flow.get(flow.name, ()))
 
     def _note(self, name: str, value: object) -> None:
         if self._notes.get(name) != value:

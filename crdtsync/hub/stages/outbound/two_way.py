@@ -13,6 +13,7 @@ from crdtsync.hub.safety.privacy.dependents import Dependents
 from crdtsync.hub.safety.privacy.screen import Level, Withheld
 from crdtsync.hub.stages.core.pages import Invalid, Item, Plan
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.edits import stamps
 from crdtsync.hub.stages.edits.aliases import note_aliases
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.outbound import ignored_values
@@ -21,7 +22,6 @@ from crdtsync.hub.stages.outbound.items import item_for_intent
 from crdtsync.hub.stages.outbound.missing_rows import MissingRows, has_found_no_row
 from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
-from crdtsync.hub.stages.outbound.stamps import take_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.intent import Creations, Intent
@@ -300,9 +300,9 @@ class TwoWay:
             self._forms.note_own_form()
         if applied and version is None and route.rules.history:
             self._slow_reads.note_write(route.link_prefix + record.key, intent)
-        if applied and after and (stamped := self._mapper.stamped_fields):
+        if applied and after and self._mapper.stamped_fields:
             planned = self._snapshot(record.key, Event("", item.write.data), link.known | item.values) or {}
-            self._store_link(record, take_stamps(link, route.rules, intent, planned, after, stamped))
+            self._store_link(record, stamps.take_from_answer(route, link, intent, planned, after))
         ignored = ignored_values.ignored_in(route, intent, after) if applied and after else {}
         ignored_again = ignored_values.sent_before(link, intent, ignored)
         edited = link.answered(route.rules, intent, after, version, when, applied=applied, overtaken=result.overtaken)
