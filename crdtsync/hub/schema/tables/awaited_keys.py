@@ -158,7 +158,7 @@ class AwaitedKeys:
         """`versions` are those of the schemas of the system and of its models."""
         if versions != self._versions:
             self._versions = versions
-            self._retries.end_pauses()
+            self._retries.shorten_pauses()
 
     def add(
         self, copies: Copies, present: Sequence[Likeness], tables: Mapping[str, TableDefinition]

@@ -156,7 +156,7 @@ class Copier:
 
     def _unsettle(self) -> None:
         self._settled = None
-        self._retries.end_pauses()
+        self._retries.shorten_pauses()
 
     def can_copy(self, table: str) -> bool:
         return ObjectId.of_table(table) in self._model.objects

@@ -14,6 +14,7 @@ from crdtsync.support.clock import Clock
 
 RETRY_SECONDS = 1.0  # after the first refusal
 RETRY_SECONDS_MAX = 300.0
+SHORTEST_SHARE = 0.05  # of a pause, that remains after a change of schema
 SILENT_ATTEMPTS = 4  # after which a refusal that may pass is a warning too
 
 Id = TypeVar("Id")
@@ -24,6 +25,7 @@ class Refusal:
     error: SchemaRefused
     attempts: int
     retry_at: float
+    earliest_retry_at: float
 
     @property
     def deserves_warning(self) -> bool:
@@ -45,12 +47,13 @@ class Retries(Generic[Id]):
     def note(self, id: Id, error: SchemaRefused) -> None:
         attempts = self.refusals[id].attempts if id in self.refusals else 0
         pause = min(RETRY_SECONDS * 2 ** min(attempts, 20), RETRY_SECONDS_MAX)
-        self.refusals[id] = Refusal(error, attempts + 1, self._clock.monotonic() + pause)
+        now = self._clock.monotonic()
+        self.refusals[id] = Refusal(error, attempts + 1, now + pause, now + SHORTEST_SHARE * pause)
 
-    def end_pauses(self) -> None:
-        """Call it when a schema has changed, which may have removed the causes."""
+    def shorten_pauses(self) -> None:
+        """Call it when a schema has changed, which may have removed the causes.  Some change all the time."""
         for refusal in self.refusals.values():
-            refusal.retry_at = 0
+            refusal.retry_at = refusal.earliest_retry_at
 
     def keep_only(self, is_still_refused: Callable[[Id], bool]) -> None:
         self.refusals = {id: each for id, each in self.refusals.items() if is_still_refused(id)}
