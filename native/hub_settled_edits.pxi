@@ -34,7 +34,7 @@ cdef class SettledReader:
     cdef object flow, finding_type, change_type, creation_type, seal, is_valid, prefix, system
     cdef bytes link_name, store_name
     cdef frozenset special, ranked
-    cdef bint is_two_way, has_stamps
+    cdef bint is_two_way
     cdef dict maps  # by key; None if no service has written to any
     cdef list changes
     cdef Buffer change  # the last one, as a packed `change_log.Change`
@@ -48,7 +48,7 @@ cdef class SettledReader:
         self.records, self.row, self.flow = records, records.row, flow
         self.maps, self.changes, self.is_valid, self.version_min = maps, changes, is_valid, version_min
         self.finding_type, self.change_type, self.seal = flow.finding_type, flow.change_type, flow.seal
-        self.creation_type, self.is_two_way, self.has_stamps = flow.creation_type, flow.is_two_way, flow.has_stamps
+        self.creation_type, self.is_two_way = flow.creation_type, flow.is_two_way
         self.prefix, self.system, self.special, self.ranked = flow.entity + ":", flow.system, flow.special, flow.ranked
         self.link_name, self.store_name = self.row.codec.pack(flow.link), self.row.codec.pack("store")
 
@@ -158,7 +158,7 @@ cdef class SettledReader:
         cdef Row row = self.row
         cdef Creation creation = row.links[link].creation
         cdef Py_ssize_t index
-        if creation == ECHOED or self.has_stamps:
+        if creation == ECHOED:
             return False
         for index in range(row.field_count):
             if not self.take_echoed_field(&row.fields[index], link):

@@ -9,7 +9,7 @@ from typing import Any
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.safety.privacy.screen import Screen
 from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Outcome, Reading
-from crdtsync.hub.stages.edits import echoes, missed_edits, reused_keys, slow_reads, stamps
+from crdtsync.hub.stages.edits import echoes, missed_edits, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.filters import Filter
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
@@ -19,7 +19,7 @@ from crdtsync.hub.stages.edits.restores import Restores
 from crdtsync.hub.stages.edits.settled import SettledEdits
 from crdtsync.hub.stages.mapping.sameness import same
 from crdtsync.hub.stages.mapping.validation import Validator
-from crdtsync.hub.store.links.edit import COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Rules, Snapshot
+from crdtsync.hub.store.links.edit import COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Rules, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.verifications import OpenGap
@@ -228,7 +228,6 @@ class RecordReader:
         has_returned = baseline and link.exists and NEVER < record.merged.deleted_at < link.created_at
         if baseline:
             self._assume_before_baseline(work, record, link, snapshot, arrival)
-        stamped = self._stamps_in(work, record, link, snapshot, arrival) if event.own and not gap else {}
         if event.own:
             echoed = self._observe_echo(record, link, snapshot, arrival)
             link.pending |= awaited
@@ -238,9 +237,6 @@ class RecordReader:
         rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
         before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
-        if stamped:
-            stamps.take_from_echo(link, stamped)
-            edited = [*(edited or ()), *stamped]
         if edited and before is not None:
             echoes.note_echoed_edits(record, route.link_prefix, before)
         if edited:
@@ -361,15 +357,6 @@ class RecordReader:
             own = snapshot.get(name, value)
             if own != value and None not in (own, value) and name not in self._written_amounts and same(own, value):
                 link.assume_form(name, value, own, record.merged.time_of(name))
-
-    def _stamps_in(self, work: Work, record: Record, link: Link, echo: Snapshot, arrival: Arrival) -> dict[str, Edit]:
-        route = self._route
-        if not (route.exact and route.mapper.stamped_fields and record.merged.exists):
-            return {}
-        if arrival.version <= link.version or link.deleted_since_creation:
-            return {}
-        rivals = [work.link(record, prefix) for prefix in self._other_links]
-        return stamps.find_in_echo(route, link, rivals, record.merged, echo)
 
     def _observe_echo(self, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival) -> bool:
         """Take the part of a snapshot that the hub has written.  Returns whether it is new to the link.

@@ -44,11 +44,6 @@ class SettledEdits:
         self._route, self._validator = route, validator
         self.is_two_way = self._has_rivals = route.two_way
 
-    @property
-    def has_stamps(self) -> bool:
-        """Then an echo can have an edit; see `stamps.py`."""
-        return bool(self._route.mapper.stamped_fields)
-
     def reader(self, work: Work) -> SettledReader | None:
         """For one page, whose records and maps are loaded.  None if the flow's records are not settled."""
         records = work.entity(self.entity)

@@ -56,7 +56,7 @@ class Mapper:
         self._sent: set[str] = set()  # the fields that the flow wrote of the last record
         self._listed = {} if flow.all_columns else fields.converters  # the fields that stand in for a `map`
         self.table_columns: frozenset[str] | None = None  # if `schema/tables/` has set them, it writes no others
-        self.stamped_fields: frozenset[str] = frozenset()  # that only this system's triggers set; see `edits/stamps`
+        self.stamped_fields: frozenset[str] = frozenset()  # that only this system's triggers set; see `outbound/stamps`
 
     def reading_columns(self) -> Columns | None:
         """None unless the flow reads plain columns, without a condition or a transform."""

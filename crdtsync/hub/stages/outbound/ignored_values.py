@@ -3,8 +3,8 @@
 Such a value is sent once more as an update, since many APIs take a field in an update that they ignore in a creation.
 If that does not store it either, it is refused like any other, and the record keeps it.
 
-A database is not judged.  It stores a value in its column's type or refuses it, and `edits/stamps.py` takes what a
-trigger has made of it.
+A database is not judged.  It stores a value in its column's type or refuses it, and `stamps.py` takes what a trigger
+has made of it.
 """
 
 from __future__ import annotations

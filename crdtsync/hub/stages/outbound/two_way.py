@@ -13,7 +13,6 @@ from crdtsync.hub.safety.privacy.dependents import Dependents
 from crdtsync.hub.safety.privacy.screen import Level, Withheld
 from crdtsync.hub.stages.core.pages import Invalid, Item, Plan
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.edits import stamps
 from crdtsync.hub.stages.edits.aliases import note_aliases
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.outbound import ignored_values
@@ -22,6 +21,7 @@ from crdtsync.hub.stages.outbound.items import item_for_intent
 from crdtsync.hub.stages.outbound.missing_rows import MissingRows, has_found_no_row
 from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
+from crdtsync.hub.stages.outbound.stamps import expect_stamps, take_stamps, take_unanswered_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.intent import Creations, Intent
@@ -57,10 +57,14 @@ class TwoWay:
         `earlier` is a plan whose reads have now been made.  With it, no more reads are asked for.
         """
         plan, wanted = Plan(), []
+        if self._expects_stamps:
+            self._take_unanswered_stamps(keys)
         with self._pipeline.work() as work:
             records = work.entity(self._flow.entity)
             keys, plan.placed = Places(work, self._route).writable(keys)
             records.load(keys)
+            for key in keys if self._expects_stamps else ():
+                records.record(key)  # which keeps the compiled routine from that key's record
             creations = Creations(work.clock.unique_id(), {EXISTS: True}, {}, {}, -math.inf)
             for key in self._settled.plan(records, keys, creations, plan.items):
                 record = records.record(key)
@@ -81,6 +85,21 @@ class TwoWay:
                 self._missing.guard(plan.items)
             self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
         return plan
+
+    @property
+    def _expects_stamps(self) -> bool:
+        """A write to a system without an exact log is repeated until it is answered."""
+        return bool(self._mapper.stamped_fields) and not (self._route.rules.history or self._flow.dry_run)
+
+    def _take_unanswered_stamps(self, keys: Sequence[str]) -> None:
+        """They are merged before the plan, which would otherwise overwrite them."""
+        with self._pipeline.work() as work:
+            records = work.entity(self._flow.entity)
+            records.load(keys)
+            for record in (records.record(key) for key in keys if not records.is_stored_settled(key)):
+                link = work.link(record, self._route.link_prefix)
+                if link.stamped_write is not None:
+                    self._store_link(record, take_unanswered_stamps(link, link.stamped_write))
 
     def _seen(self, record: Record, link: Link) -> Merged | None:
         """What the flow may see of a record.  None while its person is unread: the row may have been entered there."""
@@ -210,7 +229,15 @@ class TwoWay:
         item = item_for_intent(self._mapper, record.key, seen, intent, ref)
         if item and link.intent is None and not self._flow.dry_run and link.sending(self._route.rules, intent):
             record.dirty[self._route.link_prefix] = self._route.rules
+        if item and self._expects_stamps and not (item.error or intent.deletes):
+            planned = self._planned_row(record, link, item)
+            expect_stamps(link, self._route.rules, intent, planned, self._mapper.stamped_fields)
+            self._store_link(record, [])
         return item
+
+    def _planned_row(self, record: Record, link: Link, item: Item) -> Snapshot:
+        """The row as a write should leave it."""
+        return self._snapshot(record.key, Event("", item.write.data), link.known | item.values) or {}
 
     def sending(self, items: list[Item]) -> None:
         """Store what has to survive a crash during the write."""
@@ -300,9 +327,9 @@ class TwoWay:
             self._forms.note_own_form()
         if applied and version is None and route.rules.history:
             self._slow_reads.note_write(route.link_prefix + record.key, intent)
-        if applied and after and self._mapper.stamped_fields:
-            planned = self._snapshot(record.key, Event("", item.write.data), link.known | item.values) or {}
-            self._store_link(record, stamps.take_from_answer(route, link, intent, planned, after))
+        if applied and after and (stamped := self._mapper.stamped_fields):
+            planned = self._planned_row(record, link, item)
+            self._store_link(record, take_stamps(link, route.rules, intent, planned, after, stamped))
         ignored = ignored_values.ignored_in(route, intent, after) if applied and after else {}
         ignored_again = ignored_values.sent_before(link, intent, ignored)
         edited = link.answered(route.rules, intent, after, version, when, applied=applied, overtaken=result.overtaken)

@@ -68,6 +68,14 @@ class Intent(Struct, array_like=True):
         }
 
 
+class StampedWrite(Struct, array_like=True):
+    """A write to a row in which a trigger sets fields, until it is answered.  See `stages/outbound/stamps.py`."""
+
+    planned: Snapshot  # those fields as the write should leave them
+    before: Snapshot  # and as the system was known to have them
+    time: Time  # of the latest edit that it delivers
+
+
 class Creations(Intent):
     """The one intent of all writes in a batch that create settled records.  Its values have only EXISTS."""
 

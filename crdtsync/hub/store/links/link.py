@@ -31,7 +31,7 @@ from crdtsync.hub.store.links.edit import (
     next_edit,
     time_of,
 )
-from crdtsync.hub.store.links.intent import Intent
+from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
@@ -65,6 +65,7 @@ class Link(Struct, array_like=True):
     outside: Version = None  # in which the row did not match the flow's filter, unless it has matched since
     doubted: dict[str, Time] = {}  # by field, the time of an edit that may be earlier, or a write of the hub
     forgotten: dict[str, Time] = {}  # by field, the time of an edit that is a write which a restored hub has forgotten
+    stamped_write: StampedWrite | None = None
 
     # -- what the system has
 
@@ -262,6 +263,7 @@ class Link(Struct, array_like=True):
         totals = {name: value for name, value in self.known.items() if rules.policies.get(name) in ACCUMULATING}
         self.known, self.pending, self.versions, self.intent = totals | snapshot, {}, {}, None
         self.doubted.pop(EXISTS, None)
+        self.stamped_write = None
         if rules.history:
             values = {name: [value] for name, value in self.known.items()}
             self.history = History(Summary(self.version, values, dict(self.edits)))
@@ -346,7 +348,7 @@ class Link(Struct, array_like=True):
             echoed = self.known.get(name, UNKNOWN) == value
             seen = intent.times[name] if echoed else self._seen(name)
             self.written[name] = Written(intent.values[name], value, intent.times[name], seen)
-        self.intent, self.synced = None, time
+        self.intent, self.stamped_write, self.synced = None, None, time
         if rules.history:
             times = {name: intent.times[name] for name in (intent.values if overtaken else stored)}
             self._add_write_to_history(intent, stored, times, state, version, time)
@@ -405,14 +407,15 @@ class Link(Struct, array_like=True):
         return packed
 
     def _packed(self, format: int) -> bytes:
-        """A hub of format 1 refuses a row with the last 3 fields of `Link`, or the last of `Intent` or `OwnWrite`."""
+        """A hub of format 1 refuses a row with the last 4 fields of `Link`, or the last of `Intent` or `OwnWrite`."""
         stored = self if format >= 2 else self._in_format_1()
-        if self.forgotten and format >= 2:
+        if self.stamped_write is not None and format >= 2:
             return codec.pack(stored)
-        if self.doubted:
-            unused = ["forgotten"]
-        else:
-            unused = ["outside", "doubted", "forgotten"] if self.outside is None else ["doubted", "forgotten"]
+        unused = ["stamped_write"]
+        if not (self.forgotten and format >= 2):
+            unused.append("forgotten")
+            if not self.doubted:
+                unused += ["doubted"] if self.outside is not None else ["doubted", "outside"]
         return codec.pack(astuple(stored)[: -len(unused)])
 
     def _in_format_1(self) -> Link:

@@ -1,0 +1,94 @@
+"""Makes an edit of what a trigger has set in a row that the hub has written, if no other system has such a trigger.
+
+Otherwise the value would pass for the system's form of the written one, and the systems would differ for good.  The
+edit is dated just after the values that were written, so every later edit of the field wins against it.
+
+The answer to the write shows the value.  Since that can be lost, the link notes beforehand how the write should leave
+the stamped fields.  The next plan comes after the log was read, and compares the note with what the echo has shown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+from crdtsync.hub.kit.triggers import ANY_COLUMN
+from crdtsync.hub.stages.mapping.sameness import is_stored_form, same
+from crdtsync.hub.store.links.edit import EXISTS, INITIAL, TICK, UNKNOWN, Edit, Rules, Snapshot, Time, time_of
+from crdtsync.hub.store.links.intent import Intent, StampedWrite
+from crdtsync.hub.store.links.link import Link, Written
+
+
+def expect_stamps(link: Link, rules: Rules, intent: Intent, planned: Snapshot, stamped: Collection[str]) -> None:
+    """Call it before the write is sent.  `planned` is the row as the write should leave it."""
+    expected = {name: planned[name] for name in _stamped_fields(link, rules, planned, stamped)}
+    before = {name: link.known[name] for name in expected if name in link.known}
+    link.stamped_write = StampedWrite(expected, before, _time_of_write(intent))
+
+
+def take_stamps(
+    link: Link, rules: Rules, intent: Intent, planned: Snapshot, after: Snapshot, stamped: Collection[str]
+) -> list[str]:
+    """Call it before the link gets the answer.  Returns the edited fields.
+
+    `planned` is the row as the write should have left it, and `after` as it has.
+    """
+    edited = [
+        name
+        for name in _stamped_fields(link, rules, planned, stamped)
+        if name in after and not _is_form_of(after[name], planned[name])
+        if not _is_overtaken(link, intent, name, (planned[name], after[name], intent.known.get(name, UNKNOWN)))
+    ]
+    written_at = _time_of_write(intent)
+    for name in edited:
+        edit = link.edits[name] = _edit(link, name, after[name], planned[name], written_at)
+        intent.values[name], intent.times[name] = edit.value, edit.time  # so the link does not ask for the value
+    return edited
+
+
+def take_unanswered_stamps(link: Link, write: StampedWrite) -> list[str]:
+    """Take what the log has shown in place of the answer.  Returns the edited fields."""
+    edited = [name for name in write.planned if _has_come_with(link, write, name)]
+    for name in edited:
+        edit = link.edits[name] = _edit(link, name, link.known[name], write.planned[name], write.time)
+        link.written[name] = Written(edit.value, edit.value, edit.time, edit.time)
+    link.stamped_write = None
+    return edited
+
+
+def _stamped_fields(link: Link, rules: Rules, planned: Snapshot, stamped: Collection[str]) -> list[str]:
+    return [
+        name
+        for name in planned
+        if name != EXISTS and (ANY_COLUMN in stamped or name.lower() in stamped)
+        if name not in link.refused and rules.policies.get(name, "lww") == "lww"
+    ]
+
+
+def _time_of_write(intent: Intent) -> Time:
+    return max(INITIAL, *intent.times.values())
+
+
+def _is_form_of(found: Any, written: Any) -> bool:
+    return same(found, written) or is_stored_form(found, written)
+
+
+def _edit(link: Link, name: str, value: Any, planned: Any, written_at: Time) -> Edit:
+    seen = max(written_at, link.written.get(name, Written()).time, time_of(link.edits.get(name)))
+    return Edit(seen + TICK, value, planned, seen)
+
+
+def _is_overtaken(link: Link, intent: Intent, name: str, expected: tuple[object, ...]) -> bool:
+    """Whether the system's log has shown another value since the write was planned, which is an edit already."""
+    return link.version != intent.since and name in link.known and link.known[name] not in expected
+
+
+def _has_come_with(link: Link, write: StampedWrite, name: str) -> bool:
+    """Whether the system has a new value that neither this write, nor an earlier one, nor an edit explains."""
+    value = link.known.get(name, UNKNOWN)
+    if value is UNKNOWN or name in link.pending or value == write.before.get(name, UNKNOWN):
+        return False
+    written, edit = link.written.get(name, Written()), link.edits.get(name)
+    is_earlier_write = written != Written() and written.stored == value
+    is_edit = edit is not None and edit.value == value and edit.time >= written.time
+    return not (is_earlier_write or is_edit or _is_form_of(value, write.planned[name]))
