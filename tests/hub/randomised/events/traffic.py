@@ -1,11 +1,13 @@
 """The application's writes, and the pause in which the databases come to agree."""
 
 import time
+from contextlib import contextmanager
 from itertools import cycle, islice
 
 from crdtsync.hub.schema.new_tables.review import QUIET_SECONDS
 from tests.hub.randomised import writes
 from tests.hub.randomised.events.registry import event
+from tests.hub.randomised.setups import SQLITE
 from tests.hub.randomised.statements import Insert
 
 FLOOD_TRANSACTIONS, FLOOD_ROWS = 24, 170  # in each, so that pages end within transactions
@@ -79,7 +81,7 @@ def flood(trial, dice):
     writers = trial.writers if trial.has_agreed else [trial.source]
     time.sleep(max(0, trial.migrated_at + NOTICE_SECONDS - time.monotonic()))
     trial.journal.note("", "-- the hub is frozen")
-    with trial.hub.frozen():
+    with _frozen_without_locks(trial.hub, writers):
         until = time.monotonic() + QUIET_SECONDS
         for site in islice(cycle(writers), FLOOD_TRANSACTIONS):
             rows = [{"tag": dice.name("flood")} for _ in range(FLOOD_ROWS)]
@@ -88,6 +90,18 @@ def flood(trial, dice):
             site.run(statement)
             trial.oracle.run(statement)
         time.sleep(max(0, until - time.monotonic()))
+
+
+@contextmanager
+def _frozen_without_locks(hub, sites):
+    """A SQLite file has one writer at a time, so the hub must not be frozen in the middle of a write to one."""
+    files = [site for site in sites if site.kind == SQLITE]
+    for site in files:
+        site.run("BEGIN EXCLUSIVE")
+    with hub.frozen():
+        for site in files:
+            site.run("COMMIT")
+        yield
 
 
 @event()
