@@ -1,7 +1,11 @@
 """A constraint that is NOT VALID spares the old rows.  From PostgreSQL 18 on, a NOT NULL can be one."""
 
+import time
+
 import pytest
 
+from crdtsync.hub.schema.tables.keeper import LOOK_SECONDS
+from crdtsync.hub.stages.outbound.batches import Batch
 from tests.hub.exact_schemas.dumps import await_same_schema
 from tests.hub.exact_schemas.test_first_copy import warnings_of
 from tests.hub.helpers import until
@@ -13,7 +17,13 @@ pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("options", [[], ["--two-way"]], ids=["one way", "two ways"])
-def test_such_a_constraint_follows_the_changes_from_before_it(pair, connect, hub, tmp_path, caplog, options):
+def test_such_a_constraint_follows_the_changes_from_before_it(
+    pair, connect, hub, tmp_path, caplog, monkeypatch, options
+):
+    def write_late(batch, connector, write=Batch.write):
+        time.sleep(2 * LOOK_SECONDS)
+        write(batch, connector)
+
     source, target = pair
     source.run(
         """CREATE TABLE maker (id int PRIMARY KEY);
@@ -26,6 +36,7 @@ def test_such_a_constraint_follows_the_changes_from_before_it(pair, connect, hub
         "INSERT INTO item VALUES (2, -1, NULL), (3, 1, 99); UPDATE item SET price = -5 WHERE id = 1",
         "ALTER TABLE item ADD CHECK (price > 0) NOT VALID, ADD FOREIGN KEY (maker) REFERENCES maker NOT VALID",
     )
+    monkeypatch.setattr(Batch, "write", write_late)
     running = hub((tmp_path / "hub.toml").read_text())
     try:
         await_equal(source, target, 20)

@@ -50,5 +50,10 @@ class EarlierChanges:
                 return False
             wait.read_version = int(store.clock.time() * 1e3) * 1000  # versions are whole milliseconds
         stored = cursors.load_all(store)
-        own = (stored[flow.name] for flow in flows if flow.name in stored)
-        return all(cursors.delivered_until(store, cursor) >= wait.read_version for cursor in own)
+        return all(self._has_delivered(flow, stored.get(flow.name), wait.read_version) for flow in flows)
+
+    def _has_delivered(self, flow: Flow, cursor: cursors.Cursor | None, version: int) -> bool:
+        """A two-way flow has no cursor."""
+        if cursor is None:
+            return not self._context.progress.deliveries.is_behind(flow.name, version / 1e6)
+        return cursors.delivered_until(self._context.store, cursor) >= version

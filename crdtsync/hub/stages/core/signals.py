@@ -45,6 +45,10 @@ class Watermarks:
     def has_reached(self, name: str, moment: float) -> bool:
         return self._until.get(name, 0) >= moment
 
+    def is_behind(self, name: str, moment: float) -> bool:
+        """False for a name whose work is not done in this process."""
+        return self._until.get(name, moment) < moment
+
 
 class Progress:
     """How far the background work has come, for the parts that must not start on incomplete records."""
@@ -54,6 +58,7 @@ class Progress:
         self.merged_links = Watermarks()  # `runtime/merging.py`: other nodes' edits, by entity, in monotonic time
         self.derived = Watermarks()  # `derived/`: by entity, in monotonic time
         self.streams = Watermarks()  # `inbound/streams.py`: by system, what its stream has brought
+        self.deliveries = Watermarks()  # `outbound/delivery.py`: by flow, the changes that it has delivered
 
 
 class Backpressure:

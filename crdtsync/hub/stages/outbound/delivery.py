@@ -110,8 +110,8 @@ class Delivery:
         self.is_unfinished = False  # it needs another turn even without news
         self.was_left_out = False  # since it has last delivered all that was due: it was paused, or set apart
         self.runs = Runs(pipeline.state, flow, "out", route.fingerprint) if flow.schedule else None
-        # Every change that was stored before this time is delivered or a dead letter.
-        self.delivered_until = self.runs.last.covered if self.runs else 0.0
+        self._deliveries = parts.worker.context.progress.deliveries
+        self._note_delivered(self.runs.last.covered if self.runs else 0.0)
         # Its plans read only the store, so that they can be made under the pipeline's lock.
         self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
         self._parts, self._pipeline, self.planner = parts, pipeline, parts.planner
@@ -129,6 +129,11 @@ class Delivery:
         self.takes_whole_pages = is_plain and flow.creates and self.first_copy.is_new
         self._has_noted_first_copy = self._is_moving = self._has_places = self._has_chores = False
         self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys
+
+    def _note_delivered(self, until: float) -> None:
+        """Every change that was stored before this time is delivered or a dead letter."""
+        self.delivered_until = until
+        self._deliveries.advance(self.flow.name, until)
 
     # -- before and after a turn
 
@@ -182,9 +187,10 @@ class Delivery:
             with self._blamed():
                 self._old_files.purge_if_due()
         if due.is_all and not self._is_moving:
-            self.delivered_until, self.was_left_out = asked, False
+            self._note_delivered(asked)
+            self.was_left_out = False
         elif due.share is not None and due.share.pages and not self._is_moving:
-            self.delivered_until = max(self.delivered_until, min(due.share.pages[-1].committed, asked))
+            self._note_delivered(max(self.delivered_until, min(due.share.pages[-1].committed, asked)))
         self.first_copy.note(self.delivered_until)
         if self.first_copy.is_done and not self._has_noted_first_copy:
             self._surveyor.note_delivered()
