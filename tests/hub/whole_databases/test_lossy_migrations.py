@@ -1,5 +1,6 @@
 """A copy loses no data to a drop, another type or another primary key unless a person has answered."""
 
+import time
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
@@ -233,6 +234,8 @@ def test_other_types_follow_without_a_question_if_nothing_is_lost(site, kinds):
         site, kinds, columns, """(1, 'a long name', '5', '{"a": 1}', NULL), (2, 'b', '6', '', 'x')"""
     )
     site.stop()
+    if isinstance(source, MariaDB):  # whose log has whole seconds.  The hub should start within that of the updates
+        time.sleep(1 - time.time() % 1)
     target.run("UPDATE item SET size = '8' WHERE id = 2")
     source.run(
         "UPDATE item SET name = 'short', size = '7', note = 'y' WHERE id = 1",

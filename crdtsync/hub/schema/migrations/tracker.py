@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -126,7 +127,8 @@ class Tracker:
                 event.data = {name: value for name, value in event.data.items() if name in known}
         for event in events if self._conversions else ():
             for column, (alteration, kept) in self._conversions.get(event.resource, {}).items():
-                if (event.time or 0) < alteration.time and column in event.data:  # it may have the old type
+                # It may have the old type.  A log that knows only the second dates an event at the end of that.
+                if math.floor(event.time or 0) < alteration.time and column in event.data:
                     event.data = event.data | {column: kept(logged_as_altered(event.data[column], alteration))}
         return events
 
