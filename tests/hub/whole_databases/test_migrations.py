@@ -34,6 +34,8 @@ def with_notes(site, kinds=SQLITE, options=TWO_WAY, edits=()):
         site.edit(old, new)
     site.start()
     has(target, "SELECT id, body FROM note", [(1, "a")])
+    # A table gets its foreign keys after its rows.
+    until(lambda: all(flow["phase"] != "copying" for flow in status_of(site.running)["flows"]))
     site.becomes_healthy()
     return source, target
 

@@ -132,7 +132,8 @@ def test_a_table_is_estimated_by_statistics_or_counted_while_it_is_small(
     config = crdtsync.hub.load(tmp_path / "hub.toml")
     (flow,) = (flow for flow in config.flows if flow.inbound)
     with closing(new_connector(config, flow.system)) as connector:
-        assert connector.estimate(flow) == 300
+        # InnoDB may have made its statistics by now.
+        assert connector.estimate(flow) == (pytest.approx(300, rel=0.1) if kind == "mariadb" else 300)
         monkeypatch.setattr(sql_connector, "COUNTED_MAX", 100)
         if analyze:
             source.run(analyze)
