@@ -49,6 +49,7 @@ def test_it_has_volume_latency_and_empty_values_also_after_a_restart(hub, system
     assert known(running, "cache", "p95_ms")
     steps = [step for _, step in stored.all_flows(running.pipeline.state, 0)]
     assert [sum(step.filled.get(name, 0) for step in steps) for name in ("name", "note")] == [8, 4]
+    until(lambda: trends(running.pipeline.state)["levels"], 60)  # they come with a heartbeat
     found = trends(running.pipeline.state)
     assert (len(found["times"]), found["total"]["count"][0], found["flows"]) == (168, None, [])
     assert [(row["kind"], row["used"][-1] < row["limit"][-1]) for row in found["levels"]] == [("disk", True)]
