@@ -127,10 +127,14 @@ class Tracker:
                 event.data = {name: value for name, value in event.data.items() if name in known}
         for event in events if self._conversions else ():
             for column, (alteration, kept) in self._conversions.get(event.resource, {}).items():
-                # It may have the old type.  A log that knows only the second dates an event at the end of that.
-                if math.floor(event.time or 0) < alteration.time and column in event.data:
+                if self._earliest_time(event) < alteration.time and column in event.data:  # it may have the old type
                     event.data = event.data | {column: kept(logged_as_altered(event.data[column], alteration))}
         return events
+
+    def _earliest_time(self, event: Event) -> float:
+        """A binary log may have only the second of a change, which is then dated as late as it can have been."""
+        time = event.time or 0
+        return math.floor(time) if self._config.systems[self._system].type in ("mysql", "mariadb") else time
 
     def require_noted(self, flow: Flow, events: Sequence[Event]) -> None:
         """Raises Unavailable if rows that were read from a table show a rename that the stream has yet to report."""
