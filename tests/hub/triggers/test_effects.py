@@ -416,11 +416,14 @@ def lose_answer(patches, stock, *, holds_echo_back):
 
 
 @pytest.mark.parametrize("kind", CHEAP_KINDS)
-@pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=long)])
-def test_a_stamp_of_one_side_stands_if_the_answer_is_lost(database, write_file, start, monkeypatch, kind, restarts):
+@pytest.mark.parametrize("case", ["plain", *(pytest.param(case, marks=long) for case in ("restart", "unverified"))])
+def test_a_stamp_of_one_side_stands_if_the_answer_is_lost(database, write_file, start, monkeypatch, kind, case):
     office, branch = shops(database, kind, "sqlite")
     office.add_number()
-    text = write_file(office, branch)
+    text, restarts = write_file(office, branch), case == "restart"
+    if case == "unverified":
+        assert "[[flows]]" in text
+        text = text.replace("[[flows]]", "[[flows]]\nverify = false")
     running = start(text)
     has(branch, STOCK, [(100,)])
     for stock, statement in [

@@ -53,7 +53,7 @@ class EarlierChanges:
         return all(self._has_delivered(flow, stored.get(flow.name), wait.read_version) for flow in flows)
 
     def _has_delivered(self, flow: Flow, cursor: cursors.Cursor | None, version: int) -> bool:
-        """A two-way flow has no cursor."""
+        """A two-way flow has no cursor, nor has one that is in its first copy."""
         if cursor is None:
             return not self._context.progress.deliveries.is_behind(flow.name, version / 1e6)
         return cursors.delivered_until(self._context.store, cursor) >= version

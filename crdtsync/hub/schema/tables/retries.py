@@ -51,7 +51,7 @@ class Retries(Generic[Id]):
         self.refusals[id] = Refusal(error, attempts + 1, now + pause, now + SHORTEST_SHARE * pause)
 
     def shorten_pauses(self) -> None:
-        """Call it when a schema has changed, which may have removed the causes.  Some change all the time."""
+        """Call it after a change of schema, which may have removed the causes.  Some schemas change all the time."""
         for refusal in self.refusals.values():
             refusal.retry_at = refusal.earliest_retry_at
 

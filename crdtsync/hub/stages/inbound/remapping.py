@@ -96,7 +96,7 @@ def linked_keys(store: State, route: Route) -> Iterator[str]:
 
 
 def _remap(link: Link, key: str, fields: Fields, moved: set[str], retyped: set[str]) -> None:
-    link.history = None  # it starts again from what is known
+    link.history = link.stamped_write = None  # it starts again from what is known
     for name in (moved | retyped) & link.known.keys():
         link.written.pop(name, None)
         link.pending.pop(name, None)

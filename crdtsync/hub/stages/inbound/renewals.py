@@ -83,6 +83,7 @@ def _empty(record: Record, link: Link, name: str) -> None:
 
 def _forget_value(link: Link, name: str) -> None:
     link.assume(name, None)
+    link.stamped_write = None
     link.written.pop(name, None)
     link.pending.pop(name, None)
 
@@ -98,6 +99,7 @@ class _Conversion:
         name = self._name
         if not (name in link.known or name in link.pending) or self._is_adapted(record.key):
             return
+        link.stamped_write = None
         if self._alteration.kind is None:
             _forget_value(link, name)
             return

@@ -116,10 +116,13 @@ class Source:
 
         A write can overwrite an edit that the hub has not read yet.  That is harmless as long as the log brings the
         edit afterwards.  If the log has a gap, the row is the only trace of the edit, so verification comes first.
+        What a trigger has set is in the log too, and no edit until the hub has judged it; see `outbound/stamps.py`.
         """
         reader = self._reader_of(flow)
-        if (reason := self._lack_of_baseline(reader)) or not self._can_find_missed_edits(reader):
+        if reason := self._lack_of_baseline(reader):
             return reason
+        if not self._can_find_missed_edits(reader):
+            return self._risk_of_unseen_gap(reader) if reader.exact and reader.mapper.stamped_fields else None
         if reason := self._risk_of_unseen_gap(reader):
             return reason
         return conditions.GAP.about(reader.flow.name) if self.gaps.holds_writes(reader) else None

@@ -113,7 +113,7 @@ class OutboundFlows:
         else:
             missing = MissingRows(flow.system, source.has_read_until) if route.two_way and route.exact else None
             if route.two_way:
-                planner = TwoWay(pipeline, route, source.slow_reads, missing)
+                planner = TwoWay(pipeline, route, source.slow_reads, missing, source.has_read_until)
             else:
                 planner = OneWay(pipeline, route, checks_answers=flow.verify and flow.name not in source.verified)
             if dependents is not None and dependents.followed:

@@ -4,7 +4,7 @@ Otherwise the value would pass for the system's form of the written one, and the
 edit is dated just after the values that were written, so every later edit of the field wins against it.
 
 The answer to the write shows the value.  Since that can be lost, the link notes beforehand how the write should leave
-the stamped fields.  The next plan comes after the log was read, and compares the note with what the echo has shown.
+the stamped fields.  The next plan waits until the log is read, and compares the note with what the echo has shown.
 """
 
 from __future__ import annotations
@@ -19,11 +19,13 @@ from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.link import Link, Written
 
 
-def expect_stamps(link: Link, rules: Rules, intent: Intent, planned: Snapshot, stamped: Collection[str]) -> None:
+def expect_stamps(
+    link: Link, rules: Rules, intent: Intent, planned: Snapshot, stamped: Collection[str], now: float
+) -> None:
     """Call it before the write is sent.  `planned` is the row as the write should leave it."""
     expected = {name: planned[name] for name in _stamped_fields(link, rules, planned, stamped)}
-    before = {name: link.known[name] for name in expected if name in link.known}
-    link.stamped_write = StampedWrite(expected, before, _time_of_write(intent))
+    before = {name: _values_before(link, name) for name in expected}
+    link.stamped_write = StampedWrite(expected, before, _time_of_write(intent), now)
 
 
 def take_stamps(
@@ -47,12 +49,11 @@ def take_stamps(
 
 
 def take_unanswered_stamps(link: Link, write: StampedWrite) -> list[str]:
-    """Take what the log has shown in place of the answer.  Returns the edited fields."""
-    edited = [name for name in write.planned if _has_come_with(link, write, name)]
+    """Take what the log has shown in place of the answer.  Call it once the log is read.  Returns the edited fields."""
+    edited = [name for name in write.planned if _is_unexplained(link, write, name)]
     for name in edited:
         edit = link.edits[name] = _edit(link, name, link.known[name], write.planned[name], write.time)
         link.written[name] = Written(edit.value, edit.value, edit.time, edit.time)
-    link.stamped_write = None
     return edited
 
 
@@ -83,12 +84,18 @@ def _is_overtaken(link: Link, intent: Intent, name: str, expected: tuple[object,
     return link.version != intent.since and name in link.known and link.known[name] not in expected
 
 
-def _has_come_with(link: Link, write: StampedWrite, name: str) -> bool:
-    """Whether the system has a new value that neither this write, nor an earlier one, nor an edit explains."""
+def _values_before(link: Link, name: str) -> list[Any]:
+    """The field's last value in the system.  The echo of one write empties `pending`, also of those that follow."""
+    present, written = link.known | link.pending, link.written.get(name, Written())
+    values = [present[name]] if name in present else []
+    return values if written.seen == written.time else [*values, written.stored]
+
+
+def _is_unexplained(link: Link, write: StampedWrite, name: str) -> bool:
+    """Whether the system has a value that comes neither from this write, nor from before it, nor from an edit."""
     value = link.known.get(name, UNKNOWN)
-    if value is UNKNOWN or name in link.pending or value == write.before.get(name, UNKNOWN):
+    if value is UNKNOWN or name in link.pending or value in write.before[name]:
         return False
-    written, edit = link.written.get(name, Written()), link.edits.get(name)
-    is_earlier_write = written != Written() and written.stored == value
-    is_edit = edit is not None and edit.value == value and edit.time >= written.time
-    return not (is_earlier_write or is_edit or _is_form_of(value, write.planned[name]))
+    edit = link.edits.get(name)
+    is_edit = edit is not None and edit.value == value and edit.time >= link.written.get(name, Written()).time
+    return not (is_edit or _is_form_of(value, write.planned[name]))

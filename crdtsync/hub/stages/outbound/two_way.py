@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result, Write
@@ -37,9 +37,15 @@ from crdtsync.hub.store.records.work import Work
 
 class TwoWay:
     def __init__(
-        self, pipeline: Pipeline, route: Route, slow_reads: SlowReads | None = None, missing: MissingRows | None = None
+        self,
+        pipeline: Pipeline,
+        route: Route,
+        slow_reads: SlowReads | None = None,
+        missing: MissingRows | None = None,
+        has_read_until: Callable[[float], bool] = lambda moment: True,
     ) -> None:
-        """`slow_reads` are those of the system, if it is being read.  `missing` is for one with an exact log."""
+        """`slow_reads` are those of the system, if it is being read.  The last two are for one with an exact log."""
+        self._has_read_until = has_read_until
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
         self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
@@ -88,18 +94,23 @@ class TwoWay:
 
     @property
     def _expects_stamps(self) -> bool:
-        """A write to a system without an exact log is repeated until it is answered."""
+        """Whether each write leaves a note for `stamps.py`.  Without an exact log, it is repeated instead."""
         return bool(self._mapper.stamped_fields) and not (self._route.rules.history or self._flow.dry_run)
 
     def _take_unanswered_stamps(self, keys: Sequence[str]) -> None:
-        """They are merged before the plan, which would otherwise overwrite them."""
+        """Merge what triggers have set in writes without an answer.  The plan would otherwise overwrite it.
+
+        The plan has waited for the log, unless the write is known not to have been applied.
+        """
         with self._pipeline.work() as work:
             records = work.entity(self._flow.entity)
             records.load(keys)
-            for record in (records.record(key) for key in keys if not records.is_stored_settled(key)):
+            for record in (records.record(key) for key in keys if records.link_rows(key)):
                 link = work.link(record, self._route.link_prefix)
-                if link.stamped_write is not None:
-                    self._store_link(record, take_unanswered_stamps(link, link.stamped_write))
+                if (write := link.stamped_write) is not None:
+                    link.stamped_write = None
+                    is_read = self._has_read_until(write.planned_at)
+                    self._store_link(record, take_unanswered_stamps(link, write) if is_read else [])
 
     def _seen(self, record: Record, link: Link) -> Merged | None:
         """What the flow may see of a record.  None while its person is unread: the row may have been entered there."""
@@ -230,8 +241,8 @@ class TwoWay:
         if item and link.intent is None and not self._flow.dry_run and link.sending(self._route.rules, intent):
             record.dirty[self._route.link_prefix] = self._route.rules
         if item and self._expects_stamps and not (item.error or intent.deletes):
-            planned = self._planned_row(record, link, item)
-            expect_stamps(link, self._route.rules, intent, planned, self._mapper.stamped_fields)
+            planned, now = self._planned_row(record, link, item), self._pipeline.clock.time()
+            expect_stamps(link, self._route.rules, intent, planned, self._mapper.stamped_fields, now)
             self._store_link(record, [])
         return item
 

@@ -72,8 +72,9 @@ class StampedWrite(Struct, array_like=True):
     """A write to a row in which a trigger sets fields, until it is answered.  See `stages/outbound/stamps.py`."""
 
     planned: Snapshot  # those fields as the write should leave them
-    before: Snapshot  # and as the system was known to have them
+    before: dict[str, list[Any]]  # by field, the values that the system may have had without it
     time: Time  # of the latest edit that it delivers
+    planned_at: float
 
 
 class Creations(Intent):

@@ -35,6 +35,8 @@ from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
+OPTIONAL_FIELDS = 4  # the last ones of a `Link`, which its row has only if they are used
+
 
 class Written(Struct, array_like=True, gc=False):
     """The hub's last write of one field.  Before the first is answered, it only marks the field as the hub's."""
@@ -407,21 +409,21 @@ class Link(Struct, array_like=True):
         return packed
 
     def _packed(self, format: int) -> bytes:
-        """A hub of format 1 refuses a row with the last 4 fields of `Link`, or the last of `Intent` or `OwnWrite`."""
+        """A hub of format 1 refuses a row with an optional field, or with the last of `Intent` or `OwnWrite`."""
         stored = self if format >= 2 else self._in_format_1()
-        if self.stamped_write is not None and format >= 2:
-            return codec.pack(stored)
-        unused = ["stamped_write"]
-        if not (self.forgotten and format >= 2):
-            unused.append("forgotten")
-            if not self.doubted:
-                unused += ["doubted"] if self.outside is not None else ["doubted", "outside"]
-        return codec.pack(astuple(stored)[: -len(unused)])
+        fields = list(astuple(stored))
+        for _ in range(OPTIONAL_FIELDS):
+            if fields[-1] not in (None, {}):
+                break
+            fields.pop()
+        return codec.pack(fields)
 
     def _in_format_1(self) -> Link:
         intent, history = self.intent, self.history
         return replace(
             self,
+            forgotten={},
+            stamped_write=None,
             intent=intent and astuple(intent)[:-1],
             history=history and replace(history, writes=[astuple(write)[:-1] for write in history.writes]),
         )
