@@ -7,7 +7,10 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connector import Event, Notes
 from crdtsync.hub.connectors.woocommerce import reader
+from crdtsync.hub.connectors.woocommerce.events import deletion
+from crdtsync.hub.connectors.woocommerce.removed_variations import RemovedVariations
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store import state
@@ -227,13 +230,22 @@ def test_the_sale_of_a_variation_that_is_deleted_later_stays(world, shop, polls_
     shop.add_product("TEE", "Tee", "", None)
     shop.add_variation("TEE", "TEE-RED", "Red", "20", 10)
     shop.add_variation("TEE", "TEE-BLUE", "Blue", "20", 10)
-    world.start()
+    world.start(poll_interval=1, overlap=10)  # so polls list the product only if it is modified again
     order = shop.sell({"TEE-RED": 4})
     world.catch_up()
     shop.delete("TEE-RED")
     shop.set_status(order, "completed")
     assert world.levels("TEE-BLUE") == (10, 10)
-    assert (world.record("TEE-RED").get("stock"), world.record("TEE")) == (level, {})
+    until(lambda: world.record("TEE-RED").get("stock") == level)
+    assert world.record("TEE") == {}
+
+
+def test_a_removed_variation_is_not_dated_before_the_shops_time_of_its_removal():
+    """Otherwise a late webhook would bring it back, if the shop's clock is ahead of the hub's."""
+    removed = RemovedVariations(Notes(), lambda refs: [deletion("products", 11, 1000, parent=10)])
+    product = {"id": 10, "date_modified_gmt": "2026-01-01T00:00:00"}
+    removed.note(product, [Event("products", {}, ref=[10, 11])])
+    assert [(event.time, event.version) for event in removed.deletions(product, [])] == [(1767225600, 1767225600)]
 
 
 @pytest.mark.long
