@@ -103,7 +103,7 @@ class RabbitServer(Server):
         """Remove the messages of a queue, and return their properties and bodies."""
         found = []
         with self.channel() as channel:
-            while (message := channel.basic_get(queue, auto_ack=True))[0]:
+            while (message := channel.basic_get(queue, auto_ack=True, timeout=60))[0]:  # it may be recovering
                 found.append(message[1:])
         return found
 
