@@ -6,8 +6,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connector import Event, Notes
+from crdtsync.hub.connector import Event, Notes, Unavailable
 from crdtsync.hub.connectors.woocommerce import reader
 from crdtsync.hub.connectors.woocommerce.events import deletion
 from crdtsync.hub.connectors.woocommerce.removed_variations import RemovedVariations
