@@ -29,7 +29,7 @@ class RemovedVariations:
             gone = [as_current(deletion("products", each, modified(product), parent=product["id"])) for each in missing]
         else:  # a list in pages can skip an item while another is deleted
             gone = [event for event in self._read([[product["id"], each] for each in missing]) if event.deleted]
-            for event in gone:  # it has the hub's time, and the shop's clock may be ahead of that
+            for event in gone:  # each is dated by the hub's clock, which may be behind the shop's
                 event.time = event.version = max(event.version or 0, modified(product))
         self._store(product, noted - _ids(gone))
         return gone

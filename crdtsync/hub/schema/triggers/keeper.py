@@ -42,7 +42,7 @@ RETRY_SECONDS = 5.0  # after a refusal, since each attempt locks a table
 JUDGE_SECONDS = 300.0  # after which the triggers are read again in any case, since columns come and go
 WARNINGS_MAX = 50
 JUDGED = "triggers judged"  # a note
-STAMPED = "stamped fields"  # a note, by flow.  After a restart, the first plan may come before the first look
+STAMPED = "stamped fields"  # a note, by flow.  A restarted hub may plan writes before it reads the triggers
 GIVEN_UP = "guards given up"  # a note: the labels of the triggers that lose a needed guard by `guard_triggers = false`
 
 

@@ -46,7 +46,7 @@ class Watermarks:
         return self._until.get(name, 0) >= moment
 
     def is_behind(self, name: str, moment: float) -> bool:
-        """False for a name whose work is not done in this process."""
+        """Whether the work has yet to reach that time.  False if another process does the work."""
         return self._until.get(name, moment) < moment
 
 

@@ -116,7 +116,7 @@ class Source:
 
         A write can overwrite an edit that the hub has not read yet.  That is harmless as long as the log brings the
         edit afterwards.  If the log has a gap, the row is the only trace of the edit, so verification comes first.
-        What a trigger has set is in the log too, and no edit until the hub has judged it; see `outbound/stamps.py`.
+        A flow with stamped fields waits for the log even without verification; `outbound/stamps.py` relies on that.
         """
         reader = self._reader_of(flow)
         if reason := self._lack_of_baseline(reader):
