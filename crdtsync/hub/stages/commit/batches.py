@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, TypeVar
 from crdtsync import errors
 from crdtsync.hub.kit.deep_values import MAY_NEST, for_map
 from crdtsync.hub.kit.terms import require_current_term
-from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower
+from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower, PageRoom
 from crdtsync.hub.stages.commit.rows import SETTLED_AT_ONCE, PackedRows, Part, Updates, parts_of
 from crdtsync.hub.stages.merge.ledgers import add_entries
 from crdtsync.hub.stages.merge.posts import write_posts
@@ -46,6 +46,7 @@ class Committer:
         self.flow_followers: dict[str, dict[str, FlowFollower]] = defaultdict(dict)  # by entity and flow
         self.link_followers: dict[str, Consumer] = {}  # by entity; they look for the edits that other nodes have read
         self._noted: dict[int, set[str]] = {}  # see `noting_references`
+        self._page_room = PageRoom()
 
     @contextmanager
     def noting_references(self) -> Iterator[set[str]]:
@@ -97,7 +98,7 @@ class Committer:
         is_copied = any(records.layout.copies for records in work.entities.values())
         try:
             for flow in flows:
-                flow.hand_over(work, self._all_flow_followers())
+                flow.hand_over(work, self._page_room)
             parts = parts_of(work, owns_records=owns_records)
             bytes_max = COPIED_BATCH_BYTES if is_copied else BATCH_BYTES
             batches = [list(parts)] if work.atomic else list(_batches(parts, bytes_max))

@@ -6,7 +6,7 @@ All this is kept in memory.  A consumer that is opened again reads those batches
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING
 
@@ -41,6 +41,25 @@ class MapFollower:
         return not any(part.entity == self.entity and part.expanded and not part.has_only_moved for part in batch)
 
 
+class PageRoom:
+    """The room for pages, which the flows of all entities share.  Use it under the pipeline's lock."""
+
+    def __init__(self) -> None:
+        self._holders: set[FlowFollower] = set()
+        self._held = 0  # at most so many pages, since the flows give theirs up without a word
+
+    def reserve(self, follower: FlowFollower, pages: int) -> bool:
+        """Returns whether there was room."""
+        if self._held + pages > ALL_PAGES_MAX:
+            self._holders = {each for each in self._holders if each.pages_held}
+            self._held = sum(each.pages_held for each in self._holders)
+        if self._held + pages > ALL_PAGES_MAX:
+            return False
+        self._holders.add(follower)
+        self._held += pages
+        return True
+
+
 class FlowFollower:
     """Looks for the records that a two-way flow has to write.  It is handed the keys of the settled ones.
 
@@ -69,18 +88,15 @@ class FlowFollower:
     def pages_held(self) -> int:
         return len(self._arriving) + len(self._waiting)
 
-    def hand_over(self, work: Work, followers: Iterable[FlowFollower]) -> None:
-        """Add the settled records that are due to `handed`, if there is room.  Call it before the work is written.
-
-        The `followers` of all entities share the room for pages.
-        """
+    def hand_over(self, work: Work, room: PageRoom) -> None:
+        """Add the settled records that are due to `handed`, if there is room.  Call it before the work is written."""
         if (records := work.entities.get(self.entity)) is None:
             return
         self.hand(self._take_changed(records))
         due = [] if records.settled is None else records.settled.due[self._link]
         created = records.settled and records.settled.created
         pages = [each.rows for each in created.batches] if created and created.link != self._link else []
-        if pages and self._has_room_for(len(pages), followers):
+        if pages and self._has_room_for(len(pages)) and room.reserve(self, len(pages)):
             self._arriving = list(map(dict, pages))
         elif pages:
             due = [*chain.from_iterable(pages), *due]
@@ -88,12 +104,11 @@ class FlowFollower:
         if self._has_all:
             self.hand(due)
 
-    def _has_room_for(self, pages: int, followers: Iterable[FlowFollower]) -> bool:
+    def _has_room_for(self, pages: int) -> bool:
         """The keys of any page may end up in `handed`, so that must not be full either."""
         if not self.takes_pages or self._added - self._taken >= self._handed_max:
             return False
-        held_by_all = sum(each.pages_held for each in followers)
-        return self.pages_held + pages <= PAGES_MAX and held_by_all + pages <= ALL_PAGES_MAX
+        return self.pages_held + pages <= PAGES_MAX
 
     def end_unit(self, *, is_written: bool) -> None:
         """Call it after `hand_over`.  Unless all of the work is written, the store may lack rows of its pages."""
@@ -139,3 +154,7 @@ class FlowFollower:
 
     def may_ignore(self, batch: Sequence[Part]) -> bool:
         return all(self._has_all and not part.expanded for part in batch if part.entity == self.entity)
+
+    def close(self) -> None:
+        self.takes_pages, self._waiting = False, []
+        self.consumer.close()

@@ -219,7 +219,7 @@ class ChangedRows:
 
     def close(self) -> None:
         self._pipeline.committer.flow_followers[self._flow.entity].pop(self._flow.name, None)
-        self._follower.consumer.close()
+        self._follower.close()
 
 
 class LatestChanges:
