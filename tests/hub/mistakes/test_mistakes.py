@@ -152,16 +152,16 @@ def test_the_directory_of_the_hub_is_restored(site):
 
 def test_a_truncated_table_is_loaded_slowly(site):
     with site.application.only_adding():
-        site.settle()
-        copy = "CREATE TABLE loaded AS SELECT * FROM invoice_line"
-        site.erp.run("BEGIN", "LOCK invoice_line", copy, "TRUNCATE invoice_line", "COMMIT")
+        with site.application.paused():
+            site.settle()
+            rows = [row for (row,) in site.erp.run("SELECT invoice_line::text FROM invoice_line")]
+            site.erp.run("TRUNCATE invoice_line")
         site.await_questions("deletions")
         for batch in range(RELOAD_BATCHES):
             site.stays_unhealthy(RELOAD_PAUSE)
             site.has_first_rows("invoice_line", "shop")
-            rows = f"SELECT * FROM loaded WHERE invoice_line_id % {RELOAD_BATCHES} = {batch}"
-            site.erp.run(f"INSERT INTO invoice_line {rows}")
-        site.erp.run("DROP TABLE loaded")
+            values = ", ".join(rows[batch::RELOAD_BATCHES])
+            site.erp.run(f"INSERT INTO invoice_line VALUES {values}")
         site.settle()
 
 
