@@ -7,6 +7,7 @@ from crdtsync.hub.stages.outbound.missing_rows import MissingRows
 from tests.hub.losses.site import execute, flow, rows
 
 NUMBERED = "CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, price INTEGER, colour TEXT)"
+NAMED = "CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT, price INTEGER, colour TEXT)"
 FLOWS = flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0")
 LAMP = "INSERT INTO items VALUES (1, 'Lamp', 10, 'red')"
 
@@ -60,6 +61,49 @@ def test_the_echo_of_a_forgotten_insert_is_no_second_creation(site, pair, how, l
     start_with_late(site, site.network[late])
     site.until(lambda: rows(erp) == rows(branch) == [(1, "Light", 11, "red")])
     assert not site.conflicts()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("late", ["erp", "branch"])
+@pytest.mark.parametrize("echo", ["insert", "update"])
+@pytest.mark.parametrize("is_logged", [True, False], ids=["logged", "found"])
+@pytest.mark.parametrize("price", [12, None])
+def test_an_edit_of_the_original_beats_its_forgotten_copy(site, pair, price, is_logged, echo, late):
+    """The ERP's log starts after the row's creation, while the branch's log has all that the hub has written."""
+    erp, branch = pair
+
+    def copy():
+        for statement in [LAMP] if echo == "insert" else [LAMP, "UPDATE items SET price = 11"]:
+            execute(erp, statement)
+            site.until(lambda: rows(branch) == rows(erp))
+        site.wait(3)
+
+    forget(site, "restore", [branch], copy)
+    execute(erp, f"UPDATE items SET price = {price or 'NULL'}")
+    if not is_logged:
+        erp.lose_log()
+    start_with_late(site, site.network[late])
+    site.until(lambda: rows(erp) == rows(branch) and not site.status())
+    assert rows(erp) == [(1, "Lamp", price, "red")]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("late", ["erp", "branch"])
+@pytest.mark.parametrize("price", [12, None])
+def test_a_restored_hub_asks_about_a_new_row_that_differs_if_no_log_has_its_creation(site, price, late):
+    erp, branch = site.database("erp", NAMED), site.database("branch", NAMED)
+
+    def copy():
+        execute(erp, LAMP)
+        site.until(lambda: rows(branch))
+        site.wait(3)
+
+    forget(site, "restore", [], copy)
+    execute(erp, f"UPDATE items SET price = {price or 'NULL'}")
+    start_with_late(site, site.network[late])
+    site.wait(20)
+    assert [(each["kind"], each["field"]) for each in site.conflicts()] == [("manual", "price")]
+    assert (rows(erp), rows(branch)) == ([("1", "Lamp", price, "red")], [("1", "Lamp", 10, "red")])
 
 
 @pytest.mark.long

@@ -91,8 +91,15 @@ def verify_at_once(
     store = pipeline.state
     with pipeline.lock:
         if _is_verified(pipeline, flow):
-            hides_writes = bool(state_time) and flow.inbound
-            verifications.note_gap(store, flow.name, kind, reason, at_takeover=hides_writes, state_time=state_time)
+            verifications.note_gap(
+                store,
+                flow.name,
+                kind,
+                reason,
+                at_takeover=bool(state_time) and flow.inbound,
+                is_log_whole=bool(state_time),  # the connector reports it if the log no longer reaches back so far
+                state_time=state_time,
+            )
         elif flow.inbound and kind != "restored" and store.rows.get(state.BACKFILLS + flow.name) is not None:
             queues.put(store, queues.inbox(flow.system), {"backfill": flow.name})
 

@@ -34,6 +34,7 @@ from crdtsync.hub.store.links.edit import (
     EchoedEdit,
     Edit,
     Snapshot,
+    Time,
     time_of,
 )
 from crdtsync.hub.store.links.link import Link, Written
@@ -99,15 +100,22 @@ def forgotten_writes(route: Route, echo: Snapshot, link: Link) -> Snapshot:
     }
 
 
-def note_forgotten_writes(link: Link, others: list[Link], record: Record, values: Snapshot, gap: OpenGap) -> list[str]:
-    """They take the place of the system's earlier edits, which they have overwritten.  Returns their fields."""
+def note_forgotten_writes(
+    link: Link, others: list[Link], record: Record, values: Snapshot, gap: OpenGap, *, is_insert: bool
+) -> list[str]:
+    """They take the place of the system's earlier edits, which they have overwritten.  Returns their fields.
+
+    The echo of an update also shows the fields that it has not set.  If the log has lost writes, such a value may be an
+    edit in that system, whose author has seen nothing for certain.  Its `after` is then NEVER.
+    """
     existence = link.edits.get(EXISTS)
     returned_at = existence.time if existence is not None and existence.old is False else NEVER
     time = max(gap.state_time - TICK, record.merged.deleted_at + TICK, returned_at)  # a deletion voids earlier edits
+    after = time if is_insert or gap.is_log_whole else NEVER
     for name, value in values.items():
         link.take_echo(name, value)
         is_outdated = any(_shows_first_value(other, name, gap) for other in others)
-        link.edits[name] = Edit(BLANK if is_outdated else time, value, None, NEVER)
+        link.edits[name] = Edit(BLANK, value, None, NEVER) if is_outdated else Edit(time, value, None, after)
         link.forgotten[name] = link.edits[name].time
     return list(values)
 
@@ -145,7 +153,7 @@ def backdate_missed_creation(link: Link, gap: OpenGap) -> None:
     existence = link.edits[EXISTS]
     if existence.value and existence.old is None and gap.state_time:
         existence.time = min(existence.time, gap.state_time)
-    elif existence.value and existence.old is False and gap.hides_edits and not gap.is_log_whole:
+    elif existence.value and existence.old is False and gap.hides_edits and gap.may_hide_writes:
         existence.time = min(existence.time, existence.after + TICK)
 
 
@@ -268,9 +276,24 @@ def doubt_first_values(work: Work, route: Route, record: Record, names: list[str
 def date_first_values(route: Route, link: Link, record: Record, names: list[str], gap: OpenGap) -> None:
     """A backfill that a restored hub resumes also finds edits of its lost time.  They must beat the echoes."""
     for name in (name for name in names if name != EXISTS and route.rules.policies.get(name, "lww") == "lww"):
-        winner = record.merged.winners.get(name)
-        if link.edits[name].time == INITIAL and (winner is None or winner.time >= gap.state_time - TICK):
+        if link.edits[name].time == INITIAL and _is_new_since_restore(record, name, gap):
             link.edits[name].time = gap.state_time
+
+
+def date_first_nulls(writer: Route, link: Link, record: Record, names: list[str], gap: OpenGap, time: Time) -> None:
+    """Date the nulls like the other values of a row whose creation a restored hub has lost.
+
+    A first null usually loses to any value.  But this row may have had a value that a person has cleared since.
+    """
+    for name in (name for name in names if name != EXISTS and writer.rules.policies.get(name, "lww") == "lww"):
+        if link.edits[name].time == BLANK and writer.mapper.sends(name) and _is_new_since_restore(record, name, gap):
+            link.edits[name].time = time
+
+
+def _is_new_since_restore(record: Record, name: str, gap: OpenGap) -> bool:
+    """Whether the restored state had no value of a field, or one that an edit or an echo has replaced."""
+    winner = record.merged.winners.get(name)
+    return winner is None or winner.time >= gap.state_time - TICK
 
 
 def _can_doubt(work: Work, record: Record) -> bool:

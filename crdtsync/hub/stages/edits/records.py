@@ -248,14 +248,18 @@ class RecordReader:
             edited = list({*(edited or ()), *remembered})
         if gap and forgotten:
             others = [work.link(record, prefix) for prefix in self._other_links]
-            edited = list({*(edited or ()), *echoes.note_forgotten_writes(link, others, record, forgotten, gap)})
+            noted = echoes.note_forgotten_writes(link, others, record, forgotten, gap, is_insert=event.type == "insert")
+            edited = list({*(edited or ()), *noted})
         if edited:
             self._backdate_creation(record, link, arrival, edited, gap)
         if edited is None and not echoed:
             return False
         record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
-        if gap and gap.state_time and edited and baseline and not event.own:
-            echoes.date_first_values(route, link, record, edited, gap)
+        if gap and gap.state_time and edited and not event.own:
+            if baseline:
+                echoes.date_first_values(route, link, record, edited, gap)
+            elif self._writer is not None and EXISTS in edited and self._shows_lost_creation(arrival):
+                echoes.date_first_nulls(self._writer, link, record, edited, gap, time)
         if edited:
             self._mark_doubts(work, record, arrival, edited, gap)
         if gap is None:
@@ -273,6 +277,11 @@ class RecordReader:
         elif not self._fields.ledgers <= record.merged.values.keys():
             record.touch(())  # the snapshot may have a ledger's opening level
         return bool(edited)
+
+    def _shows_lost_creation(self, arrival: Arrival) -> bool:
+        """For a row that is new to its link.  Unless a backfill has read all rows, it may just be an old one."""
+        is_logged_insert = arrival.origin.kind == "stream" and arrival.event.type == "insert"
+        return bool(self._flow.backfill) and self._flow.name not in arrival.origin.filling and not is_logged_insert
 
     def _mark_doubts(
         self, work: Work, record: Record, arrival: Arrival, edited: list[str], gap: OpenGap | None

@@ -44,8 +44,10 @@ class UndatedEdits:
             return False
         if self._was_found_in_row(record, earlier, state_time):
             return self._may_repeat_hidden_edit(record, name, later, state_time)
-        if self._was_found_in_echo(record, name, earlier):  # a row that was read since is newer than any echo
-            return later.time > state_time and self._may_repeat_hidden_edit(record, name, later, state_time)
+        if self._was_found_in_echo(record, name, earlier):
+            may_be_edit = earlier.after == NEVER  # see `note_forgotten_writes`
+            is_logged = later.time > state_time  # a row that was read since is newer than any echo
+            return may_be_edit and is_logged and self._may_repeat_hidden_edit(record, name, later, state_time)
         return self._was_read_since(record, earlier, state_time)
 
     def _was_found_in_row(self, record: Record, edit: Candidate, state_time: float) -> bool:
@@ -58,10 +60,7 @@ class UndatedEdits:
         return edit.after == NEVER or record.links[route.link_prefix].correlation == verifications.CORRELATION
 
     def _was_found_in_echo(self, record: Record, name: str, edit: Candidate) -> bool:
-        """Whether only the echo of a forgotten write has shown a value.
-
-        That write may have set another field, and the value may be an edit in that database from the lost time.
-        """
+        """Whether only the echo of a forgotten write has shown a value."""
         if (route := self._databases.get(edit.link)) is None or edit.time <= COPIED:
             return False
         return record.links[route.link_prefix].is_forgotten_write(name)

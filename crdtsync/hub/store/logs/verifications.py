@@ -51,6 +51,11 @@ class OpenGap(Struct):
         return "restored" in self.kinds or self.is_replaced
 
     @property
+    def may_hide_writes(self) -> bool:
+        """Whether the hub may know nothing of some writes, since the log has lost them or the hub was restored."""
+        return self.state_time > 0 or not self.is_log_whole
+
+    @property
     def hides_edits(self) -> bool:
         return not HIDING_EDITS.isdisjoint(self.kinds)
 
