@@ -257,6 +257,18 @@ def test_a_file_of_the_last_release_continues(db, meanwhile, position, expected)
     assert (keys(events), kinds(gaps)) == expected
 
 
+def test_a_loss_is_reported_with_the_first_of_the_changes_that_follow_it(db):
+    stream = db.stream()
+    insert(db, "A")
+    position = read_on(stream)[2]
+    stream.close()
+    many = "WITH RECURSIVE skus(n) AS (SELECT 1 UNION SELECT n + 1 FROM skus WHERE n < 1500) SELECT n FROM skus"
+    db.run(f"INSERT INTO products (sku) {many}")
+    db.run("DELETE FROM crdtsync_erp_changes WHERE seq <= 5")
+    first = next(page for page in db.connector().stream(position) if page.events)
+    assert len(first.events) < 1496 and kinds(first.gaps) == [("lost", "")]
+
+
 def test_changes_keep_their_versions_if_the_last_release_has_pruned_beyond_the_position(db):
     """It may have read the rest too.  With higher versions, those changes would pass for new edits."""
     install_as_released(db)

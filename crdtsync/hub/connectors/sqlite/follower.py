@@ -47,7 +47,7 @@ class Follower:
         self._tables: dict[str, Layout] = {}  # in that version
         self._kinds: dict[str, dict[str, str]] = {}  # likewise, by the layout that a trigger has recorded
         self._with_unique_keys: set[str] = set()
-        self._last_gap = 0
+        self._last_gap, self._has_unreported_loss = 0, False
         # The latest change of an earlier snapshot.  Nothing else tells where a transaction ends.
         self._boundary = 0
         self._is_behind = True
@@ -95,6 +95,7 @@ class Follower:
             position = changes.begin_at(position and position.seq)
         if relation == "lost":  # kept in the file, so that it survives a crash before this page is stored
             changes.add_gap(self._removed())
+            self._has_unreported_loss = True
         installation.renew(note_gaps=relation == "continues" and not is_first)
         self._schema, self._last_gap = db.one("PRAGMA schema_version"), changes.last_gap()
         self._pruned = self._acknowledged = changes.pruned() or Position(0)
@@ -155,8 +156,10 @@ class Follower:
             backlog = self._backlog(changes, self._position)
         events = [self._event(row) for row in rows if row[1] in ROW_OPS]
         gaps = [gap_of(row) for row in rows if row[1] == GAP and row[4] != NO_GAP]
-        if len(rows) < self._position.seq - start.seq:
+        # The row that notes a loss comes after all changes that were waiting, and the hub has to know of it first.
+        if len(rows) < self._position.seq - start.seq or (self._has_unreported_loss and self._is_behind):
             gaps.append(Gap(self._removed()))
+        self._has_unreported_loss = False
         unfinished = self._is_behind and self._position.seq < self._boundary
         return Page(events, list(self._position), rescan=bool(gaps), gaps=gaps, backlog=backlog, unfinished=unfinished)
 
