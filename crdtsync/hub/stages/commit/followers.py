@@ -46,7 +46,7 @@ class PageRoom:
 
     def __init__(self) -> None:
         self._holders: set[FlowFollower] = set()
-        self._held = 0  # at most so many pages, since the flows give theirs up without a word
+        self._held = 0  # an upper bound, since flows do not report the pages that they release
 
     def reserve(self, follower: FlowFollower, pages: int) -> bool:
         """Returns whether there was room."""
@@ -86,7 +86,7 @@ class FlowFollower:
 
     @property
     def pages_held(self) -> int:
-        return len(self._arriving) + len(self._waiting)
+        return len(self._arriving) + len(self._waiting) if self.takes_pages else 0
 
     def hand_over(self, work: Work, room: PageRoom) -> None:
         """Add the settled records that are due to `handed`, if there is room.  Call it before the work is written."""
@@ -156,5 +156,7 @@ class FlowFollower:
         return all(self._has_all and not part.expanded for part in batch if part.entity == self.entity)
 
     def close(self) -> None:
-        self.takes_pages, self._waiting = False, []
+        """`PageRoom` may still refer to it, so it lets go of what is large."""
+        self.takes_pages, self._waiting, self._under_way = False, [], []
+        self.handed.clear()
         self.consumer.close()
