@@ -122,7 +122,8 @@ class Source:
         if reason := self._lack_of_baseline(reader):
             return reason
         if not self._can_find_missed_edits(reader):
-            return self._risk_of_unseen_gap(reader) if reader.exact and reader.mapper.stamped_fields else None
+            has_stamps = self._pipeline.routes[flow.name].mapper.stamped_fields
+            return self._risk_of_unseen_gap(reader) if reader.exact and has_stamps else None
         if reason := self._risk_of_unseen_gap(reader):
             return reason
         return conditions.GAP.about(reader.flow.name) if self.gaps.holds_writes(reader) else None

@@ -85,7 +85,10 @@ def _is_overtaken(link: Link, intent: Intent, name: str, expected: tuple[object,
 
 
 def _values_before(link: Link, name: str) -> list[Any]:
-    """The field's last value in the system.  The echo of one write empties `pending`, also of those that follow."""
+    """The values that the field may have in the system: the known one, and that of a write without an echo.
+
+    `pending` may lack the latter, since the echo of an earlier write empties it.
+    """
     present, written = link.known | link.pending, link.written.get(name, Written())
     values = [present[name]] if name in present else []
     return values if written.seen == written.time else [*values, written.stored]

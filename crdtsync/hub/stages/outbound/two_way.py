@@ -44,7 +44,10 @@ class TwoWay:
         missing: MissingRows | None = None,
         has_read_until: Callable[[float], bool] = lambda moment: True,
     ) -> None:
-        """`slow_reads` are those of the system, if it is being read.  The last two are for one with an exact log."""
+        """`slow_reads` are those of the system, if it is being read.
+
+        `missing` and `has_read_until` are for a system with an exact log.
+        """
         self._has_read_until = has_read_until
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
@@ -94,7 +97,7 @@ class TwoWay:
 
     @property
     def _expects_stamps(self) -> bool:
-        """Whether each write leaves a note for `stamps.py`.  Without an exact log, it is repeated instead."""
+        """Whether each write leaves a note for `stamps.py`.  Without an exact log, the write is repeated instead."""
         return bool(self._mapper.stamped_fields) and not (self._route.rules.history or self._flow.dry_run)
 
     def _take_unanswered_stamps(self, keys: Sequence[str]) -> None:
