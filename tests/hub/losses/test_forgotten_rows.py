@@ -68,8 +68,11 @@ def test_the_echo_of_a_forgotten_insert_is_no_second_creation(site, pair, how, l
 @pytest.mark.parametrize("echo", ["insert", "update"])
 @pytest.mark.parametrize("is_logged", [True, False], ids=["logged", "found"])
 @pytest.mark.parametrize("price", [12, None])
-def test_an_edit_of_the_original_beats_its_forgotten_copy(site, pair, price, is_logged, echo, late):
-    """The ERP's log starts after the row's creation, while the branch's log has all that the hub has written."""
+def test_an_edit_of_the_original_never_loses_to_its_forgotten_copy(site, pair, price, is_logged, echo, late):
+    """The ERP's log starts after the row's creation, while the branch's log has all that the hub has written.
+
+    A null may also be from before a value that only the branch has got, so a person decides.
+    """
     erp, branch = pair
 
     def copy():
@@ -83,6 +86,11 @@ def test_an_edit_of_the_original_beats_its_forgotten_copy(site, pair, price, is_
     if not is_logged:
         erp.lose_log()
     start_with_late(site, site.network[late])
+    if price is None:
+        assert site.question()["field"] == "price"
+        site.wait(20)
+        assert rows(branch)[0][2] is not None
+        site.answer("erp")
     site.until(lambda: rows(erp) == rows(branch) and not site.status())
     assert rows(erp) == [(1, "Lamp", price, "red")]
 
@@ -104,6 +112,30 @@ def test_a_restored_hub_asks_about_a_new_row_that_differs_if_no_log_has_its_crea
     site.wait(20)
     assert [(each["kind"], each["field"]) for each in site.conflicts()] == [("manual", "price")]
     assert (rows(erp), rows(branch)) == ([("1", "Lamp", price, "red")], [("1", "Lamp", 10, "red")])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("price", ["10", "NULL"])
+def test_two_databases_that_show_a_restored_hub_an_old_value_do_not_outvote_an_edit(site, price):
+    erp, branch, depot = (site.database(name, NAMED) for name in ("erp", "branch", "depot"))
+    flows = FLOWS + flow("depot", extra="verify_every = 0")
+    site.start(flows)
+    backup = site.cluster.backup("a")
+    site.wait(5)
+    execute(erp, f"INSERT INTO items VALUES ('1', 'Lamp', {price}, 'red')")
+    site.wait(5)
+    site.kill("a")
+    site.cluster.restore("a", backup)
+    for database, change in ((depot, "price = 5"), (erp, "name = 'Light'"), (branch, "name = 'Light'")):
+        execute(database, f"UPDATE items SET {change}")
+        site.wait(1)
+    depot.go_down()
+    site.start(flows)
+    site.wait(4)
+    depot.come_up()
+    site.wait(30)
+    assert "price" in [each["field"] for each in site.conflicts()]
+    assert rows(depot)[0][2] == 5
 
 
 @pytest.mark.long

@@ -91,13 +91,14 @@ def verify_at_once(
     store = pipeline.state
     with pipeline.lock:
         if _is_verified(pipeline, flow):
+            is_hub_restore = state_time > 0
             verifications.note_gap(
                 store,
                 flow.name,
                 kind,
                 reason,
-                at_takeover=bool(state_time) and flow.inbound,
-                is_log_whole=bool(state_time),  # the connector reports it if the log no longer reaches back so far
+                at_takeover=is_hub_restore and flow.inbound,
+                is_log_whole=is_hub_restore,  # a log that does not reach back to that state gets a gap of its own
                 state_time=state_time,
             )
         elif flow.inbound and kind != "restored" and store.rows.get(state.BACKFILLS + flow.name) is not None:

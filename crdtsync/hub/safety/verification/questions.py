@@ -54,7 +54,7 @@ class Questions:
         self._gap_id, self._kinds = (gap.id, gap.kinds) if gap else ("", [])
         self.is_restore = self._was_restored = "restored" in self._kinds  # the first also after an older dump
         self.is_failover = "failover" in self._kinds
-        has_lost_writes = gap is not None and "lost" in gap.kinds and gap.may_hide_writes
+        has_lost_writes = gap is not None and "lost" in gap.kinds and gap.has_unknown_writes
         self.has_lost_changes = not self.is_restore and (self.is_failover or has_lost_writes)
         self.is_cascade = self._kinds == ["cascaded"]  # the database has deleted the rows, as it was told to
         self._cause = self._cause_of(gap)

@@ -106,17 +106,20 @@ def note_forgotten_writes(
     """They take the place of the system's earlier edits, which they have overwritten.  Returns their fields.
 
     The echo of an update also shows the fields that it has not set.  If the log has lost writes, such a value may be an
-    edit in that system, whose author has seen nothing for certain.  Its `after` is then NEVER.
+    edit in that system.
     """
     existence = link.edits.get(EXISTS)
     returned_at = existence.time if existence is not None and existence.old is False else NEVER
     time = max(gap.state_time - TICK, record.merged.deleted_at + TICK, returned_at)  # a deletion voids earlier edits
-    after = time if is_insert or gap.is_log_whole else NEVER
     for name, value in values.items():
         link.take_echo(name, value)
         is_outdated = any(_shows_first_value(other, name, gap) for other in others)
-        link.edits[name] = Edit(BLANK, value, None, NEVER) if is_outdated else Edit(time, value, None, after)
+        link.edits[name] = Edit(BLANK if is_outdated else time, value, None, NEVER)
         link.forgotten[name] = link.edits[name].time
+        if is_insert or gap.is_log_whole:
+            link.only_copied[name] = link.edits[name].time
+        else:
+            link.only_copied.pop(name, None)
     return list(values)
 
 
@@ -153,7 +156,7 @@ def backdate_missed_creation(link: Link, gap: OpenGap) -> None:
     existence = link.edits[EXISTS]
     if existence.value and existence.old is None and gap.state_time:
         existence.time = min(existence.time, gap.state_time)
-    elif existence.value and existence.old is False and gap.hides_edits and gap.may_hide_writes:
+    elif existence.value and existence.old is False and gap.hides_edits and gap.has_unknown_writes:
         existence.time = min(existence.time, existence.after + TICK)
 
 
@@ -283,7 +286,8 @@ def date_first_values(route: Route, link: Link, record: Record, names: list[str]
 def date_first_nulls(writer: Route, link: Link, record: Record, names: list[str], gap: OpenGap, time: Time) -> None:
     """Date the nulls like the other values of a row whose creation a restored hub has lost.
 
-    A first null usually loses to any value.  But this row may have had a value that a person has cleared since.
+    A first null usually loses to any value.  But this row may have had a value that a person has cleared since, so
+    `merge/undated.py` has to see the null.
     """
     for name in (name for name in names if name != EXISTS and writer.rules.policies.get(name, "lww") == "lww"):
         if link.edits[name].time == BLANK and writer.mapper.sends(name) and _is_new_since_restore(record, name, gap):

@@ -21,7 +21,7 @@ from crdtsync.hub.stages.mapping.sameness import same
 from crdtsync.hub.stages.mapping.validation import Validator
 from crdtsync.hub.store.links.edit import COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Rules, Snapshot
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.store.pii import masked
 from crdtsync.hub.store.records.places import Places
@@ -49,8 +49,9 @@ class RecordReader:
         self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
         self._written_counts = _written_fields(route, routes, "ledger")
         self._written_amounts = self._written_counts + _written_fields(route, routes, "sum")
-        self._has_coarse_rival = any(each.flow.inbound and each.rules.history for each in routes)  # such as a shop
-        self._other_links = sorted({each.link_prefix for each in routes if each.flow.inbound} - {route.link_prefix})
+        self._readers = [each for each in routes if each.flow.inbound]
+        self._has_coarse_rival = any(each.rules.history for each in self._readers)  # such as a shop
+        self._other_links = sorted({each.link_prefix for each in self._readers} - {route.link_prefix})
         self._writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
         self._defaults = Defaults(route, routes, self._writer)
         self._merges_each_event = any(each.flow.deliver == "changes" or each.flow.starts_sagas for each in routes)
@@ -258,12 +259,12 @@ class RecordReader:
         if gap and gap.state_time and edited and not event.own:
             if baseline:
                 echoes.date_first_values(route, link, record, edited, gap)
-            elif self._writer is not None and EXISTS in edited and self._shows_lost_creation(arrival):
+            elif self._writer is not None and EXISTS in edited and self._may_date_nulls(work, arrival):
                 echoes.date_first_nulls(self._writer, link, record, edited, gap, time)
         if edited:
             self._mark_doubts(work, record, arrival, edited, gap)
         if gap is None:
-            link.forgotten = {}
+            link.forgotten, link.only_copied = {}, {}
         if event.ref is not None and arrival.version >= link.version:
             link.ref = event.ref
         if self._flow.dry_run:
@@ -278,10 +279,19 @@ class RecordReader:
             record.touch(())  # the snapshot may have a ledger's opening level
         return bool(edited)
 
-    def _shows_lost_creation(self, arrival: Arrival) -> bool:
-        """For a row that is new to its link.  Unless a backfill has read all rows, it may just be an old one."""
-        is_logged_insert = arrival.origin.kind == "stream" and arrival.event.type == "insert"
-        return bool(self._flow.backfill) and self._flow.name not in arrival.origin.filling and not is_logged_insert
+    def _may_date_nulls(self, work: Work, arrival: Arrival) -> bool:
+        """Whether a row that is new to a restored hub was created in its lost time, and all its rivals will get times.
+
+        Unless a backfill has read all rows, it may be an old one.  A flow that is not verified has undated values.
+        """
+        if arrival.origin.kind == "stream" and arrival.event.type == "insert":
+            return False
+        if not self._flow.backfill or self._flow.name in arrival.origin.filling:
+            return False
+        return all(
+            each.flow.verify and verifications.load_report(work.state, each.flow.name, each.fingerprint) is not None
+            for each in self._readers
+        )
 
     def _mark_doubts(
         self, work: Work, record: Record, arrival: Arrival, edited: list[str], gap: OpenGap | None

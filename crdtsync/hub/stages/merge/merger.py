@@ -253,6 +253,8 @@ class Merger:
     def _decide(self, record: Record, name: str, candidates: list[Candidate]) -> Candidate | None:
         """The winner, or None if the field has to wait for a person."""
         spec, conflicts = self._policies.field(name), self.conflicts
+        if len(candidates) > 2:
+            candidates = self._undated.without_repeats(spec, candidates)
         try:
             winner = self._policies.choose(name, candidates)
             if spec.merge not in POLICIES:  # the user's function

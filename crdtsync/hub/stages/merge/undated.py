@@ -45,10 +45,28 @@ class UndatedEdits:
         if self._was_found_in_row(record, earlier, state_time):
             return self._may_repeat_hidden_edit(record, name, later, state_time)
         if self._was_found_in_echo(record, name, earlier):
-            may_be_edit = earlier.after == NEVER  # see `note_forgotten_writes`
-            is_logged = later.time > state_time  # a row that was read since is newer than any echo
-            return may_be_edit and is_logged and self._may_repeat_hidden_edit(record, name, later, state_time)
+            return self._may_precede_echo(record, name, later, earlier, state_time)
         return self._was_read_since(record, earlier, state_time)
+
+    def without_repeats(self, field: Field, candidates: list[Candidate]) -> list[Candidate]:
+        """Leave out the edits just before the last that have its value, while a restored hub reads its sources again.
+
+        Several databases may show the same outdated value, and would hide the edit that differs from it.
+        """
+        last, rivals = candidates[-1], candidates[:-1]
+        while rivals and rivals[-1].value == last.value:
+            rivals.pop()
+        has_hidden_rival = 0 < len(rivals) < len(candidates) - 1
+        return [*rivals, last] if has_hidden_rival and field.merge == "lww" and self._state_time() else candidates
+
+    def _may_precede_echo(self, record: Record, name: str, edit: Candidate, echo: Candidate, state_time: float) -> bool:
+        """Whether a database's value may be older than the one that only the echo of a forgotten write has shown."""
+        if edit.value is None and edit.old is None:  # it was cleared there, or the value has not got there yet
+            return True
+        if record.links[self._databases[echo.link].link_prefix].is_only_copied(name):
+            return False
+        is_logged = edit.time > state_time  # a row that was read since is newer than any echo
+        return is_logged and self._may_repeat_hidden_edit(record, name, edit, state_time)
 
     def _was_found_in_row(self, record: Record, edit: Candidate, state_time: float) -> bool:
         """Whether only a verification or a backfill has shown an edit, which then loses to a later one from a log.

@@ -35,7 +35,7 @@ from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
-OPTIONAL_FIELDS = 4  # the last ones of a `Link`, which its row has only if they are used
+OPTIONAL_FIELDS = 5  # the last ones of a `Link`, which its row has only if they are used
 
 
 class Written(Struct, array_like=True, gc=False):
@@ -68,6 +68,7 @@ class Link(Struct, array_like=True):
     doubted: dict[str, Time] = {}  # by field, the time of an edit that may be earlier, or a write of the hub
     forgotten: dict[str, Time] = {}  # by field, the time of an edit that is a write which a restored hub has forgotten
     stamped_write: StampedWrite | None = None
+    only_copied: dict[str, Time] = {}  # the part of `forgotten` whose values cannot be edits that a gap has hidden
 
     # -- what the system has
 
@@ -127,6 +128,10 @@ class Link(Struct, array_like=True):
     def is_forgotten_write(self, name: str) -> bool:
         """Whether the field's edit stands for a write of the hub from the time that its restore has lost."""
         return name in self.edits and self.forgotten.get(name) == self.edits[name].time
+
+    def is_only_copied(self, name: str) -> bool:
+        """Whether the field's edit is a forgotten write, and certainly nobody's edit in this system."""
+        return name in self.edits and self.only_copied.get(name) == self.edits[name].time
 
     def _seen(self, name: str) -> Time:
         """An edit that comes before the hub's write in the log was made without seeing the written value."""
@@ -424,6 +429,7 @@ class Link(Struct, array_like=True):
             self,
             forgotten={},
             stamped_write=None,
+            only_copied={},
             intent=intent and astuple(intent)[:-1],
             history=history and replace(history, writes=[astuple(write)[:-1] for write in history.writes]),
         )

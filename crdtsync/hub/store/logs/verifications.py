@@ -51,8 +51,8 @@ class OpenGap(Struct):
         return "restored" in self.kinds or self.is_replaced
 
     @property
-    def may_hide_writes(self) -> bool:
-        """Whether the hub may know nothing of some writes, since the log has lost them or the hub was restored."""
+    def has_unknown_writes(self) -> bool:
+        """Whether the log may have lost writes, or a restore has made the hub forget some that the log still has."""
         return self.state_time > 0 or not self.is_log_whole
 
     @property
