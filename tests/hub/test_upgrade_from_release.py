@@ -426,6 +426,32 @@ def test_a_cluster_is_upgraded_one_node_at_a_time(old, tmp_path):
         assert not [line for line in text.splitlines() if "Error" in line and NEWER_STORE not in line]
 
 
+@pytest.mark.timeout(1200)
+def test_hubs_of_the_last_release_and_of_this_version_take_over_from_each_other(tmp_path, tmp_path_factory):
+    release, erp = unpacked("0.4.0", tmp_path_factory), kills.sqlite(tmp_path / "erp.db")
+    order = {"erp": ["a", "b", "c"], "shop": ["b", "c", "a"], "copy": ["c", "a", "b"]}
+    nodes = {system: {"nodes": names} for system, names in order.items()}
+    with shop_and_databases(tmp_path, erp) as (traffic, copy, write_file), ExitStack() as stack:
+        a = Member(tmp_path, "a", write_file("a", nodes))
+        b, c = (Member(tmp_path, name, write_file(name, nodes), a) for name in "bc")
+        fill(erp, "people", 50, "ada@example.org", "36")
+        fill(erp, "notes", 50, "first", 1)
+        for member in (a, b, c):
+            stack.callback(member.kill)
+            member.start(release)
+        products_agree(traffic, copy)
+        until(lambda: agree(erp, copy, "notes"), PATIENCE)
+        for member, asked in ((b, a), (a, c), (c, a)):
+            with under_load(traffic, copy):
+                member.stop()
+                time.sleep(4)  # the others take over its roles
+                member.start(NEW)
+            look_at_everything(asked, release)
+        assert c.status()["open_conflicts"] == c.status()["dead_letters"] == 0
+    for member in (a, b, c):
+        assert "Traceback" not in member.log.read_text()
+
+
 ORDERS_ONLY = """
 hub.listen = "127.0.0.1:0"
 hub.failover_after = "3s"

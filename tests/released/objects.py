@@ -25,7 +25,7 @@ BINDING_ERROR = r"keyword|positional|required|takes .*argument|multiple values"
 TYPES = ("gcounter", "pncounter", "gset", "orset", "lwwregister", "mvregister", "flag", "map", "rankedregister",
          "maxregister", "minregister", "fwwregister", "ledger", "boundedcounter")  # fmt: skip
 MODULES = ("", ".aio", ".backup", ".client", ".node", ".service", ".ops.metrics", ".ops.logs", ".ops.cli.main", ".sim",
-           ".sim.study", ".web", ".testing", ".testing.shopify", ".testing.woocommerce")  # fmt: skip
+           ".sim.study", ".web", ".testing", ".testing.shopify", ".testing.woocommerce", ".redis")  # fmt: skip
 
 
 @contextmanager
@@ -52,6 +52,7 @@ def live_objects(directory: Path) -> Iterator[dict[str, Any]]:
             "backup.verify()": backup.verify([file]),
             "backup.restore()": backup.restore([file], directory / "restored"),
             "MetricsServer()": found["crdtsync.ops.metrics"].MetricsServer(node, "127.0.0.1:0"),
+            "serve_redis()": enter(found["crdtsync.redis"].serve_redis(node, "127.0.0.1:0")),
         }  # fmt: skip
         found |= _feed_objects(node, client, stack) | _testing_objects(found, stack) | hub_objects(directory, stack)
         runner = enter(asyncio.Runner())
