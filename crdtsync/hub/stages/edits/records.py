@@ -257,10 +257,7 @@ class RecordReader:
             return False
         record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
         if gap and gap.state_time and edited and not event.own:
-            if baseline:
-                echoes.date_first_values(route, link, record, edited, gap)
-            elif self._writer is not None and EXISTS in edited and self._may_date_nulls(work, arrival):
-                echoes.date_first_nulls(self._writer, link, record, edited, gap, time)
+            self._date_after_restore(work, record, arrival, edited, gap, is_baseline=baseline)
         if edited:
             self._mark_doubts(work, record, arrival, edited, gap)
         if gap is None:
@@ -278,6 +275,16 @@ class RecordReader:
         elif not self._fields.ledgers <= record.merged.values.keys():
             record.touch(())  # the snapshot may have a ledger's opening level
         return bool(edited)
+
+    def _date_after_restore(
+        self, work: Work, record: Record, arrival: Arrival, edited: list[str], gap: OpenGap, *, is_baseline: bool
+    ) -> None:
+        """Give a time to the first values that may be edits from a restored hub's lost time."""
+        link = work.link(record, self._route.link_prefix)
+        if is_baseline:
+            echoes.date_first_values(self._route, link, record, edited, gap)
+        elif self._writer is not None and EXISTS in edited and self._may_date_nulls(work, arrival):
+            echoes.date_first_nulls(self._writer, link, record, edited, gap, arrival.time)
 
     def _may_date_nulls(self, work: Work, arrival: Arrival) -> bool:
         """Whether a row that is new to a restored hub was created in its lost time, and all its rivals will get times.
