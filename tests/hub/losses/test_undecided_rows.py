@@ -179,6 +179,20 @@ def test_a_cache_that_is_emptied_after_an_agreeing_pass_is_refilled(site):
     site.until(lambda: cache.records("items"))
 
 
+@pytest.mark.long
+def test_a_cache_that_returns_empty_from_an_outage_is_refilled_before_the_next_retry_is_due(site):
+    erp, cache = site.database("erp"), Cache(site.network)
+    site.network["cache"] = cache
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.start(flow("erp", "in") + flow("cache", "out"))
+    site.until(lambda: cache.records("items"))
+    cache.go_down()
+    site.wait(75)  # the pauses between failed passes grow to a minute
+    cache.flush()
+    cache.come_up()
+    site.until(lambda: cache.records("items"), 15)
+
+
 def test_a_restart_does_not_reset_the_limit_for_deletions(site):
     erp, copy = site.database("erp"), site.database("copy")
     execute(erp, f"INSERT INTO items VALUES {', '.join(str((str(key), 'Lamp', 10)) for key in range(6))}")

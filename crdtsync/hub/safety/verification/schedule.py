@@ -77,6 +77,9 @@ class Schedule:
         self.request, self.purpose, self._retry_at = request, Purpose.REGULAR, 0
         self.memory.attempts = Attempts()
 
+    def stop_backing_off(self) -> None:
+        self._retry_at = 0
+
     def advance(self) -> None:
         """Have the next regular pass run now."""
         self.due = min(self.due, self._regular_turn(0))

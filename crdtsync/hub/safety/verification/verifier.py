@@ -251,6 +251,7 @@ class Verifier:
             log.warning("%s is verified at once. %s", flow.name, reason)
             with self._pipeline.lock:
                 verifications.note_gap(self._store, flow.name, "lost", reason)
+            schedule.stop_backing_off()  # passes may have failed while the system was down
         if known != epoch:
             self._store_report(schedule, replace(schedule.report, epoch=epoch))
 
