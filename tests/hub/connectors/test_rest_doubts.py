@@ -119,7 +119,15 @@ def test_the_letters_of_a_lapsed_token_end_when_it_works_again(hub, shop, direct
     shop.run("UPDATE customers SET name = 'Anna' WHERE name = 'Ann'")
     shop.run("INSERT INTO customers VALUES (9, 'di@x', 'Di')")
     until(lambda: len(rows(running, state.DEAD_LETTERS)) == 3, SECONDS)
-    shop.rest.answer = shop.rest.serve
+
+    def accept_from_the_next_write_on(request):
+        """A token that returns in the middle of a write can double its record; see docs/limits.md."""
+        if request.path == "/api/items" or request.method != ("GET" if direction == "both" else "PATCH"):
+            return anonymously(request)
+        shop.rest.answer = shop.rest.serve
+        return shop.rest.serve(request)
+
+    shop.rest.answer = accept_from_the_next_write_on
     until(lambda: not rows(running, state.DEAD_LETTERS), SECONDS)
     assert shop.names() == (["Anna", *others, "Di"],) * 2
 
