@@ -13,7 +13,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
-from crdtsync.hub.store.links.edit import COPIED, NEVER
+from crdtsync.hub.store.links.edit import COPIED, NEVER, Edit
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.records.record import Record
 
@@ -86,7 +86,10 @@ class UndatedEdits:
     def _may_repeat_hidden_edit(self, record: Record, name: str, edit: Candidate, state_time: float) -> bool:
         """Whether a logged update may have set only another field, and shows this one as the lost time has left it."""
         link = record.links[self._databases[edit.link].link_prefix]
-        has_other_edit = any(other != name and each.time >= edit.time for other, each in link.edits.items())
+        has_other_edit = any(
+            other != name and each.time >= edit.time and not _is_null_everywhere(record, other, each)
+            for other, each in link.edits.items()
+        )
         return has_other_edit and edit.after < state_time and not link.is_forgotten_write(name)
 
     def _was_read_since(self, record: Record, edit: Candidate, state_time: float) -> bool:
@@ -116,3 +119,8 @@ class UndatedEdits:
         """When the hub's restored state was last current.  It is 0 once the hub has read its sources again."""
         gaps = (verifications.open_gap(self._conflicts.store, flow) for flow in self._flows)
         return max((gap.state_time for gap in gaps if gap), default=0)
+
+
+def _is_null_everywhere(record: Record, name: str, edit: Edit) -> bool:
+    """Whether nothing shows that a field has ever had a value, so that no update has cleared it."""
+    return edit.old is None and all(link.known.get(name) is None for link in record.links.values())
