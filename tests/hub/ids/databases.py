@@ -99,8 +99,17 @@ def until_all(databases, read, expected):
     try:
         until(lambda: all(read(db) == expected for db in databases))
     except AssertionError:
-        assert {db.name: read(db) for db in databases} == {db.name: expected for db in databases}
+        differing = {db.name: found for db in databases if (found := read(db)) != expected}
+        assert not differing, "\n".join(_difference(name, found, expected) for name, found in differing.items())
         raise
+
+
+def _difference(name, found, expected):
+    if not isinstance(expected, list) or not isinstance(found, list):
+        return f"{name} has {found}, and not {expected}."
+    lacking = [each for each in expected if each not in found]
+    extra = [each for each in found if found.count(each) > expected.count(each)]
+    return f"{name} lacks {lacking}, and has too many of {extra}."
 
 
 def until_names(databases, *names):
