@@ -11,6 +11,7 @@ another commit.
 from __future__ import annotations
 
 import threading
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
@@ -23,15 +24,17 @@ from crdtsync.datatypes.cursor import Cursor
 from crdtsync.errors import ConsumerMisuse, CrdtsyncError, InvalidToken, RowDamaged, TokenTooOld
 from crdtsync.handles import Change
 from crdtsync.handles.feed import ChangeBatch, ConsumerInfo, ConsumerOptions, cursor_to_commit
-from crdtsync.kernels import row_latest
+from crdtsync.kernels import row_latest, row_log_dots
 from crdtsync.node.changes import ChangeMaker, ValueOf, plain_value
 from crdtsync.node.chunked_read import read_large
 from crdtsync.node.positions import PositionAhead, check_hand_backs
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
+from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import Verb, rows_below
 from crdtsync.storage.feed.changes import WINDOW, KeyScan, LogScan, Scan, Span, read_objects, size_of
 from crdtsync.storage.idempotency_table import WriteOutcome
+from crdtsync.storage.memtable import AFTER_SYSTEM
 from crdtsync.storage.table.kv import READ_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -87,6 +90,8 @@ class FeedReader:
         self._quiet_until: Clock = {}  # once one has, a version vector up to which none had
         self._skipped, self._saved_at = 0, local.clock.monotonic()  # other keys' events since the last batch or commit
         self.ignored: deque[Span] = deque(maxlen=IGNORED_MAX)  # guarded by the store's lock
+        # Counts of the times that it may have got something to report: all, those before the present scan, those read.
+        self._news, self._news_at_scan, self._news_read = 1, 0, 0
 
     def _committed(self) -> Cursor | None:
         with self._store.lock:
@@ -114,12 +119,14 @@ class FeedReader:
                 if self._quiet:
                     self._quiet, self._quiet_until = False, self._notifier.last_clocks.get(self.options.bucket, {})
                 if not (local and changed and self._ignores_last_write()):
+                    self._news += 1
                     wake()
 
         try:
             with self._store.lock:
                 self._notifier.subscribe(self._prefix, note)
                 self._listening, self._quiet = True, False
+                self._news += 1
                 self._notifier.followers[self.options[:2]] = self.has_nothing_after
             yield
         finally:
@@ -147,6 +154,31 @@ class FeedReader:
             return False
         return core.actors.ids[own] == actor and bucket.clock.get(own) == last
 
+    @property
+    def may_have_unread_writes(self) -> bool:
+        """False if it knows that only ignored writes are left under its prefix. The caller holds the store lock."""
+        bucket = self._store.buckets.get(self.options.bucket)
+        is_told_of_all = self._listening and bucket is not None and bucket.notified_clock is None
+        return not (is_told_of_all and self._news_read == self._news)
+
+    def has_yet_to_report(self, rows: Sequence[Row]) -> bool:
+        """Return whether one of these rows has a write that is neither read nor ignored. Hold the store lock."""
+        images = [image for key, image in rows if key.startswith(self._prefix) and key >= AFTER_SYSTEM]
+        if not images:
+            return False
+        try:
+            position = position_of(self._local, self.options.bucket, self.position)
+        except TokenTooOld:
+            return True
+        ids = self._store.core.actors.ids
+        dots = ((ids[actor], seq) for image in images for actor, seq in row_log_dots(image))
+        return any(seq > position.get(actor, 0) and not self._is_ignored(actor, seq) for actor, seq in dots)
+
+    def _is_ignored(self, actor: int, seq: int) -> bool:
+        """It may miss a span that was added out of order."""
+        at = bisect_left(self.ignored, (actor, seq + 1))
+        return at > 0 and self.ignored[at - 1][0] == actor and self.ignored[at - 1][1] <= seq <= self.ignored[at - 1][2]
+
     def read(self, *, keys_only: bool = False) -> ChangeBatch | None:
         """Return the next batch, or None if there is nothing new. An exception leaves the position unchanged.
 
@@ -172,7 +204,7 @@ class FeedReader:
             if batch is not None and not self._delivering:
                 self._begin_delivering()
         except BaseException:
-            self.position, self._scan, self._quiet = before, None, False
+            self.position, self._scan, self._quiet, self._news_read = before, None, False, 0
             raise
         if batch is None:
             self._commit_if_idle()
@@ -213,9 +245,11 @@ class FeedReader:
             fresh = scan is None or scan.done
             if scan is None or scan.done:
                 scan = self._scan = self._open_log(self._start_after(scan))
-                self._quiet, self._quiet_until = self._listening, {}
+                self._quiet, self._quiet_until, self._news_at_scan = self._listening, {}, self._news
         scanned = scan.scanned
         self._gather(scan, changes, self.position.token)
+        if scan.done:
+            self._news_read = self._news_at_scan
         self._skipped += scan.scanned - scanned
         if changes or self._skipped != skipped:
             self.position = self._cursor(scan.position(), None)
@@ -418,7 +452,8 @@ class Consumer:
     def ignore(self, batch: BatchScope) -> None:
         """Save the work of reading back the writes of a `node.batch()` that has just ended. Any thread may call.
 
-        Other writes to the same objects are still reported. So are these if the consumer has already reached them,
+        Other writes to the same objects are still reported, except unread ones that the batch has overwritten; only
+        `batch(ignored_by=...)` keeps those. The batch's own are reported if the consumer has already reached them,
         after `rewind` or a restart, in a snapshot, and if the batch has a request id. `next` returns an empty batch if
         it has passed only ignored writes, so that they can be committed. Raises BatchMisuse unless the batch has ended
         successfully, and ConsumerMisuse for one of another node or bucket.

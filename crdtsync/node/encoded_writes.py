@@ -40,8 +40,9 @@ def write_undecoded(
             local.runner(bucket).check_state()
         except CrdtsyncError as error:
             raise local.refused(error) from None
-        txn.on_commit = ignoring.note
-        return txn.run_encoded(backend, registers, records)
+        if has_run := txn.run_encoded(backend, registers, records):
+            ignoring.prepare(txn)
+        return has_run
 
     return type(registers) is bytes and type(records) is bytes and local.change(bucket, run)
 

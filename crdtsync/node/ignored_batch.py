@@ -2,6 +2,9 @@
 
 The consumers learn the batch's events under the hold of the store's lock that commits them. `Consumer.ignore` comes
 later, and a consumer that waits in another thread often reads the batch first.
+
+A checkpoint keeps only a row's last event in the log. So a consumer does not ignore a batch that overwrites a row
+which it has yet to report: the batch's event may be all that is left of that write.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.errors import BatchMisuse, ConsumerMisuse
 from crdtsync.handles.batches import CURRENT, BatchScope
-from crdtsync.node.consumers import Consumer
+from crdtsync.node.consumers import Consumer, FeedReader
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
@@ -35,11 +38,18 @@ class Ignoring:
                 raise local.refused(ConsumerMisuse(message, hint="Pass only that bucket's consumers in ignored_by."))
         self.bucket = bucket
 
-    def note(self, txn: Txn) -> None:
-        """Call it as the transaction's `on_commit`."""
+    def prepare(self, txn: Txn) -> None:
+        """Call it once the transaction has all its writes, and before its commit."""
+        readers = [consumer.reader for consumer in self._consumers]
+        if behind := [reader for reader in readers if reader.may_have_unread_writes]:
+            overwritten = txn.overwritten_rows()
+            readers = [reader for reader in readers if not (reader in behind and reader.has_yet_to_report(overwritten))]
+        txn.on_commit = partial(self._note, readers)
+
+    def _note(self, readers: list[FeedReader], txn: Txn) -> None:
         span = self._local.store.core.actors.ids[txn.actor], txn.first, txn.next - 1
-        for consumer in self._consumers:
-            consumer.reader.ignored.append(span)
+        for reader in readers:
+            reader.ignored.append(span)
 
 
 class IgnoredBatch(BatchScope):
@@ -51,7 +61,7 @@ class IgnoredBatch(BatchScope):
         """Raises ConsumerMisuse for a consumer of another node or bucket, and the errors of BatchScope."""
         self._local, ignoring = local, Ignoring(local, bucket, consumers)
         super().__init__(local, ignoring.bucket, sync, request_id)
-        self._apply = partial(local.apply_batch, on_commit=ignoring.note)
+        self._apply = partial(local.apply_batch, before_commit=ignoring.prepare)
 
     def _enter(self) -> None:
         current = CURRENT.get()

@@ -161,14 +161,15 @@ class LocalReplica:
         wait: bool = True,
         *,
         sync: bool = False,
-        on_commit: Callable[[StoreTxn], None] | None = None,
+        before_commit: Callable[[StoreTxn], None] | None = None,
     ) -> WriteOutcome:
         """Apply a batch, or one operation that may touch many rows, atomically. `wait` is as in `change`.
 
-        `sync` is left to `wait_durable`. With a request id, repeats of the batch are not applied. `on_commit` is as in
-        Txn. Raises BatchTooLarge, and BatchMisuse if the id was used with different operations.
+        `sync` is left to `wait_durable`. With a request id, repeats of the batch are not applied. `before_commit` gets
+        the transaction with all its writes. Raises BatchTooLarge, and BatchMisuse if the id was used with different
+        operations.
         """
-        plain = request_id is None and on_commit is None
+        plain = request_id is None and before_commit is None
         if plain and (done := write_batch(self.store.core.writer, bucket, operations)):
             record, actor, seq, first = done
             if wait and self.config.durability == "each":
@@ -179,8 +180,9 @@ class LocalReplica:
         run_all = self.runner(bucket).run_all
 
         def run(txn: StoreTxn) -> WriteOutcome:
-            txn.on_commit = on_commit
             txn.result = run_all(txn, BoundedTxn(txn, self.batch_bytes_max), operations)
+            if before_commit is not None:
+                before_commit(txn)
             return WriteOutcome.of(txn)
 
         if request_id is None:

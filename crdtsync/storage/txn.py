@@ -154,6 +154,12 @@ class Txn:
         aligned = len(before) == len(keys) and list(before) == keys  # no other row was read, which is usual
         return keys, list(self.rows.values()), list(before.values() if aligned else map(before.get, keys))
 
+    def overwritten_rows(self) -> list[Row]:
+        """Return the written rows that existed before, with their old encodings. Call it before the commit."""
+        keys, _, before = self.columns()
+        active = self._active.rows_among(keys)
+        return [(key, image) for key, old in zip(keys, before, strict=True) if (image := old or active.get(key))]
+
     def events(self) -> Sequence[bytes]:
         """Return the row key of each event."""
         if not self.records:

@@ -6,6 +6,7 @@ import random
 import threading
 
 import pytest
+from msgspec import msgpack
 
 import crdtsync
 from crdtsync.errors import BatchMisuse, BatchTooLarge, ConsumerMisuse
@@ -77,6 +78,62 @@ def test_other_writes_are_reported_from_every_part_of_the_event_log(open_node, s
             found += keys_of(consumer)
             consumer.commit()
     assert found + keys_of(consumer) == expected
+
+
+def write_one(node, value, ignored_by):
+    with node.batch(ignored_by=ignored_by):
+        node.lwwregister("k0").set(value)
+
+
+def write_many(node, value, ignored_by):
+    with node.batch(ignored_by=ignored_by):
+        node.set_many([f"k{number}" for number in range(100)], [value] * 100)
+
+
+def write_records(node, value, ignored_by):
+    with node.batch(ignored_by=ignored_by):
+        node.update_many({f"k{number}": {"a": value} for number in range(100)})
+
+
+def write_encoded(node, value, ignored_by):
+    node.bucket("default").write_encoded(msgpack.encode({"k0": value}), msgpack.encode({}), ignored_by=ignored_by)
+
+
+@pytest.mark.parametrize("write", [write_one, write_many, write_records, write_encoded])
+@pytest.mark.parametrize("state", ["reading", "listening", "opened later"])
+@pytest.mark.parametrize("is_in_table", [False, True])
+def test_an_unread_write_is_reported_although_an_ignored_batch_overwrites_it(open_node, write, state, is_in_table):
+    node = open_node(checkpoint_interval=3600.0)
+    consumer = node.consumer("c", snapshot=False)
+    if state == "listening":
+        consumer.listen(lambda: None)
+    assert keys_of(consumer) == []
+    write(node, 1, [])
+    if state == "opened later":
+        consumer.close()
+        consumer = node.consumer("c")
+        consumer.listen(lambda: None)
+    if is_in_table:
+        node.local.store.checkpoint()
+    write(node, 2, [consumer])
+    node.local.store.checkpoint()
+    assert "k0" in keys_of(consumer)
+
+    for value in (3, 4):  # what they overwrite is read, or ignored itself
+        write(node, value, [consumer])
+        node.flag(f"other{value}").enable()
+    assert keys_of(consumer) == ["other3", "other4"]
+
+
+def test_a_commit_in_an_ignored_batch_does_not_make_the_consumer_read_it(node):
+    consumer = node.consumer("c", snapshot=False)
+    node.flag("first").enable()
+    assert keys_of(consumer) == ["first"]
+    consumer.commit()
+    with node.batch(ignored_by=[consumer]):
+        node.flag("own").enable()
+        consumer.commit()
+    assert keys_of(consumer) == []
 
 
 def test_a_batch_that_writes_nothing_hides_nothing(node):
