@@ -10,6 +10,9 @@ from crdtsync import Node, errors
 from crdtsync.devtools.hub_sim.systems import Cache
 from crdtsync.hub.kit.terms import Term
 from crdtsync.hub.safety.gate.gate import Gate
+from crdtsync.hub.stages.outbound.backlog import ChangedRows
+from crdtsync.hub.stages.outbound.delivery import Interrupted
+from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.store import state
 from tests.hub import helpers
 from tests.hub.losses.site import execute, flow, rows
@@ -219,3 +222,29 @@ def test_a_webhook_is_accepted_only_once_a_standby_has_it(crdtsync_cluster, hub,
     assert post("2") == 503
     cluster.heal()
     helpers.until(lambda: post("2") == 200)
+
+
+@pytest.mark.long
+def test_a_restarted_flow_finds_a_record_that_another_flow_has_written_first(site, monkeypatch):
+    """That flow's note in the record replaces the event that the feed has of it."""
+    erp, branch, depot = (site.database(name) for name in ("erp", "branch", "depot"))
+    flows = "".join(flow(name, extra="verify_every = 0") for name in ("erp", "branch", "depot"))
+    slow, take = set(), ChangedRows.take
+    monkeypatch.setattr(ChangedRows, "take", lambda self: None if self._flow.system in slow else take(self))
+
+    def interrupt(loop, batch):
+        if any(part.items for part in batch.parts.values()):
+            slow.add("branch")
+            raise Interrupted
+
+    site.start(flows)
+    slow.add("depot")
+    with monkeypatch.context() as patch:  # the hub ends between the plan of the branch's insert and its result
+        patch.setattr(DeliveryLoop, "_write", interrupt)
+        execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+        site.until(lambda: "branch" in slow)
+    site.start(flows)
+    for name, database in ("depot", depot), ("branch", branch):
+        slow.remove(name)
+        site.until(lambda database=database: rows(database) == rows(erp))
+        site.store.node.local.store.checkpoint()
