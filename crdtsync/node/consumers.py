@@ -90,8 +90,9 @@ class FeedReader:
         self._quiet_until: Clock = {}  # once one has, a version vector up to which none had
         self._skipped, self._saved_at = 0, local.clock.monotonic()  # other keys' events since the last batch or commit
         self.ignored: deque[Span] = deque(maxlen=IGNORED_MAX)  # guarded by the store's lock
-        # Counts of the times that it may have got something to report: all, those before the present scan, those read.
-        self._news, self._news_at_scan, self._news_read = 1, 0, 0
+        self._news = 1  # grows whenever a key under the prefix may have changed, other than by an ignored write
+        self._news_at_scan = 0  # `_news` when the latest log scan began
+        self._news_read = 0  # `_news` when the latest complete log scan began
 
     def _committed(self) -> Cursor | None:
         with self._store.lock:
@@ -175,7 +176,7 @@ class FeedReader:
         return any(seq > position.get(actor, 0) and not self._is_ignored(actor, seq) for actor, seq in dots)
 
     def _is_ignored(self, actor: int, seq: int) -> bool:
-        """It may miss a span that was added out of order."""
+        """Return whether an event is ignored. It may miss a span that came out of order, at the cost of a report."""
         at = bisect_left(self.ignored, (actor, seq + 1))
         return at > 0 and self.ignored[at - 1][0] == actor and self.ignored[at - 1][1] <= seq <= self.ignored[at - 1][2]
 
@@ -453,7 +454,7 @@ class Consumer:
         """Save the work of reading back the writes of a `node.batch()` that has just ended. Any thread may call.
 
         Other writes to the same objects are still reported, except unread ones that the batch has overwritten; only
-        `batch(ignored_by=...)` keeps those. The batch's own are reported if the consumer has already reached them,
+        `batch(ignored_by=...)` reports those. The batch's own are reported if the consumer has reached them,
         after `rewind` or a restart, in a snapshot, and if the batch has a request id. `next` returns an empty batch if
         it has passed only ignored writes, so that they can be committed. Raises BatchMisuse unless the batch has ended
         successfully, and ConsumerMisuse for one of another node or bucket.

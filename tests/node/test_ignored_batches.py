@@ -125,6 +125,20 @@ def test_an_unread_write_is_reported_although_an_ignored_batch_overwrites_it(ope
     assert keys_of(consumer) == ["other3", "other4"]
 
 
+def test_an_unread_removal_is_reported_although_it_is_collected_with_an_ignored_one(open_node):
+    node = open_node(collect_interval=3600.0)
+    colours, store = node.orset("colours"), node.local.store
+    for colour in ("red", "green", "blue"):
+        colours.add(colour)
+    consumer = node.consumer("c", snapshot=False)
+    colours.discard("red")
+    with node.batch(ignored_by=[consumer]):
+        colours.discard("green")
+    store.gc.collect("default", store.buckets.clock("default"), 2**62)
+    store.checkpoint()
+    assert store.counters["rows_collected"] == 2 and keys_of(consumer) == ["colours"]
+
+
 def test_a_commit_in_an_ignored_batch_does_not_make_the_consumer_read_it(node):
     consumer = node.consumer("c", snapshot=False)
     node.flag("first").enable()

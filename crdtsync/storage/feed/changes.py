@@ -168,11 +168,12 @@ class LogScan(Scan):
             self._pass(until, after)
             return
         first, last = self._next_ignored(actor) or (until + 1, until)
-        if first <= after + 1:
+        is_ignored = first <= after + 1
+        until = min(until, last if is_ignored else first - 1)
+        if is_ignored and not self._has_collected_removals(bucket, actor, after, until):
             self.has_ignored = True
-            self._pass(min(last, until), after)
+            self._pass(until, after)
             return
-        until = min(until, first - 1)
         deleted = self._deleted(bucket, actor, after, until)
         sources = self._logged(bucket, actor, after, until)
         sources.append(([entry.seq for entry in deleted], [entry.head for entry in deleted]))
@@ -213,6 +214,10 @@ class LogScan(Scan):
         while spans and spans[0][2] <= self._position.get(actors.index.get(spans[0][0], -1), 0):
             spans.popleft()
         return spans[0][1:] if spans and spans[0][0] == actors.ids[actor] else None
+
+    def _has_collected_removals(self, bucket: Bucket, actor: int, after: int, until: int) -> bool:
+        """Such events must be read even if they are ignored: an object's last one also stands for its earlier ones."""
+        return bucket.floor.get(actor, 0) > after and bool(self._deleted(bucket, actor, after, until))
 
     def _pass(self, until: int, after: int) -> None:
         """Move past the current actor's events without reading them."""

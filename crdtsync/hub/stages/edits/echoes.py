@@ -106,7 +106,7 @@ def note_forgotten_writes(
     """They take the place of the system's earlier edits, which they have overwritten.  Returns their fields.
 
     The echo of an update also shows the fields that it has not set.  If the log has lost writes, such a value may be an
-    edit in that system.
+    edit in that system, so it is left out of `Link.only_copied`.
     """
     existence = link.edits.get(EXISTS)
     returned_at = existence.time if existence is not None and existence.old is False else NEVER
