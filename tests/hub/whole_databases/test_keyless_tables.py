@@ -321,6 +321,7 @@ def test_the_plan_counts_the_rows_and_a_deletion_can_be_undone(databases, connec
     become_equal(source, target)
     clock.sleep(1.1)
     since = clock.time()
+    clock.sleep(0.01)  # SQLite rounds the time of a change down to the millisecond
     source.run("DELETE FROM log")
     has(target, "SELECT count(*) FROM log", [(0,)])
     take_back(running, since=since)
