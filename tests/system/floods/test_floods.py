@@ -34,6 +34,7 @@ from crdtsync.transport.pb import data_pb2 as pb
 from tests.lengths import LONG_PERCENT, long_cases
 from tests.security.support import client_pair, node_pair, settings, write
 from tests.system.floods import wire
+from tests.system.floods.victim import SERVER_SETTINGS
 from tests.system.floods.wire import Connect, call, frame, hung_up, message, push
 from tests.system.integration.waiting import until
 
@@ -324,11 +325,19 @@ def test_watch_flood_is_bounded(victim: Victim, size: int) -> None:
         + frame(wire.DATA, wire.END_STREAM, stream, request)
         for stream in range(1, 2 * (size // many), 2)
     )
-    # Each connection floods at once: the node would close a silent one before the last is open.
-    with unharmed(victim, 512 * size), connections(victim, "data", many, wire.HELLO + watches):
-        until(lambda: victim.stats()["counters"].get("server_busy", 0) > refused, 60)
-        victim.assert_serving()
-        assert victim.stats()["watches"] <= 64  # fewer if keepalive has closed some connections
+    # The flood answers no ping, so the node closes each of its connections after two seconds. A busy node starts only a
+    # few of the watches in that time, so a well-behaved client takes most of the places first.
+    watchers_max = SERVER_SETTINGS["watchers_max"]
+    well_behaved = watchers_max - 2
+    with contextlib.ExitStack() as stack:
+        for _ in range(well_behaved):
+            stack.enter_context(victim.client.watch())
+        until(lambda: victim.stats()["watches"] == well_behaved, 60)
+        with unharmed(victim, 512 * size), connections(victim, "data", many, wire.HELLO + watches):
+            until(lambda: victim.stats()["counters"].get("server_busy", 0) > refused, 60)
+            victim.assert_serving()
+            assert victim.stats()["watches"] <= watchers_max
+        until(lambda: victim.stats()["watches"] <= well_behaved, 60)
     until(lambda: victim.stats()["watches"] == 0, 60)
 
 
