@@ -11,9 +11,7 @@ another commit.
 from __future__ import annotations
 
 import threading
-from bisect import bisect_left
-from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING
 
@@ -32,7 +30,9 @@ from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import Verb, rows_below
-from crdtsync.storage.feed.changes import WINDOW, KeyScan, LogScan, Scan, Span, read_objects, size_of
+from crdtsync.storage.feed.changes import WINDOW, KeyScan, LogScan, Scan, read_objects, size_of
+from crdtsync.storage.feed.deletion_log import Deletion
+from crdtsync.storage.feed.ignored_events import IgnoredEvents, Span
 from crdtsync.storage.idempotency_table import WriteOutcome
 from crdtsync.storage.memtable import AFTER_SYSTEM
 from crdtsync.storage.table.kv import READ_BYTES_MAX
@@ -50,7 +50,6 @@ IDLE_SECONDS = 60.0  # s after which it commits even if there were fewer
 SKIP_STEPS = 200  # steps without a change after which `read` returns: half a million events
 LAG_STEPS = 8  # steps of a log scan that counting one consumer's lag may take
 LAG_SECONDS = 1.0  # of processor time for all of them, after which the others' lags are estimated
-IGNORED_MAX = 10_000  # batches that a consumer remembers to ignore; it reports older ones
 
 
 class FeedReader:
@@ -89,7 +88,7 @@ class FeedReader:
         self._quiet = False  # no key under the prefix has changed since the last log scan began
         self._quiet_until: Clock = {}  # once one has, a version vector up to which none had
         self._skipped, self._saved_at = 0, local.clock.monotonic()  # other keys' events since the last batch or commit
-        self.ignored: deque[Span] = deque(maxlen=IGNORED_MAX)  # guarded by the store's lock
+        self._ignored = IgnoredEvents()
         self._news = 1  # grows whenever a key under the prefix may have changed, other than by an ignored write
         self._news_at_scan = 0  # `_news` when the latest log scan began
         self._news_read = 0  # `_news` when the latest complete log scan began
@@ -145,15 +144,22 @@ class FeedReader:
         clocks = (position_of(self._local, self.options.bucket, each) for each in (stored, delivered))
         return stored.resume is None and stored.prefix == self.options.prefix and covers(*clocks)
 
+    def ignore(self, span: Span) -> None:
+        """Pass over the events of a local batch. The caller holds the store lock."""
+        if self._ignored.latest is None:
+            self._store.gc.observers.add(self)
+        self._ignored.add(span)
+
     def _ignores_last_write(self) -> bool:
-        """Return whether the bucket's latest local event is ignored. The caller holds the store lock."""
-        if not self.ignored:
+        """Return whether the bucket's latest local batch leaves nothing to report. The caller holds the store lock."""
+        span = self._ignored.latest
+        if span is None or span.unread_rows:
             return False
         core, bucket = self._store.core, self._store.buckets.get(self.options.bucket)
-        own, (actor, _, last) = core.own_actor, self.ignored[-1]
+        own = core.own_actor
         if own is None or bucket is None:
             return False
-        return core.actors.ids[own] == actor and bucket.clock.get(own) == last
+        return core.actors.ids[own] == span.actor and bucket.clock.get(own) == span.last
 
     @property
     def may_have_unread_writes(self) -> bool:
@@ -162,23 +168,36 @@ class FeedReader:
         is_told_of_all = self._listening and bucket is not None and bucket.notified_clock is None
         return not (is_told_of_all and self._news_read == self._news)
 
-    def has_yet_to_report(self, rows: Sequence[Row]) -> bool:
-        """Return whether one of these rows has a write that is neither read nor ignored. Hold the store lock."""
-        images = [image for key, image in rows if key.startswith(self._prefix) and key >= AFTER_SYSTEM]
-        if not images:
-            return False
+    def unread_among(self, rows: Iterable[Row]) -> list[bytes]:
+        """Return the keys of the rows that have a write which is neither read nor ignored. Hold the store lock."""
+        watched = [(key, image) for key, image in rows if key.startswith(self._prefix) and key >= AFTER_SYSTEM]
+        if not watched:
+            return []
         try:
             position = position_of(self._local, self.options.bucket, self.position)
         except TokenTooOld:
-            return True
+            position = {}
         ids = self._store.core.actors.ids
-        dots = ((ids[actor], seq) for image in images for actor, seq in row_log_dots(image))
-        return any(seq > position.get(actor, 0) and not self._is_ignored(actor, seq) for actor, seq in dots)
 
-    def _is_ignored(self, actor: int, seq: int) -> bool:
-        """Return whether an event is ignored. It may miss a span that came out of order, at the cost of a report."""
-        at = bisect_left(self.ignored, (actor, seq + 1))
-        return at > 0 and self.ignored[at - 1][0] == actor and self.ignored[at - 1][1] <= seq <= self.ignored[at - 1][2]
+        def is_unread(actor: int, seq: int) -> bool:
+            return seq > position.get(ids[actor], 0) and self._ignored.span_of(ids[actor], seq) is None
+
+        return [key for key, image in watched if any(is_unread(*dot) for dot in row_log_dots(image))]
+
+    def note_collection(self, bucket: str, rows: dict[bytes, bytes], entries: dict[int, list[Deletion]]) -> None:
+        """Remember the objects that have an unread removal, but keep only an ignored one in the deletion log."""
+        if bucket != self.options.bucket or self._ignored.latest is None:
+            return
+        ids = self._store.core.actors.ids
+        ignored = [
+            (span, entry.head)
+            for actor, some in entries.items()
+            for entry in some
+            if entry.head.startswith(self._prefix) and (span := self._ignored.span_of(ids[actor], entry.seq))
+        ]
+        if ignored:
+            unread = set(map(keys.object_prefix, self.unread_among(rows.items())))
+            self._ignored.add_unread_rows((span, head) for span, head in ignored if head in unread)
 
     def read(self, *, keys_only: bool = False) -> ChangeBatch | None:
         """Return the next batch, or None if there is nothing new. An exception leaves the position unchanged.
@@ -236,7 +255,7 @@ class FeedReader:
 
     def _open_log(self, after: Clock) -> LogScan:
         options, seen_max = self.options, self._local.config.watch_pending_max
-        return LogScan(self._store, options.bucket, self._prefix, options.records, after, seen_max, self.ignored)
+        return LogScan(self._store, options.bucket, self._prefix, options.records, after, seen_max, self._ignored)
 
     def _read_log(self) -> ChangeBatch | None:
         changes: list[Change] = []
@@ -464,7 +483,7 @@ class Consumer:
             raise ConsumerMisuse(f"ignore() of consumer {self.name!r} takes a batch of its own node and bucket.")
         if isinstance(outcome := ended.answer, WriteOutcome) and outcome.first:
             with store.lock:
-                self.reader.ignored.append((store.core.actors.ids[outcome.actor], outcome.first, outcome.seq))
+                self.reader.ignore(Span(store.core.actors.ids[outcome.actor], outcome.first, outcome.seq, []))
 
     def rewind(self) -> None:
         """Go back to the last commit, so that the changes since then are returned again."""

@@ -2,9 +2,6 @@
 
 The consumers learn the batch's events under the hold of the store's lock that commits them. `Consumer.ignore` comes
 later, and a consumer that waits in another thread often reads the batch first.
-
-A checkpoint keeps only a row's last event in the log. So a consumer does not ignore a batch that overwrites a row
-which it has yet to report: the batch's event may be all that is left of that write.
 """
 
 from __future__ import annotations
@@ -17,6 +14,7 @@ from typing import TYPE_CHECKING
 from crdtsync.errors import BatchMisuse, ConsumerMisuse
 from crdtsync.handles.batches import CURRENT, BatchScope
 from crdtsync.node.consumers import Consumer, FeedReader
+from crdtsync.storage.feed.ignored_events import Span
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
@@ -41,15 +39,15 @@ class Ignoring:
     def prepare(self, txn: Txn) -> None:
         """Call it once the transaction has all its writes, and before its commit."""
         readers = [consumer.reader for consumer in self._consumers]
-        if behind := [reader for reader in readers if reader.may_have_unread_writes]:
-            overwritten = txn.overwritten_rows()
-            readers = [reader for reader in readers if not (reader in behind and reader.has_yet_to_report(overwritten))]
-        txn.on_commit = partial(self._note, readers)
+        behind = [reader for reader in readers if reader.may_have_unread_writes]
+        overwritten = txn.overwritten_rows() if behind else []
+        unread = {reader: reader.unread_among(overwritten) if reader in behind else [] for reader in readers}
+        txn.on_commit = partial(self._note, unread)
 
-    def _note(self, readers: list[FeedReader], txn: Txn) -> None:
-        span = self._local.store.core.actors.ids[txn.actor], txn.first, txn.next - 1
-        for reader in readers:
-            reader.ignored.append(span)
+    def _note(self, unread: dict[FeedReader, list[bytes]], txn: Txn) -> None:
+        actor = self._local.store.core.actors.ids[txn.actor]
+        for reader, rowkeys in unread.items():
+            reader.ignore(Span(actor, txn.first, txn.next - 1, rowkeys))
 
 
 class IgnoredBatch(BatchScope):

@@ -230,8 +230,8 @@ class Node(TypedAccessors, BulkCalls):
         the result's `repeated` is True. See docs/reference/python-api.md, "Retries".
 
         The consumers in `ignored_by` skip the batch as after `Consumer.ignore`, but cannot reach it first, and still
-        read it if it overwrites a value that they have yet to report. They bind it to their bucket (ConsumerMisuse for
-        another node's, or a second bucket), and it cannot be nested (BatchMisuse).
+        report an object whose unread write it overwrites. They bind it to their bucket (ConsumerMisuse for another
+        node's, or a second bucket), and it cannot be nested (BatchMisuse).
 
         Raises BatchTooLarge above `cluster.batch_bytes_max`, BatchMisuse for a second bucket or an id that was used
         with different operations, and InvalidKey for an invalid id. If an operation fails at the end (KeyError,

@@ -7,6 +7,8 @@ no tombstone here, but the edge node that made it keeps one until the horizon co
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Protocol
+from weakref import WeakSet
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.kernels import LATEST, row_context, row_covered, row_dead, row_kind, row_latest, row_log_dots
@@ -14,7 +16,7 @@ from crdtsync.rows.packed import GcResult
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
-from crdtsync.storage.feed.deletion_log import entries_of
+from crdtsync.storage.feed.deletion_log import Deletion, entries_of
 from crdtsync.storage.sync.hand_backs import lost_horizon_in
 from crdtsync.storage.sync.rescue_file import MARK, is_mark
 from crdtsync.storage.table.encoding import DEAD, KEY_MAX, PREFIX, ROWS, flat, physical, prefix, rowkey_of
@@ -24,11 +26,19 @@ TABLE_ROWS_MAX = 20_000  # tombstones in the table that one collection examines;
 MEMTABLE_ROWS_MAX = 5_000  # the most memtable rows that one collection examines; that blocks writers for about 2 ms
 
 
+class CollectionObserver(Protocol):
+    """A reader of the feed that needs more of a collection than the deletion log keeps."""
+
+    def note_collection(self, bucket: str, rows: dict[bytes, bytes], entries: dict[int, list[Deletion]]) -> None:
+        """Called under the store's lock with the tombstones to be collected, and the entries that will replace them."""
+
+
 class GarbageCollector:
     """Removes tombstones and raises the bucket's GC horizon."""
 
     def __init__(self, core: Core, catalog: Catalog) -> None:
         self._core, self._catalog = core, catalog
+        self.observers: WeakSet[CollectionObserver] = WeakSet()  # guarded by the store's lock
 
     def collect(self, bucket: str, stable: Clock, now_stamp: int) -> GcResult:
         """Delete the tombstones that `stable` ({actor id: seq}) covers and whose timestamp is at most `now_stamp`.
@@ -96,6 +106,8 @@ class GarbageCollector:
         now = core.now_ms()
         entries, handed_back = entries_of(rows.items(), now), lost_horizon_in(rows.items())
         data = collect_payload(bucket.number, flat(floor), stamp_floor, list(rows), now)
+        for observer in self.observers:
+            observer.note_collection(bucket.name, rows, entries)
 
         def apply() -> None:
             core.deletions.add(bucket.name, entries, now)

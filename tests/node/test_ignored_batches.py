@@ -10,6 +10,7 @@ from msgspec import msgpack
 
 import crdtsync
 from crdtsync.errors import BatchMisuse, BatchTooLarge, ConsumerMisuse
+from crdtsync.storage.feed import ignored_events
 from crdtsync.storage.memtable import RUNS_SEARCHED
 
 
@@ -18,6 +19,12 @@ def keys_of(consumer):
     while (batch := consumer.next(0)) is not None:
         found += [change.key for change in batch]
     return found
+
+
+def collect(node):
+    store = node.local.store
+    store.gc.collect("default", store.buckets.clock("default"), 2**62)
+    store.checkpoint()
 
 
 @pytest.mark.parametrize("size", [1, 100])
@@ -134,9 +141,86 @@ def test_an_unread_removal_is_reported_although_it_is_collected_with_an_ignored_
     colours.discard("red")
     with node.batch(ignored_by=[consumer]):
         colours.discard("green")
-    store.gc.collect("default", store.buckets.clock("default"), 2**62)
-    store.checkpoint()
+    collect(node)
     assert store.counters["rows_collected"] == 2 and keys_of(consumer) == ["colours"]
+
+    with node.batch(ignored_by=[consumer]):
+        colours.discard("blue")
+    collect(node)
+    assert store.counters["rows_collected"] == 3 and keys_of(consumer) == []
+
+
+def test_a_backlog_ends_although_each_page_is_answered_with_a_write_to_an_unread_key(node):
+    consumer, orders = node.consumer("c", snapshot=False, batch_size=10), [f"order{number}" for number in range(25)]
+    node.set_many([*orders, "latest"], [0] * 26)
+    found = []
+    for _ in range(10):
+        if page := [change.key for change in consumer.next(0) or ()]:
+            with node.batch(ignored_by=[consumer]):
+                for key in (*page, "latest"):
+                    node.lwwregister(key).set(1)
+        found += page
+    assert keys_of(consumer) == [] and [key for key in found if key != "latest"] == orders
+
+
+def test_a_batch_that_overwrites_an_unread_write_wakes_the_consumer(node):
+    consumer, woken = node.consumer("c", snapshot=False), []
+    write_one(node, 1, [])
+    with consumer.reader.listening(lambda: woken.append(True)):
+        write_one(node, 2, [consumer])
+    assert woken == [True]
+
+
+@pytest.mark.parametrize(("limit", "value"), [("SPANS_MAX", 1), ("UNREAD_ROWS_MAX", 99)])
+def test_unread_writes_are_reported_beyond_what_a_consumer_remembers(open_node, monkeypatch, limit, value):
+    monkeypatch.setattr(ignored_events, limit, value)
+    node = open_node(checkpoint_interval=3600.0)
+    consumer = node.consumer("c", snapshot=False)
+    write_many(node, 1, [])
+    write_many(node, 2, [consumer])
+    write_many(node, 3, [consumer])
+    node.local.store.checkpoint()
+    assert len(set(keys_of(consumer))) == 100
+
+
+def change_at_random(node, rng, number):
+    """Write to or remove from one object, and return its key."""
+    kind = rng.choice(["register", "set", "map"])
+    key, part = f"{kind}{rng.randrange(3)}", rng.choice("abc")
+    if kind == "register":
+        node.lwwregister(key).set(number)
+    elif kind == "set":
+        node.orset(key).add(part)
+        if rng.random() < 0.6:
+            node.orset(key).discard(part)
+    else:
+        node.map(key)[part] = number
+        if rng.random() < 0.4:
+            del node.map(key)[part]
+    return key
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_exactly_the_objects_with_other_writes_are_reported(open_node, seed):
+    node, rng = open_node(checkpoint_interval=3600.0, collect_interval=3600.0), random.Random(seed)
+    consumer = node.consumer("c", snapshot=False, records=True, batch_size=rng.choice([1, 2, 100]))
+    if seed % 2:
+        consumer.listen(lambda: None)
+    for turn in range(10):
+        written, unreported = set(), set()
+        for step in range(12):
+            is_ignored = rng.random() < 0.7
+            with node.batch(ignored_by=[consumer] if is_ignored else []):
+                changed = {change_at_random(node, rng, 100 * turn + step) for _ in range(rng.randint(1, 3))}
+            if not is_ignored:
+                written, unreported = written | changed, unreported | changed
+            if rng.random() < 0.2:
+                collect(node)
+            if rng.random() < 0.2:
+                page = {change.key for change in consumer.next(0) or ()}
+                assert page <= written
+                unreported -= page
+        assert unreported <= set(keys_of(consumer)) <= written
 
 
 def test_a_commit_in_an_ignored_batch_does_not_make_the_consumer_read_it(node):

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from bisect import bisect_right
-from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import chain, islice
@@ -26,6 +25,7 @@ from crdtsync.rows.keys import after_object
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.feed.deletion_log import Deletion
+from crdtsync.storage.feed.ignored_events import IgnoredEvents, Span
 from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.retired import Rows, walk
 from crdtsync.storage.summaries import SUMMARIZED
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
 WINDOW = 2500  # log entries or rows that one step reads: about a millisecond
 Object = tuple[list[Row], int, bool]  # rows, their size in bytes, whether they are the complete object
 Entries = tuple[list[int], list[bytes]]  # ascending seqs of one actor, and the row key of each
-Span = tuple[int, int, int]  # actor id, seq of the first and of the last of consecutive events
 SINGLE_ROW = frozenset(b"flv")  # type bytes of the objects whose head is their only row key
 
 
@@ -91,11 +90,11 @@ class LogScan(Scan):
         records: bool,
         after: Clock,
         seen_max: int,
-        ignored: deque[Span] | None = None,
+        ignored: IgnoredEvents | None = None,
     ) -> None:
         """`after` has actor ids.  Call it under the store's lock.  Raises TokenTooOld.
 
-        `ignored` has local events to pass over, oldest first. The scan removes the spans that it has passed.
+        `ignored` has local events to pass over. The scan removes the spans that it has passed.
         """
         super().__init__(store, name, key_prefix, records)
         bucket = store.buckets.get(name)
@@ -167,20 +166,16 @@ class LogScan(Scan):
         if self._is_silent(bucket, actor, after):
             self._pass(until, after)
             return
-        first, last = self._next_ignored(actor) or (until + 1, until)
-        is_ignored = first <= after + 1
-        until = min(until, last if is_ignored else first - 1)
-        if is_ignored and not self._has_collected_removals(bucket, actor, after, until):
-            self.has_ignored = True
-            self._pass(until, after)
-            return
+        if (span := self._next_ignored(actor)) is not None:
+            if span.first <= after + 1:
+                self._pass_ignored(span, actor, after, min(until, span.last))
+                return
+            until = min(until, span.first - 1)
         deleted = self._deleted(bucket, actor, after, until)
         sources = self._logged(bucket, actor, after, until)
         sources.append(([entry.seq for entry in deleted], [entry.head for entry in deleted]))
         seqs, rowkeys, self._window_end = _merge(sources, until)
-        if len(self._seen) >= self._seen_max:
-            self._seen.clear()
-        objects = PrefixFilter.new_objects(rowkeys, self._prefix, self._records, self._seen)
+        objects = self._new_objects(rowkeys)
         origin = Origin(actor, self._store.core.now_ms(), False)
         origins = {entry.head: Origin(actor, entry.ms, entry.exact) for entry in deleted}
         self._seqs = [seqs[at] for _, at in objects]
@@ -208,16 +203,29 @@ class LogScan(Scan):
             self._memory = [_layer_entries(layer, actor, after) for layer in layers]
         return [in_table, *(_slice(entries, after, until) for entries in self._memory)]
 
-    def _next_ignored(self, actor: int) -> tuple[int, int] | None:
-        """Return the first and last seq of the next ignored span, if it is this actor's."""
-        spans, actors = self._ignored, self._store.core.actors
-        while spans and spans[0][2] <= self._position.get(actors.index.get(spans[0][0], -1), 0):
-            spans.popleft()
-        return spans[0][1:] if spans and spans[0][0] == actors.ids[actor] else None
+    def _next_ignored(self, actor: int) -> Span | None:
+        """Return the next ignored span, if it is this actor's."""
+        if self._ignored is None:
+            return None
+        actors = self._store.core.actors
+        span = self._ignored.first_unpassed(lambda actor_id: self._position.get(actors.index.get(actor_id, -1), 0))
+        return span if span is not None and span.actor == actors.ids[actor] else None
 
-    def _has_collected_removals(self, bucket: Bucket, actor: int, after: int, until: int) -> bool:
-        """Such events must be read even if they are ignored: an object's last one also stands for its earlier ones."""
-        return bucket.floor.get(actor, 0) > after and bool(self._deleted(bucket, actor, after, until))
+    def _pass_ignored(self, span: Span, actor: int, after: int, until: int) -> None:
+        """Move past an ignored span, once the objects of its unread rows have been consumed."""
+        self.has_ignored = True
+        if rowkeys := span.unread_rows:
+            objects = self._new_objects(rowkeys)
+            origin = Origin(actor, self._store.core.now_ms(), False)
+            self._seqs = [after + 1] * len(objects)
+            self.found = [(head, rowkeys[at], origin) for head, at in objects]
+        self._pass(until, after)
+
+    def _new_objects(self, rowkeys: list[bytes]) -> list[tuple[bytes, int]]:
+        """Return the head of each object under the prefix that was not listed yet, and the index of its first row."""
+        if len(self._seen) >= self._seen_max:
+            self._seen.clear()
+        return PrefixFilter.new_objects(rowkeys, self._prefix, self._records, self._seen)
 
     def _pass(self, until: int, after: int) -> None:
         """Move past the current actor's events without reading them."""
