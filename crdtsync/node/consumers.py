@@ -144,10 +144,14 @@ class FeedReader:
         clocks = (position_of(self._local, self.options.bucket, each) for each in (stored, delivered))
         return stored.resume is None and stored.prefix == self.options.prefix and covers(*clocks)
 
+    @property
+    def is_mid_scan(self) -> bool:
+        """Whether the last `read` left older changes unread. Its batch may be short all the same."""
+        return self._scan is not None and not self._scan.done
+
     def ignore(self, span: Span) -> None:
         """Pass over the events of a local batch. The caller holds the store lock."""
-        if self._ignored.latest is None:
-            self._store.gc.observers.add(self)
+        self._store.gc.observers.add(self)
         self._ignored.add(span)
 
     def _ignores_last_write(self) -> bool:
@@ -185,7 +189,7 @@ class FeedReader:
         return [key for key, image in watched if any(is_unread(*dot) for dot in row_log_dots(image))]
 
     def note_collection(self, bucket: str, rows: dict[bytes, bytes], entries: dict[int, list[Deletion]]) -> None:
-        """Remember the objects that have an unread removal, but keep only an ignored one in the deletion log."""
+        """Remember the objects whose unread removal the deletion log will list only under an ignored event."""
         if bucket != self.options.bucket or self._ignored.latest is None:
             return
         ids = self._store.core.actors.ids
@@ -225,6 +229,8 @@ class FeedReader:
                 self._begin_delivering()
         except BaseException:
             self.position, self._scan, self._quiet, self._news_read = before, None, False, 0
+            with self._store.lock:
+                self._ignored.clear()  # the scan has dropped the spans that it passed, with their unread rows
             raise
         if batch is None:
             self._commit_if_idle()
@@ -474,9 +480,9 @@ class Consumer:
 
         Other writes to the same objects are still reported, except unread ones that the batch has overwritten; only
         `batch(ignored_by=...)` reports those. The batch's own are reported if the consumer has reached them,
-        after `rewind` or a restart, in a snapshot, and if the batch has a request id. `next` returns an empty batch if
-        it has passed only ignored writes, so that they can be committed. Raises BatchMisuse unless the batch has ended
-        successfully, and ConsumerMisuse for one of another node or bucket.
+        after `rewind`, an error or a restart, in a snapshot, and if the batch has a request id. `next` returns an empty
+        batch if it has passed only ignored writes, so that they can be committed. Raises BatchMisuse unless the batch
+        has ended successfully, and ConsumerMisuse for one of another node or bucket.
         """
         ended, store = batch._ended(), self._local.store
         if ended.writer is not self._local or ended.bucket not in (None, self.bucket):

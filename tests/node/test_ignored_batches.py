@@ -9,7 +9,9 @@ import pytest
 from msgspec import msgpack
 
 import crdtsync
-from crdtsync.errors import BatchMisuse, BatchTooLarge, ConsumerMisuse
+from crdtsync.errors import BatchMisuse, BatchTooLarge, ConsumerMisuse, RowDamaged
+from crdtsync.node.changes import ChangeMaker
+from crdtsync.node.consumers import SKIP_STEPS
 from crdtsync.storage.feed import ignored_events
 from crdtsync.storage.memtable import RUNS_SEARCHED
 
@@ -181,6 +183,46 @@ def test_unread_writes_are_reported_beyond_what_a_consumer_remembers(open_node, 
     write_many(node, 3, [consumer])
     node.local.store.checkpoint()
     assert len(set(keys_of(consumer))) == 100
+
+
+def test_an_unread_write_is_reported_after_a_failed_read(node, monkeypatch):
+    consumer, change = node.consumer("c", snapshot=False), ChangeMaker.change
+    write_one(node, 1, [])
+    write_one(node, 2, [consumer])
+    node.flag("damaged").enable()
+    write_one(node, 3, [consumer])
+    node.local.store.checkpoint()
+
+    def fail_at_the_flag(*arguments):
+        if (made := change(*arguments)).key == "damaged":
+            raise RowDamaged("The row fails its checksum.")
+        return made
+
+    with monkeypatch.context() as patch, pytest.raises(RowDamaged):
+        patch.setattr(ChangeMaker, "change", fail_at_the_flag)
+        consumer.next(0)
+    assert sorted(keys_of(consumer)) == ["damaged", "k0"]
+
+
+def test_consecutive_batches_count_as_one_towards_the_limit(node, monkeypatch):
+    monkeypatch.setattr(ignored_events, "SPANS_MAX", 1)
+    consumer = node.consumer("c", snapshot=False)
+    for name in "abc":
+        with node.batch(ignored_by=[consumer]):
+            node.flag(name).enable()
+    assert keys_of(consumer) == []
+
+
+def test_a_reader_tells_that_a_short_batch_is_not_the_last(node):
+    consumer = node.consumer("c", "order", snapshot=False)
+    node.flag("order1").enable()
+    for number in range(SKIP_STEPS):
+        node.flag(f"other{number}").enable()
+        with node.batch(ignored_by=[consumer]):
+            node.flag("order2").enable()
+    node.flag("order3").enable()
+    assert [change.key for change in consumer.next(0)] == ["order1"] and consumer.reader.is_mid_scan
+    assert keys_of(consumer) == ["order3"] and not consumer.reader.is_mid_scan
 
 
 def change_at_random(node, rng, number):

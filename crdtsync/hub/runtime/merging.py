@@ -124,10 +124,15 @@ def _merge_next_writes(pipeline: Pipeline, follower: MapFollower, worker: Worker
     if pipeline.merging:
         consumer.commit()
     worker.succeeded()
-    if len(batch) < BATCH_SIZE:
+    if _is_last_page(consumer, batch):
         worker.context.progress.unfollowed.discard(entity)
     # After ignored batches it catches up at once, which spares the commits from reading maps.
     return 0 if len(batch) in (0, BATCH_SIZE) else LINGER if written else LINGER_OWN
+
+
+def _is_last_page(consumer: Consumer, batch: ChangeBatch) -> bool:
+    """A page is also short if its records are large, or if many other writes lie between them."""
+    return len(batch) < BATCH_SIZE and not consumer.reader.is_mid_scan
 
 
 def service_writes(store: State, entity: str, batch: ChangeBatch) -> WrittenAt:
@@ -189,7 +194,7 @@ def _merge_next_links(pipeline: Pipeline, entity: str, consumer: Consumer, worke
         if pipeline.merging:
             consumer.commit()
         worker.succeeded()
-    if batch is None or len(batch) < BATCH_SIZE:
+    if batch is None or _is_last_page(consumer, batch):
         worker.context.progress.merged_links.advance(entity, began)
     # An empty batch stands for this node's own, and there may always be more of those.
     return None if batch is None else 0 if len(batch) else LINGER_OWN

@@ -12,12 +12,12 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-SPANS_MAX = 10_000  # batches that a consumer remembers to ignore; it reports older ones
+SPANS_MAX = 10_000  # runs of batches that a consumer remembers to ignore; it reports older ones
 UNREAD_ROWS_MAX = 100_000  # rows that it remembers to report in their place
 
 
 class Span(NamedTuple):
-    """The consecutive events of one batch."""
+    """The consecutive events of one or more batches."""
 
     actor: int  # id
     first: int
@@ -38,7 +38,11 @@ class IgnoredEvents:
         return self._spans[-1] if self._spans else None
 
     def add(self, span: Span) -> None:
-        """Ignore the events of a batch."""
+        """Ignore the events of a batch. It extends the latest span if it follows it, and neither has unread rows."""
+        latest = self.latest
+        if latest and (latest.actor, latest.last + 1) == span[:2] and not (latest.unread_rows or span.unread_rows):
+            self._spans[-1] = latest._replace(last=span.last)
+            return
         self._spans.append(span)
         self._unread_count += len(span.unread_rows)
         self._enforce_limits()
@@ -62,9 +66,16 @@ class IgnoredEvents:
             self._unread_count -= len(self._spans.popleft().unread_rows)
         return self._spans[0] if self._spans else None
 
+    def clear(self) -> None:
+        """Ignore nothing any more. This is the safe way to forget an unread row: a later span may also hide it."""
+        self._spans.clear()
+        self._unread_count = 0
+
     def _enforce_limits(self) -> None:
-        """A later batch may have overwritten an unread row again, so such rows are only forgotten with all spans."""
-        is_row_forgotten = len(self._spans) > SPANS_MAX and bool(self._spans.popleft().unread_rows)
-        if is_row_forgotten or self._unread_count > UNREAD_ROWS_MAX:
-            self._spans.clear()
-            self._unread_count = 0
+        """Forget the oldest span if there are too many, and all of them if an unread row has to go."""
+        if len(self._spans) > SPANS_MAX:
+            oldest = self._spans.popleft()
+            if oldest.unread_rows:
+                self.clear()
+        if self._unread_count > UNREAD_ROWS_MAX:
+            self.clear()
