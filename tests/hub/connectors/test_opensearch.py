@@ -257,7 +257,9 @@ def test_a_kill_of_the_server_loses_nothing_and_revives_nothing(hub, server, ind
     until(lambda: not target.read(), SECONDS)
     node.update_many({f"item:{n}": {"title": "x", "quantity": n} for n in range(3000)})
     until(target.read, SECONDS)
-    server.kill()
+    with connect(server.url, index) as search, closing(search.scan(search.flows[0], None)) as pages:
+        next(pages)
+        server.kill()  # the unfinished scan is then closed without an error
     node.delete("item:0")
     node.map("item:1")["title"] = "changed"
     server.start()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import suppress
 from itertools import islice
 from typing import Any
 
@@ -32,11 +32,15 @@ def scan(server: Server, index: Index, flow: Flow) -> Iterator[Page]:
     total, size = server.client.count(index=index.name).get("count"), PageSize()
     if total is None:
         raise NotImplementedError(f"The server does not answer searches of the index {index.name}.")
-    with closing(opensearchpy.helpers.scan(server.client, {"_source": False}, index=index.name, size=PAGE)) as hits:
+    hits = opensearchpy.helpers.scan(server.client, {"_source": False}, index=index.name, size=PAGE)
+    try:
         while some := list(islice(hits, min(size.count, PAGE))):
             documents = _documents(server, some)
             size.adapt(len(jsontext.dumps(source)) for _, source in documents)
             yield Page([stored_event(flow, id, source) for id, source in documents], total=total)
+    finally:
+        with suppress(opensearchpy.TransportError):  # a scroll that cannot be cleared expires by itself
+            hits.close()
 
 
 def _omits_fields(definition: dict[str, Any]) -> bool:
