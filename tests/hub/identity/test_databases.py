@@ -43,7 +43,8 @@ class Site:
     def until_log_is_released(self, db):
         """Until only the rows show what has happened so far.  MariaDB keeps its log."""
         if self.kind == "sqlite":
-            until(lambda: not db(f"SELECT seq FROM crdtsync_{db.name}_changes"))
+            # The hub prunes after ten quiet seconds, which can begin again when it renews its mark beside a reader.
+            until(lambda: not db(f"SELECT seq FROM crdtsync_{db.name}_changes"), 90)
         elif self.kind == "postgres":
             ((end,),) = db("SELECT pg_current_wal_flush_lsn()::text")
             slot = "pg_replication_slots WHERE database = current_database()"
