@@ -8,11 +8,14 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.schema.tables import awaited_keys
 from crdtsync.hub.stages.commit import followers
 from crdtsync.hub.stages.outbound import backlog
+from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.stages.outbound.ordered import whole_pages
 from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.writer import Writer
 from crdtsync.hub.store import compiled
+from crdtsync.hub.store.records.stored import load_published
 from tests.hub.helpers import until
 from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step  # noqa: F401
 from tests.hub.whole_databases.databases import has, status_of
@@ -159,6 +162,39 @@ def test_pages_whose_answer_is_lost_are_given_up_in_parts(databases, connect, op
     running = connect(source, target, options=options)
     become_equal(source, target)
     assert sizes == [100] * 3
+    is_in_step(running)
+
+
+@cases("postgres postgres two ways")
+def test_a_row_that_was_planned_but_not_sent_before_a_gap_is_not_missed(databases, connect, options, monkeypatch):  # noqa: F811
+    """A changed row is planned at the start of a turn, and sent after the turn's pages."""
+    source, target = databases
+    fill(source)
+    do_chores, deliver_pages, has_changed, gaps = Delivery.do_chores, DeliveryLoop._deliver_pages, [], []
+
+    def wait_for_the_change(self):
+        while self.flow.resource == "orders" and self.takes_whole_pages and self.flow.table_like and not has_changed:
+            yield 0.05
+        yield from do_chores(self)
+
+    def deliver_after_a_gap(self, delivery, due, pages):
+        if delivery.flow.resource == "orders" and not gaps:
+            gaps.append(due.keys)
+            delivery._parts.source.gaps.hold("orders", "lost", "A part of the log is gone.")
+        return deliver_pages(self, delivery, due, pages)
+
+    def note_of(key):
+        return load_published(running.pipeline.state, "orders", [key])[0].values.get("note")
+
+    monkeypatch.setattr(Delivery, "do_chores", wait_for_the_change)
+    monkeypatch.setattr(DeliveryLoop, "_deliver_pages", deliver_after_a_gap)
+    running = connect(source, target, options=options)
+    until(lambda: note_of("5"))
+    source.run("UPDATE orders SET note = 'changed' WHERE id = 5")
+    until(lambda: note_of("5") == "changed")
+    has_changed.append(True)
+    become_equal(source, target)
+    assert gaps == [["5"]]
     is_in_step(running)
 
 

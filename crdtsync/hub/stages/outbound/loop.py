@@ -13,13 +13,13 @@ A turn is divided into *pieces* of keys.  Each attempt to write a piece is a *ba
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack, closing, nullcontext, suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 
 from crdtsync.hub.runtime.tasks.feeds import Changes, idle_refresh_seconds, refresh_seconds
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.stages.outbound.batches import Batch, Batches, BeforeWrite, Dues, Piece
+from crdtsync.hub.stages.outbound.batches import Batch, Batches, BeforeWrite, Dues, Piece, is_for_migration
 from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted, Postponement
 from crdtsync.hub.stages.outbound.dues import Due, WholePages
 from crdtsync.hub.stages.outbound.two_way import TwoWay
@@ -155,9 +155,10 @@ class DeliveryLoop:
             dues = {each: each.begin_turn() for each in flows}
             renaming, pieces = self._batches.find(dues, takes_changes=takes_changes)
         self._note_found(dues)
-        for delivery, due in dues.items():
-            if due.pages is not None:
-                yield from self._deliver_pages(delivery, due, due.pages)
+        with self._before_sending(piece.batch for piece in pieces or () if piece.batch):
+            for delivery, due in dues.items():
+                if due.pages is not None:
+                    yield from self._deliver_pages(delivery, due, due.pages)
         for piece in self._batches.before_moves(dues, renaming) if renaming else ():
             yield from self._deliver(dues, piece)
         for delivery in renaming:
@@ -224,17 +225,32 @@ class DeliveryLoop:
             self._go_on(dues)
             piece.batch = self._batches.batch(dues, attempts)
         batch = piece.batch
-        yield from self._plan(dues, piece, batch)
+        with self._before_sending([batch]):
+            yield from self._plan(dues, piece, batch)
         for part in batch.parts.values():
             yield from part.delivery.writer.keep_rate(len(part.items))
         while True:
-            yield from self._await_standby(dues, batch)
-            self._write(batch)
+            with self._before_sending([batch]):
+                yield from self._await_standby(dues, batch)
+                self._prepare_write([part.delivery.flow.resource for part in batch.parts.values() if part.items])
+            batch.write(lambda: self._worker.connector)
             if not batch.is_postponed:
                 break
         outcome = self._confirm(batch, attempts)
         self._batches.note_written(batch)
         return outcome
+
+    @contextmanager
+    def _before_sending(self, batches: Iterable[Batch]) -> Iterator[None]:
+        """Take back planned batches if the turn ends here.  A gap would otherwise seem to hide their rows' deletion."""
+        try:
+            yield
+        except Exception as error:
+            is_called_off = isinstance(error, Interrupted) or is_for_migration(error)
+            if is_called_off and not self._worker.stopping:  # otherwise a successor may be writing the links
+                for batch in batches:
+                    batch.give_up(is_undone=True)
+            raise
 
     def _confirm(self, batch: Batch, attempts: dict[str, Counter[str]]) -> tuple[Piece, float]:
         """Store the batch's results.  Returns what to try again, and the seconds to wait before.
@@ -270,22 +286,13 @@ class DeliveryLoop:
         """The parts have one system, so one confirmation serves them all."""
         if not (parts := [part for part in batch.parts.values() if part.awaits_standby]):
             return
-        try:
-            with closing(parts[0].delivery.replication.wait()) as rests:
-                for rest in rests:
-                    self._stand_by(dues)
-                    yield rest
-                    self._go_on(dues)
-        except Interrupted:
-            if not self._worker.stopping:  # otherwise a successor may be writing the links
-                batch.give_up(is_undone=True)
-            raise
+        with closing(parts[0].delivery.replication.wait()) as rests:
+            for rest in rests:
+                self._stand_by(dues)
+                yield rest
+                self._go_on(dues)
         for part in parts:
             part.awaits_standby = False
-
-    def _write(self, batch: Batch) -> None:
-        self._prepare_write([part.delivery.flow.resource for part in batch.parts.values() if part.items])
-        batch.write(lambda: self._worker.connector)
 
     def _prepare_write(self, resources: list[str]) -> None:
         if resources and self._before_write and self._worker.stand_in is None:  # which leaves it to the joint writer
