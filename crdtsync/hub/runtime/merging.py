@@ -177,17 +177,22 @@ def _follow_links(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None
     with store.node.consumer(name, prefix, bucket=store.name, values=False, batch_size=BATCH_SIZE) as consumer:
         pipeline.committer.link_followers[entity] = consumer
         consumer.listen((changed := Signal()).set)
+        began = 0.0
         try:
             while not worker.stopping:
                 changed.clear()
-                rest = _merge_next_links(pipeline, entity, consumer, worker)
+                if not consumer.reader.is_mid_scan:  # a scan leaves out what arrives after its first page
+                    began = pipeline.clock.monotonic()
+                rest = _merge_next_links(pipeline, entity, consumer, worker, began)
                 yield Wait(changed, refresh_seconds(pipeline.config)) if rest is None else rest
         finally:
             del pipeline.committer.link_followers[entity]
 
 
-def _merge_next_links(pipeline: Pipeline, entity: str, consumer: Consumer, worker: Worker) -> float | None:
-    began = pipeline.clock.monotonic()
+def _merge_next_links(
+    pipeline: Pipeline, entity: str, consumer: Consumer, worker: Worker, began: float
+) -> float | None:
+    """`began` is when the consumer's present scan began."""
     if (batch := consumer.next(timeout=0)) is not None:
         keys = [change.key.removeprefix(consumer.prefix).partition("/")[2] for change in batch]
         _merge(pipeline, entity, dict.fromkeys(keys, 0), all_fields=True)

@@ -1,7 +1,7 @@
 """No record is derived from a source that is half loaded, or from half of a transaction."""
 
 import threading
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 
 import pytest
 
@@ -9,6 +9,9 @@ from crdtsync.hub.connector import Page
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime import merging
 from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.derived.queries import entity
 from tests.hub.derived.test_hub import said
 from tests.hub.fakes import Log
@@ -127,6 +130,32 @@ def test_records_that_services_wrote_before_the_start_are_merged_first(hub, monk
     running = hub(SOURCES + entity("reorder", '"id"', REORDER))
     until(lambda: "stock" not in running.context.progress.unfollowed and "reorder:low" in running.node)
     assert derived_changes(running) == [("create", "low")]
+
+
+def test_links_that_arrive_during_a_scan_of_several_pages_do_not_count_as_merged(hub, monkeypatch):
+    running, merged = hub("[entities.stock]"), []
+    pipeline, progress = running.pipeline, running.context.progress
+    monkeypatch.setattr(merging, "BATCH_SIZE", 2)
+    monkeypatch.setattr(merging, "_merge", lambda pipeline, entity, keys, all_fields: merged.extend(keys))
+
+    def arrive(*keys):
+        for key in keys:
+            pipeline.state.rows.put(f"{state.entity_prefix('stock')}l/erp/{key}", 1)
+
+    with closing(merging._follow_links(pipeline, "stock", Worker(running.context, "links", list))) as steps:
+        next(steps)
+        arrive("a", "b", "c")
+        next(steps)
+        assert merged == ["a", "b"]
+        clock.sleep(1)
+        arrive("late")
+        arrived_at = pipeline.clock.monotonic()
+        for _ in range(10):
+            next(steps)
+            if progress.merged_links.has_reached("stock", arrived_at):
+                break
+        assert merged == ["a", "b", "c", "late"]
+        assert progress.merged_links.has_reached("stock", arrived_at)
 
 
 @pytest.mark.long
