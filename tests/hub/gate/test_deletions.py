@@ -146,6 +146,7 @@ def test_the_brake_holds_a_whole_deletion_of_most_rows_and_an_answer_can_release
     site.erp.run("DELETE FROM item WHERE id > 100")
     assert (effects(site.question("deletions")), count(site.shop)) == ([("item", "delete", 2400)], 2500)
     site.decide("deletions", "erp", always=True)
+    until(lambda: count(site.shop) == 100, 90)  # each page of deletions first waits for the source's log
     site.await_equal()
     insert(site.erp, range(101, 400))
     site.await_equal()
