@@ -262,6 +262,29 @@ def test_after_the_hubs_restore_an_edit_in_a_log_wins_against_a_value_that_only_
 
 
 @long
+def test_after_the_hubs_restore_a_row_that_has_its_originals_earlier_value_is_a_copy(hub, request, tmp_path):
+    with ExitStack() as stack:
+        sites = [Site(kind, request, tmp_path, stack) for kind in ("postgres", "mariadb")]
+        both = office, till = sites[0].new("office").create(), sites[1].new("till").create()
+        text = hub_file(*both, entity='key_clash = "conflict"')
+        office.add("Ada")
+        with crdtsync.open(tmp_path / "node") as node, ready(hub(text, node=node)) as running:
+            until_names(both, "Ada")
+            until_healthy(running)
+        shutil.copytree(tmp_path / "node", tmp_path / "older")
+        with crdtsync.open(tmp_path / "node") as node, hub(text, node=node) as running:
+            till.add("Bob")
+            until_names(both, "Ada", "Bob")
+            until_healthy(running)
+            sites[0].until_log_is_released(office)
+        till("UPDATE customers SET name = 'Rob' WHERE name = 'Bob'")
+        with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:
+            until_names(both, "Ada", "Rob")
+            until_healthy(running)
+            assert not conflicts(running)
+
+
+@long
 def test_addresses_that_are_swapped_between_two_kinds_of_database_are_noticed(hub, request, tmp_path):
     with ExitStack() as stack:
         erp, shop = (Site(kind, request, tmp_path, stack).new(kind).create() for kind in ("postgres", "mariadb"))

@@ -27,6 +27,7 @@ from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import ACCUMULATING, COPIED, EXISTS, INITIAL, NEVER, Edit, fields_of
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.pii import masked
 from crdtsync.hub.store.records.generated_keys import has_generated_key
 from crdtsync.hub.store.records.merged import WHOLE_RECORD, ConflictMark
@@ -139,7 +140,8 @@ class Creations:
         # Under a chosen key, such as a day, both sites may have begun one sum.
         fields = rows[0].route.flow.fields
         sums = {name for name, field in fields.items() if field.merge in ACCUMULATING}
-        if _differ(rows, ignored=() if _is_generated(work, rows) else sums):
+        ignored = _edited_since_copy(work, rows) | (set() if _is_generated(work, rows) else sums)
+        if _differ(rows, ignored):
             return True
         record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", later.edit.time)  # so that it is not asked again
         record.merged_changed = True
@@ -218,6 +220,20 @@ def _has_new_row(work: Work, record: Record, rows: list[Creator]) -> bool:
         if each.route.flow.backfill and finished is not None and each.edit.time > max(finished, joined):
             return True
     return False
+
+
+def _edited_since_copy(work: Work, rows: list[Creator]) -> set[str]:
+    """Return the fields in which a row from a restored hub's lost time has the previous value of another row.
+
+    No log shows that the hub has inserted such a row, but equal rows would have counted as one.
+    """
+    gaps = (verifications.open_gap(work.state, each.route.flow.name) for each in rows)
+    state_time = max((gap.state_time for gap in gaps if gap is not None), default=0)
+    if not state_time or len(rows) != 2 or rows[0].edit.time > state_time:
+        return set()
+    found, original = _values(rows[0]), rows[1]
+    updates = {name: edit for name, edit in original.link.edits.items() if edit.after >= original.edit.time}
+    return {name for name, edit in updates.items() if name in found and same(found[name], edit.old)}
 
 
 def _is_as_found(creator: Creator, name: str) -> bool:
