@@ -25,7 +25,7 @@ class Gatekeeper:
         self._reviews = {WITHHELD + table_id(each.route.flow): Review(pipeline, each) for each in deliveries}
         self._previews = {
             name: preview.Preview(pipeline.config, self._store, pipeline.routes[name], can_list=name in source.verified)
-            for name in self._gaps.unread
+            for name in (flow.name for flow in self._gaps.unaccepted)
         }
         lane = "" if self._previews else f"care/{system}"  # a preview reads a whole table in one step
         self.worker = Worker(context, f"gate/{system}", self._run, system, lane=lane)

@@ -6,6 +6,7 @@ import logging
 import threading
 from collections.abc import Collection, Sequence
 
+from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.safety.gate.addresses import awaits_preview
@@ -35,8 +36,9 @@ class Gaps:
             if (route.flow.explicit_deletes_max or route.flow.explicit_deletes_share) and route.flow.name in verified
         ]
         self._weighing = threading.Lock()  # not the pipeline's, since a brake may ask the system
-        # By name, the resources of the flows that are not read until `safety/gate/preview.py` has accepted them.
-        self.unread = {flow.name: flow.resource for flow in self._flows if awaits_preview(self._store, flow)}
+        # The flows that `safety/gate/preview.py` has yet to accept.
+        self.unaccepted = [flow for flow in self._flows if awaits_preview(self._store, flow)]
+        self.unread = self._find_unread()
         self._truncations: dict[str, str] = {}  # by resource, the transaction that has emptied it and may refill it
         self._started = store.clock.time()
         has_failed = routes and heartbeats.has_failed_holder(store, config.systems[routes[0].flow.system])
@@ -158,15 +160,32 @@ class Gaps:
         return events
 
     def _without_unread(self, events: list[Event]) -> list[Event]:
-        for name, resource in self.unread.items():
-            passing = [event for event in events if resource not in ("", event.resource)]
+        unread = self.unread
+        for flow in (each for each in self._flows if each.name in unread):
+            passing = [event for event in events if flow.resource not in ("", event.resource)]
             if len(passing) < len(events):
-                self.hold(resource, "lost", f"{name} was not read while it had a new `resource` or `key`.")
+                changed = "it" if unread[flow.name] == flow.name else unread[flow.name]
+                reason = f"{flow.name} was not read while {changed} had a new `resource` or `key`."
+                self.hold(flow.resource, "lost", reason)
             events = passing
         return events
 
+    def _find_unread(self) -> dict[str, str]:
+        """By the name of each flow that is not read now, the name of the unaccepted flow that it waits for.
+
+        A table that holds an entity's local ids waits too, since those would be translated as ids of the new table.
+        """
+        unread = {}
+        for changed in self.unaccepted:
+            tables = id_columns(self._config, changed.system)
+            for flow in self._flows:
+                if flow.resource in tables and changed.entity in tables[flow.resource].parents:
+                    unread[flow.name] = changed.name
+        return unread | {flow.name: flow.name for flow in self.unaccepted}
+
     def start_reading(self, flow: Flow) -> None:
-        self.unread = {name: resource for name, resource in self.unread.items() if name != flow.name}
+        self.unaccepted = [each for each in self.unaccepted if each.name != flow.name]
+        self.unread = self._find_unread()
 
     def _without_bursts(self, events: list[Event]) -> list[Event]:
         with_deletions = {event.resource for event in events if event.deleted}

@@ -107,8 +107,8 @@ class Source:
             return conditions.READERS.about(flow.system)
         if "stream" in self._pages.unstarted:
             return conditions.STREAM.about(flow.system)
-        if flow.name in self.gaps.unread:
-            return conditions.PREVIEW.about(flow.name)
+        if unaccepted := self.gaps.unread.get(flow.name):
+            return conditions.PREVIEW.about(unaccepted)
         return None if self._backfills.is_complete(reader) else conditions.BACKFILL.about(flow.name)
 
     def reason_to_wait(self, flow: Flow) -> Reason | None:
