@@ -11,8 +11,8 @@ from crdtsync.devtools.hub_sim.systems import Cache
 from crdtsync.hub.kit.terms import Term
 from crdtsync.hub.safety.gate.gate import Gate
 from crdtsync.hub.stages.outbound.backlog import ChangedRows
-from crdtsync.hub.stages.outbound.batches import Batch
 from crdtsync.hub.stages.outbound.delivery import Interrupted
+from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.store import state
 from tests.hub import helpers
 from tests.hub.losses.site import execute, flow, rows
@@ -232,7 +232,7 @@ def test_a_restarted_flow_finds_a_record_that_another_flow_has_written_first(sit
     slow, take = set(), ChangedRows.take
     monkeypatch.setattr(ChangedRows, "take", lambda self: None if self._flow.system in slow else take(self))
 
-    def interrupt(batch, connector):
+    def interrupt(loop, batch):
         if any(part.items for part in batch.parts.values()):
             slow.add("branch")
             raise Interrupted
@@ -240,7 +240,7 @@ def test_a_restarted_flow_finds_a_record_that_another_flow_has_written_first(sit
     site.start(flows)
     slow.add("depot")
     with monkeypatch.context() as patch:  # the hub ends between the plan of the branch's insert and its result
-        patch.setattr(Batch, "write", interrupt)
+        patch.setattr(DeliveryLoop, "_write", interrupt)
         execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
         site.until(lambda: "branch" in slow)
     site.start(flows)

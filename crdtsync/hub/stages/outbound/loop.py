@@ -232,8 +232,7 @@ class DeliveryLoop:
         while True:
             with self._before_sending([batch]):
                 yield from self._await_standby(dues, batch)
-                self._prepare_write([part.delivery.flow.resource for part in batch.parts.values() if part.items])
-            batch.write(lambda: self._worker.connector)
+            self._write(batch)
             if not batch.is_postponed:
                 break
         outcome = self._confirm(batch, attempts)
@@ -293,6 +292,11 @@ class DeliveryLoop:
                 self._go_on(dues)
         for part in parts:
             part.awaits_standby = False
+
+    def _write(self, batch: Batch) -> None:
+        with self._before_sending([batch]):
+            self._prepare_write([part.delivery.flow.resource for part in batch.parts.values() if part.items])
+        batch.write(lambda: self._worker.connector)
 
     def _prepare_write(self, resources: list[str]) -> None:
         if resources and self._before_write and self._worker.stand_in is None:  # which leaves it to the joint writer
