@@ -4,7 +4,7 @@ import json
 import os
 import signal
 import uuid
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from contextlib import ExitStack, closing
 
 import pytest
@@ -22,7 +22,7 @@ from tests.hub.connectors.test_debezium import envelope
 from tests.hub.connectors.test_kafka import mock_cluster
 from tests.hub.helpers import flow
 from tests.hub.repeating import repeating
-from tests.hub.servers.kafka import confluent_kafka, kafka  # noqa: F401
+from tests.hub.servers.kafka import admin, confluent_kafka, kafka  # noqa: F401
 from tests.system.integration.waiting import until
 
 # isort: split
@@ -36,6 +36,7 @@ pytestmark = pytest.mark.long
 SHARDS = 4  # as in every topic of the mock cluster
 KEYS = [str(number) for number in range(12)]
 SECONDS = 120
+STABLE_LOOKS = 10
 
 
 class Topic:
@@ -55,6 +56,17 @@ class Topic:
         text += f'topics = ["{self.name}"]\n' * (self.kind == "debezium")
         resource = "items" if self.kind == "debezium" else self.name
         return text + flow("a", "in", f'resource = "{resource}"\n{RETRY_SOON}')
+
+    def until_group_is_stable(self):
+        """Tansu lists no members.  A rebalance has two rounds, with a short stable time between them."""
+        client, recent = admin.AdminClient(self.client), deque([False] * STABLE_LOOKS, STABLE_LOOKS)
+
+        def has_stayed_stable():
+            group = client.describe_consumer_groups([self.group])[self.group].result(30)
+            recent.append(group.state == confluent_kafka.ConsumerGroupState.STABLE)
+            return all(recent)
+
+        processes.until(has_stayed_stable, SECONDS)
 
     def send(self, key, value):
         self.producer.produce(self.name, value, json.dumps({"id": key}), partition=int(key) % SHARDS)
@@ -280,6 +292,7 @@ def test_real_workers_are_added_killed_frozen_and_removed_under_load(topic, kafk
                 os.kill(frozen, signal.SIGCONT)
             until_changes_flow()
             for workers in (3, 1):
+                topic.until_group_is_stable()  # in Tansu, a member that leaves before the first assignment blocks it
                 assert len(processes.run(data, "workers", str(workers))["each"]) == workers
                 until_changes_flow()
         processes.until(lambda: topic.has_arrived(changes()) and processes.hub_state(data) == "healthy")
