@@ -53,3 +53,10 @@ def test_a_table_that_refers_to_it_is_read_once_the_new_table_is_accepted(hub, o
         (question,) = conflicts(running)
         actions.resolve(running.pipeline.state, question["id"], side="office", by="test", reason="Checked.")
         until(lambda: till("SELECT item FROM orders") == [("lamp",)])
+
+
+def test_a_table_that_is_not_verified_is_still_read(hub, office, till, text):
+    office.order("Ada", "lamp")
+    with hub(with_archive(text).replace('resource = "orders"', 'resource = "orders"\nverify = false', 1)) as running:
+        until_all([till], Database.orders, [("Ada", "lamp")])
+        until(lambda: [each["kind"] for each in conflicts(running)] == ["changed"])

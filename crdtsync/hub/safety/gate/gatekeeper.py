@@ -23,9 +23,10 @@ class Gatekeeper:
     ) -> None:
         self._pipeline, self._store, self._gaps = pipeline, pipeline.state, source.gaps
         self._reviews = {WITHHELD + table_id(each.route.flow): Review(pipeline, each) for each in deliveries}
+        unaccepted = [flow.name for flow in self._gaps.unaccepted]
         self._previews = {
             name: preview.Preview(pipeline.config, self._store, pipeline.routes[name], can_list=name in source.verified)
-            for name in (flow.name for flow in self._gaps.unaccepted)
+            for name in unaccepted
         }
         lane = "" if self._previews else f"care/{system}"  # a preview reads a whole table in one step
         self.worker = Worker(context, f"gate/{system}", self._run, system, lane=lane)

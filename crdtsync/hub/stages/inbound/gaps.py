@@ -174,13 +174,15 @@ class Gaps:
         """By the name of each flow that is not read now, the name of the unaccepted flow that it waits for.
 
         A table that holds an entity's local ids waits too, since those would be translated as ids of the new table.
+        It can wait only if verification will find what its flows have missed.
         """
-        unread = {}
+        unread: dict[str, str] = {}
         for changed in self.unaccepted:
             tables = id_columns(self._config, changed.system)
-            for flow in self._flows:
-                if flow.resource in tables and changed.entity in tables[flow.resource].parents:
-                    unread[flow.name] = changed.name
+            for resource in (name for name, table in tables.items() if changed.entity in table.parents):
+                readers = [flow.name for flow in self._flows_of(resource)]
+                if all(name in self.verified for name in readers):
+                    unread |= dict.fromkeys(readers, changed.name)
         return unread | {flow.name: flow.name for flow in self.unaccepted}
 
     def start_reading(self, flow: Flow) -> None:
