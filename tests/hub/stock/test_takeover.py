@@ -186,3 +186,14 @@ def test_a_new_count_ends_the_doubt(in_doubt):
     day.sell(day.b, "counted", 1)
     day.until_stock(counted=50)
     assert not day.conflicts()
+
+
+def test_an_answer_outlasts_the_return_of_the_failed_node(in_doubt):
+    """That node's row of the record has the later version, and knows nothing of the question."""
+    day, found_at = in_doubt, in_doubt.conflicts()["sold"]["sides"][0]["time"]
+    day.resolve("sold", side="hub")
+    day.until_stock(sold=100)
+    day.a.map("product:sold").ledger("stock").post("unwritten", -3, at=found_at - 0.001)
+    day.cluster.partition(day.till)
+    day.until_stock(sold=95)
+    assert "sold" not in day.conflicts()

@@ -68,8 +68,13 @@ class Conflicts:
         record.merged.conflicts[name], record.merged_changed = ConflictMark(row["id"], row["kind"], since), True
 
     def adopt(self, record: Record, name: str, mark: ConflictMark) -> None:
-        """Take over a conflict that another node has opened for the record, or nothing would ever close it."""
+        """Take over a conflict that another node has opened for the record, or nothing would ever close it.
+
+        The mark of a question that is closed is taken over too, or the question would be asked again.
+        """
         own, key = record.merged.conflicts.get(name), state.OPEN_CONFLICTS + mark.id
+        if own is None and not mark.kind and mark.since is not None and record.merged.exists:
+            record.merged.conflicts[name] = mark
         if not mark.kind or (own and own.id == mark.id) or key in record.rows or self._rows.get(key) is None:
             return
         is_needless = self._open_row(record, name) is not None or not record.merged.exists

@@ -1,6 +1,6 @@
 """Makes one record of the rows that nodes have written for it concurrently, as around a failover.
 
-- The merged state is that with the latest version, with the services' edits, the decisions and the open
+- The merged state is that with the latest version, with the services' edits, the decisions and the
   conflicts of all sides.
 - Each link is that which has read furthest in its system, and knows the writes of all sides.  What it has taken
   for a trigger's edit is none if another side has written that field.
