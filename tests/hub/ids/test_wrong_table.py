@@ -12,22 +12,23 @@ TABLES = ("customers", "orders")
 
 
 @pytest.fixture
-def text(hub, office, till):
-    """Of a hub that has run.  Bob's id in the office is not his record's key."""
+def right_file(hub, office, till):
+    """The text of the file, after a hub has run with it.  Bob's id in the office is not his record's key."""
     both = office.create(*TABLES), till.create(*TABLES)
     office.add("Ada", "Cleo")
-    with ready(hub(text := hub_file(*both, tables=TABLES))) as running:
+    with ready(hub(right_file := hub_file(*both, tables=TABLES))) as running:
         until_names(both, "Ada", "Cleo")
         till.add("Bob")
         until_names(both, "Ada", "Bob", "Cleo")
         until_healthy(running)
     office("CREATE TABLE archive (id INTEGER PRIMARY KEY, name text, email text, referrer integer)")
-    return text
+    return right_file
 
 
-def with_archive(text):
+def with_archive(right_file):
     """The office's flow names the other table."""
-    return text.replace('resource = "customers"\nkey = "id"', 'resource = "archive"\nkey = "id"\ndeletes_max = 0', 1)
+    archive = 'resource = "archive"\nkey = "id"\ndeletes_max = 0'
+    return right_file.replace('resource = "customers"\nkey = "id"', archive, 1)
 
 
 def until_order_is_passed_over(running):
@@ -36,27 +37,28 @@ def until_order_is_passed_over(running):
     assert not letters(running)
 
 
-def test_a_table_that_refers_to_it_is_read_once_the_file_is_corrected(hub, office, till, text):
+def test_a_child_table_is_read_once_the_file_is_corrected(hub, office, till, right_file):
     office.order("Bob", "lamp")
-    with hub(with_archive(text)) as running:
+    with hub(with_archive(right_file)) as running:
         until_order_is_passed_over(running)
-    with hub(text) as running:
+    with hub(right_file) as running:
         until_all([office, till], Database.orders, [("Bob", "lamp")])
         assert not (letters(running) or conflicts(running))
 
 
-def test_a_table_that_refers_to_it_is_read_once_the_new_table_is_accepted(hub, office, till, text):
+def test_a_child_table_is_read_once_the_new_table_is_accepted(hub, office, till, right_file):
     office("INSERT INTO archive (id, name) VALUES (1, 'Ada')")
     office.order("Ada", "lamp")
-    with hub(with_archive(text)) as running:
+    with hub(with_archive(right_file)) as running:
         until_order_is_passed_over(running)
         (question,) = conflicts(running)
         actions.resolve(running.pipeline.state, question["id"], side="office", by="test", reason="Checked.")
         until(lambda: till("SELECT item FROM orders") == [("lamp",)])
 
 
-def test_a_table_that_is_not_verified_is_still_read(hub, office, till, text):
+def test_a_child_table_that_is_not_verified_is_still_read(hub, office, till, right_file):
     office.order("Ada", "lamp")
-    with hub(with_archive(text).replace('resource = "orders"', 'resource = "orders"\nverify = false', 1)) as running:
+    unverified = with_archive(right_file).replace('resource = "orders"', 'resource = "orders"\nverify = false', 1)
+    with hub(unverified) as running:
         until_all([till], Database.orders, [("Ada", "lamp")])
         until(lambda: [each["kind"] for each in conflicts(running)] == ["changed"])
