@@ -15,13 +15,15 @@ from typing import Any
 import pytest
 
 import crdtsync
+from tests.node.test_retired_tokens import retire, write_as_new_actors
 
 from . import hosts as net
 from .checkers import check_history, read
-from .clients import FAIL, INFO, OK, History, Op, Seen, Worker
+from .clients import FAIL, INFO, OK, History, Op, Seen, Worker, clock_of
 from .faults import Nemesis
 from .hosts import Hosts
 from .processes import Machine
+from .retirements import complete_clock, read_retirements, with_complete_clocks
 
 NODES = 5
 SECONDS = float(os.environ.get("NEMESIS_SECONDS", "60"))
@@ -105,6 +107,34 @@ def test_checkers_allow_unknown_outcomes_and_report_divergence() -> None:
     assert check_history(history, {"n1": one, "n2": GOOD}, 1) == ["n2 differs"]
 
 
+@pytest.mark.parametrize(
+    ("retired_seq", "shared", "wrong"),
+    [
+        (2, [], []),
+        (2, ["e1"], ["n1: e1 is present, but all its additions were removed"]),
+        (1, ["e1"], []),
+        (1, [], ["n1: e1 is missing, but its last addition was not removed"]),
+    ],
+)
+def test_a_removal_has_seen_exactly_the_events_that_its_marker_stands_for(retired_seq, shared, wrong) -> None:
+    history = [each for each in DONE if each.kind != "share"]
+    history.append(op("share", Seen("e1", 1, (7, 2))))
+    history.append(op("share", Seen("e1", 0, (8, 1), {50: 1}, {50: 1, 8: 1})))
+    history = with_complete_clocks(history, {50: {7: retired_seq}})
+    assert check_history(history, {"n1": {**GOOD, "shared": shared}}, 1) == wrong
+
+
+def test_a_token_after_two_retirements_is_completed_to_the_version_vector_of_its_node(tmp_path: Path) -> None:
+    with crdtsync.open(tmp_path / "node", retire_after=0) as node:
+        node.local.store.identity.publish(7)
+        for numbers in (range(3), range(3, 6)):
+            write_as_new_actors(node, numbers)
+            retire(node)
+        short, complete = clock_of(node.token()), node.local.store.buckets.complete_clock("default")
+    assert (len(short), len(complete)) == (1, 8)
+    assert complete_clock(short, read_retirements(tmp_path / "node")) == complete
+
+
 def clock_shim(directory: Path) -> Path:
     """Compile the library that shifts a process's wall clock, and return its path."""
     shim, source = directory / "clock.so", Path(__file__).with_name("clock.c")
@@ -158,7 +188,9 @@ def test_cluster_keeps_its_guarantees_under_all_faults(
     for thread in (nemesis, *workers):  # check after all have stopped: a running thread would hang pytest
         assert thread.bug is None, f"seed {seed}: {thread.bug!r}"
     settled = settle(hosts, nodes)
-    wrong = check_history(history.ops, settled, len(nodes))
+    nodes[1].stop()
+    ops = with_complete_clocks(history.ops, read_retirements(nodes[1].directory))
+    wrong = check_history(ops, settled, len(nodes))
     outcomes = Counter(op.outcome for op in history.ops)
     with capsys.disabled():
         print(f"\n  seed {seed}: {dict(outcomes)} requests, faults {dict(nemesis.counts)}")
