@@ -270,22 +270,25 @@ class Supervisor:
     # -- reporting
 
     def _describe(self) -> None:
-        each = [self._described(number) for number in sorted({1, *self._children, *self._missing})]
-        is_settled = len(each) == self._count == len(self._shares) and self._are_all_up() and self._holds_shares()
+        # Each holding is read once. Replication changes them meanwhile, and the rows must agree with `settled`.
+        holdings = {number: self._holding(number) for number in sorted({1, *self._children, *self._missing})}
+        each = [self._described(number, holding) for number, holding in holdings.items()]
+        is_complete = len(each) == self._count == len(self._shares) and self._are_all_up()
+        is_settled = is_complete and self._holds_shares(holdings)
         self._status = {"count": self._count, "settled": is_settled, "problem": self._problem, "each": each}
         down = (worker for worker in each if worker["state"] == "down")
         self._unready = tuple(f"The worker {worker['name']} is down. {worker['problem']}" for worker in down)
 
-    def _holds_shares(self) -> bool:
+    def _holds_shares(self, holdings: dict[int, Holding]) -> bool:
         for number, share in self._shares.items():
-            holding, buckets = self._holding(number), _buckets(share)
+            holding, buckets = holdings[number], _buckets(share)
             names = [each for each in partition_patterns((*holding.wanted, *holding.ready)) if not each.endswith("*")]
             if _served(share, holding) != share or not set(names) <= set(buckets):
                 return False
         return True
 
-    def _described(self, number: int) -> dict[str, Any]:
-        child, holding, partitions = self._children.get(number), self._holding(number), self._setup.partitions
+    def _described(self, number: int, holding: Holding) -> dict[str, Any]:
+        child, partitions = self._children.get(number), self._setup.partitions
         wanted, served = _wanted(partitions, holding), _served(partitions, holding)
         is_up = number == 1 or (child is not None and (child.is_ready or child.is_leaving))
         if is_up:
