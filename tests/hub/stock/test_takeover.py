@@ -41,10 +41,13 @@ class Takeover:
         self.a, self.b, self.till = cluster[0], cluster[1], cluster.add_edge()
         erp("CREATE TABLE products (sku varchar(20) PRIMARY KEY, title text, stock integer, points integer)")
         erp("INSERT INTO products VALUES ('sold', 'Old', 100, 5), ('counted', 'Old', 100, 5)")
+        self._start_both()
+        until(lambda: [self.stock(node, "counted") for node in cluster] == [100] * 4)
+
+    def _start_both(self):
         self.first, self.second = self._start(self.a, 600), self._start(self.b, 600)  # so that `a` does not step down
         until(lambda: self.first.roles == ["erp"])
         ready(self.first)
-        until(lambda: [self.stock(node, "counted") for node in cluster] == [100] * 4)
 
     def _start(self, node, failover_after):
         return self._hub(FILE.format(failover_after=failover_after, settings=self.erp.settings), node=node)
@@ -73,6 +76,14 @@ class Takeover:
         self.second = self._start(self.b, 1)
         until(lambda: self.second.roles == ["erp"])
         self.store = self.second.pipeline.state
+
+    def fail_back(self):
+        """`a` runs the database again, and is cut off a second time."""
+        self.second.stop()
+        self.cluster.heal()
+        self.cluster.wait_converged()
+        self._start_both()
+        self.cut()
 
     def conflicts(self):
         return {row["key"]: row for row in rows(self.second, state.OPEN_CONFLICTS)}
@@ -196,4 +207,37 @@ def test_an_answer_outlasts_the_return_of_the_failed_node(in_doubt):
     day.a.map("product:sold").ledger("stock").post("unwritten", -3, at=found_at - 0.001)
     day.cluster.partition(day.till)
     day.until_stock(sold=95)
+    assert "sold" not in day.conflicts()
+
+
+def test_an_answer_releases_a_level_that_the_failed_node_has_seen_in_doubt(in_doubt):
+    """That node's row of the record has the later version, in which the question is still open."""
+    day, found_at = in_doubt, in_doubt.conflicts()["sold"]["sides"][0]["time"]
+    day.a.map("product:sold").ledger("stock").post("unwritten", -3, at=found_at - 0.001)
+    day.fail_back()
+    day.sell(day.a, "sold", 1)
+    day.fail_over()
+    day.resolve("sold", side="hub")
+    day.until_stock(sold=85)
+    day.cluster.heal()
+    day.until_stock(sold=84)
+    assert "sold" not in day.conflicts()
+
+
+def test_an_answer_outlasts_the_failed_nodes_mark_of_an_earlier_question(in_doubt):
+    day = in_doubt
+    day.cluster.heal()
+    day.until_stock(sold=88)
+    day.fail_back()
+    for level in 87, 86, 85:
+        day.sell(day.a, "sold", 1)
+        until(lambda level=level: day.row("sold")[1] == level)
+    day.fail_over()
+    until(lambda: "sold" in day.conflicts())
+    found_at = day.conflicts()["sold"]["sides"][0]["time"]
+    day.resolve("sold", side="hub")
+    day.until_stock(sold=88)
+    day.a.map("product:sold").ledger("stock").post("unwritten", -5, at=found_at - 0.001)
+    day.cluster.heal()
+    day.until_stock(sold=80)
     assert "sold" not in day.conflicts()

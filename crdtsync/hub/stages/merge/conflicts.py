@@ -27,6 +27,17 @@ def _id(record: Record, name: str, candidates: list[Candidate]) -> str:
     return state.digest(record.name, name, [(one.link, one.time) for one in candidates])[:12]
 
 
+def _is_later_answer(mark: ConflictMark, own: ConflictMark | None) -> bool:
+    """Whether `mark` is that of a closed question, and tells more than `own`."""
+    if mark.kind or mark.since is None:
+        return False
+    if own is None:
+        return True
+    if own.since is None:  # a policy has decided it
+        return False
+    return own.since < mark.since or (own.since == mark.since and bool(own.kind))
+
+
 class Conflicts:
     """Writes conflicts into the record's unit of work, so that they are stored together with its merge."""
 
@@ -70,10 +81,11 @@ class Conflicts:
     def adopt(self, record: Record, name: str, mark: ConflictMark) -> None:
         """Take over a conflict that another node has opened for the record, or nothing would ever close it.
 
-        The mark of a question that is closed is taken over too, or the question would be asked again.
+        The mark of a question that is closed is taken over too, or the question would be asked again.  It replaces
+        the mark of an earlier question, and that of the same one which this side has last seen open.
         """
         own, key = record.merged.conflicts.get(name), state.OPEN_CONFLICTS + mark.id
-        if own is None and not mark.kind and mark.since is not None and record.merged.exists:
+        if _is_later_answer(mark, own) and self._open_row(record, name) is None and record.merged.exists:
             record.merged.conflicts[name] = mark
         if not mark.kind or (own and own.id == mark.id) or key in record.rows or self._rows.get(key) is None:
             return
