@@ -1,6 +1,7 @@
 """Consent in streams of changes, in exports, and in systems that do not mark the hub's writes."""
 
 import random
+from contextlib import suppress
 
 import pytest
 
@@ -174,8 +175,12 @@ def test_an_export_loses_the_earlier_versions_too(hub, systems, tmp_path):
     import pyarrow.parquet as parquet
 
     def emails():
-        tables = [parquet.read_table(path).to_pylist() for path in (tmp_path / "lake").rglob("part-*.parquet")]
-        return {row.get("email") for rows in tables for row in rows} - {None}
+        rows = []
+        for path in (tmp_path / "lake").rglob("part-*.parquet"):
+            # The hub replaces or deletes a part meanwhile.  Given a path, pyarrow would open it twice.
+            with suppress(FileNotFoundError), path.open("rb") as file:
+                rows += parquet.read_table(file).to_pylist()
+        return {row.get("email") for row in rows} - {None}
 
     lake = '[systems.lake]\ntype = "files"\npath = "lake"\nregion = "eu"\n'
     export = flow("lake", "out", f'{PURPOSE}pii = true\ntier = "normal"\nmode = "incremental"', "person")
