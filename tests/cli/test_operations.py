@@ -15,7 +15,7 @@ from tests.cli.running import call, environment
 from tests.cli.test_cluster import on_free_ports
 
 ROOT = Path(__file__).parent.parent.parent
-WALK_MAX = 200  # s
+WALK_MAX = 900  # s.  It only ends a walk that hangs; beside load tests, one can take several minutes
 
 
 def walk() -> str:
@@ -43,6 +43,7 @@ def script(section: str) -> tuple[str, list[str]]:
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="curl is not installed")
 @pytest.mark.long
+@pytest.mark.timeout(WALK_MAX + 60)
 def test_the_walk_works_as_written(tmp_path: Path) -> None:
     commands, shown = script(on_free_ports(walk()))
     (tmp_path / "bin").mkdir()
