@@ -213,6 +213,7 @@ def test_an_answer_outlasts_the_return_of_the_failed_node(in_doubt):
 def test_an_answer_releases_a_level_that_the_failed_node_has_seen_in_doubt(in_doubt):
     """That node's row of the record has the later version, in which the question is still open."""
     day, found_at = in_doubt, in_doubt.conflicts()["sold"]["sides"][0]["time"]
+    # With this sale, `a`'s movements do not explain the database's level, so the question stays open.
     day.a.map("product:sold").ledger("stock").post("unwritten", -3, at=found_at - 0.001)
     day.fail_back()
     day.sell(day.a, "sold", 1)

@@ -28,7 +28,7 @@ def _id(record: Record, name: str, candidates: list[Candidate]) -> str:
 
 
 def _is_later_answer(mark: ConflictMark, own: ConflictMark | None) -> bool:
-    """Whether `mark` is that of a closed question, and tells more than `own`."""
+    """Whether `mark` is of a closed question, while `own` is missing, of an earlier one, or still has it open."""
     if mark.kind or mark.since is None:
         return False
     if own is None:
@@ -81,8 +81,7 @@ class Conflicts:
     def adopt(self, record: Record, name: str, mark: ConflictMark) -> None:
         """Take over a conflict that another node has opened for the record, or nothing would ever close it.
 
-        The mark of a question that is closed is taken over too, or the question would be asked again.  It replaces
-        the mark of an earlier question, and that of the same one which this side has last seen open.
+        The mark of a question that is closed is taken over too, or the question would be asked again.
         """
         own, key = record.merged.conflicts.get(name), state.OPEN_CONFLICTS + mark.id
         if _is_later_answer(mark, own) and self._open_row(record, name) is None and record.merged.exists:
