@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
+import warnings
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -41,6 +42,12 @@ class Finding(msgspec.Struct):
 
 def inspect(paths: Iterable[Path], now: dt.datetime | None = None) -> list[Finding]:
     """Check each file, and how the files match each other. Raises OSError if one cannot be read."""
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "Parsed a .*serial number")  # the certificate's finding has a note instead
+        return _findings(paths, now or dt.datetime.now(dt.UTC))
+
+
+def _findings(paths: Iterable[Path], now: dt.datetime) -> list[Finding]:
     unrecognized: list[Finding] = []
     certificates: list[tuple[Path, x509.Certificate]] = []
     keys: list[tuple[Path, Any]] = []
@@ -52,9 +59,7 @@ def inspect(paths: Iterable[Path], now: dt.datetime | None = None) -> list[Findi
             unrecognized.append(Finding(file=str(path), kind=OTHER, problems=[problem]))
         certificates += [(path, certificate) for certificate in found]
         keys += [(path, key)] if key is not None else []
-    findings = [
-        _certificate(path, each, certificates, keys, now or dt.datetime.now(dt.UTC)) for path, each in certificates
-    ]
+    findings = [_certificate(path, each, certificates, keys, now) for path, each in certificates]
     return findings + [_key(path, key, certificates) for path, key in keys] + unrecognized
 
 
@@ -73,6 +78,8 @@ def _certificate(
         serial=f"{cert.serial_number:X}", key_file=_key_file(cert, keys), problems=[], notes=[],
         edge_role=owner.edge_role,
     )  # fmt: skip
+    if cert.serial_number <= 0:
+        finding.notes.append("its serial number is not positive, so some programs refuse it")
     _check_validity(finding, cert, now)
     _check_issuer(finding, cert, certificates)
     if finding.kind != AUTHORITY:

@@ -85,7 +85,7 @@ def read_certificates(text: bytes) -> list[x509.Certificate]:
         certificates = x509.load_pem_x509_certificates(text)
         for each in certificates:  # cryptography parses these attributes lazily
             _ = each.extensions, each.issuer, each.subject, each.public_key(), each.not_valid_after_utc
-    except (ValueError, UnsupportedAlgorithm, *MALFORMED_ERRORS):
+    except (ValueError, TypeError, UnsupportedAlgorithm, *MALFORMED_ERRORS):
         return []
     return certificates
 

@@ -120,12 +120,18 @@ def _authorities(paths: Paths, texts: dict[str, bytes]) -> str:
 
 
 def _certificates(setting: str, path: str, text: bytes) -> str:
-    """Return a file's text. Raises CertificateError unless it holds PEM certificates."""
+    """Return a file's text. Raises CertificateError unless it holds PEM certificates whose CAs can be decoded."""
     try:
         plain = text.decode("ascii", "ignore")  # comments around the PEM blocks may be in any language
-        client_context(plain, False)
+        context = client_context(plain, False)
     except (ssl.SSLError, ValueError) as error:
         raise CertificateError(f"{setting}: {path!r} holds no certificate in PEM form.") from error
+    try:
+        for authority in context.get_ca_certs():  # OpenSSL loads a certificate without decoding its names and dates
+            _seconds(authority["notAfter"])
+    except (ssl.SSLError, ValueError) as error:
+        message = f"{setting}: {path!r} holds a damaged CA certificate: a name or date in it cannot be read."
+        raise CertificateError(message, hint="Replace the file with an intact copy.") from error
     return plain
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import datetime as dt
 import logging
 import os
+import re
+import ssl
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -19,6 +21,7 @@ import crdtsync
 from crdtsync.errors import CertificateError, ConfigError
 from crdtsync.security.files import DAY, TlsFiles
 from crdtsync.security.identity import CLIENT, NODE, Identity
+from crdtsync.security.inspection import inspect
 from crdtsync.security.issue import Pair, issue, make_authority, read_pair
 from crdtsync.security.keypair import FILE_BYTES_MAX, Paths, load
 from tests.security.support import (
@@ -98,6 +101,19 @@ def _signed(*names: x509.GeneralName) -> Pair:
     return Pair(builder.sign(ca_key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM), pair.key)
 
 
+def _with_damaged_ca(setting: str, pattern: bytes, damaged: bytes) -> Callable[[Paths], None]:
+    """Append a CA certificate to the file, with `pattern` replaced in its DER form."""
+
+    def append(paths: Paths) -> None:
+        der = ssl.PEM_cert_to_DER_cert(authority("other").cert.decode())
+        with Path(getattr(paths, setting)).open("a") as file:
+            file.write(ssl.DER_cert_to_PEM_cert(re.sub(pattern, damaged, der)))
+
+    return append
+
+
+NAME_NOT_TEXT = (b"\x0c\x05other", b"\x30\x05other")  # a SEQUENCE instead of a UTF8String
+EXPIRY_NOT_A_DATE = (b"Z\x17\x0d[0-9]", b"Z\x17\x0dx")  # a letter in the second of two UTCTimes
 URI = x509.UniformResourceIdentifier
 MISTAKES = {
     "no ca": (_without("tls_ca"), r"tls_ca: '.*ca.crt' cannot be read: No such file"),
@@ -106,6 +122,9 @@ MISTAKES = {
     "ca is no PEM": (_with_content("tls_ca", b"\xff\0garbage"), "tls_ca: .* holds no certificate in PEM form"),
     "ca is empty": (_with_content("tls_ca", b""), "tls_ca: .* holds no certificate"),
     "ca is a leaf": (_with_content("tls_ca", node_pair("n1").cert), "tls_ca: .* holds no CA certificate"),
+    "ca with a damaged name": (_with_damaged_ca("tls_ca", *NAME_NOT_TEXT), "tls_ca: .* holds a damaged CA"),
+    "ca with a damaged date": (_with_damaged_ca("tls_ca", *EXPIRY_NOT_A_DATE), "tls_ca: .* holds a damaged CA"),
+    "chain with a damaged name": (_with_damaged_ca("tls_cert", *NAME_NOT_TEXT), "tls_cert: .* holds a damaged CA"),
     "cert is a key": (_with_content("tls_cert", node_pair("n1").key), "tls_cert: .* holds no certificate in PEM form"),
     "key is a cert": (_with_content("tls_key", node_pair("n1").cert), "tls_key: .* holds no private key"),
     "key of another": (
@@ -138,6 +157,22 @@ def test_each_invalid_file_raises_a_specific_error(tmp_path: Path, mistake: str)
     with pytest.raises(CertificateError, match=pattern):
         crdtsync.open(tmp_path / "store", listen="127.0.0.1:0", **settings(paths))
     assert not (tmp_path / "store").exists()
+
+
+def test_inspection_reports_a_name_that_is_not_text(tmp_path: Path) -> None:
+    paths = write(tmp_path, node_pair("n1"))
+    _with_damaged_ca("tls_ca", b"\x0c\x05other", b"\x03\x05other")(paths)  # a BIT STRING instead of a UTF8String
+    (finding,) = inspect([Path(paths.tls_ca)])
+    assert finding.problems == ["holds no PEM certificate or unencrypted private key"]
+
+
+def test_inspection_notes_a_negative_serial_number(tmp_path: Path) -> None:
+    paths = write(tmp_path, node_pair("n1"))
+    version_then_serial = rb"(?s)(\xa0\x03\x02\x01\x02\x02.)."
+    _with_damaged_ca("tls_ca", version_then_serial, b"\\1\x80")(paths)
+    intact, negative = inspect([Path(paths.tls_ca)])
+    assert intact.notes == []
+    assert negative.notes == ["its serial number is not positive, so some programs refuse it"]
 
 
 def test_node_name_must_match_the_certificate(tmp_path: Path) -> None:
