@@ -19,6 +19,7 @@ from crdtsync.security.x509 import ExtendedKeyUsageOID, InvalidSignature, serial
 DAY = dt.timedelta(days=1)
 EXPIRY_NOTE_DAYS = 30  # a certificate that expires within this many days gets a note
 AUTHORITY, KEY, OTHER = "ca", "key", "other"
+CERTIFICATE_HEADER = b"-----BEGIN CERTIFICATE-----"
 
 
 class Finding(msgspec.Struct):
@@ -54,7 +55,10 @@ def _findings(paths: Iterable[Path], now: dt.datetime) -> list[Finding]:
     for path in paths:
         text = path.read_bytes()
         found, key = read_certificates(text), read_key(text)
-        if not found and key is None:
+        if not found and CERTIFICATE_HEADER in text:
+            problem = "holds a certificate that is damaged or of an unsupported kind"
+            unrecognized.append(Finding(file=str(path), kind=OTHER, problems=[problem]))
+        elif not found and key is None:
             problem = "holds no PEM certificate or unencrypted private key"
             unrecognized.append(Finding(file=str(path), kind=OTHER, problems=[problem]))
         certificates += [(path, certificate) for certificate in found]

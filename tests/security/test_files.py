@@ -159,11 +159,14 @@ def test_each_invalid_file_raises_a_specific_error(tmp_path: Path, mistake: str)
     assert not (tmp_path / "store").exists()
 
 
-def test_inspection_reports_a_name_that_is_not_text(tmp_path: Path) -> None:
+@pytest.mark.parametrize("key", [b"", node_pair("n1").key], ids=["alone", "beside a key"])
+def test_inspection_reports_a_damaged_certificate(tmp_path: Path, key: bytes) -> None:
     paths = write(tmp_path, node_pair("n1"))
     _with_damaged_ca("tls_ca", b"\x0c\x05other", b"\x03\x05other")(paths)  # a BIT STRING instead of a UTF8String
-    (finding,) = inspect([Path(paths.tls_ca)])
-    assert finding.problems == ["holds no PEM certificate or unencrypted private key"]
+    file = Path(paths.tls_ca)
+    file.write_bytes(file.read_bytes() + key)
+    problems = [problem for finding in inspect([file]) for problem in finding.problems]
+    assert problems == ["holds a certificate that is damaged or of an unsupported kind"]
 
 
 def test_inspection_notes_a_negative_serial_number(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ def _id(record: Record, name: str, candidates: list[Candidate]) -> str:
 
 
 def _is_later_answer(mark: ConflictMark, own: ConflictMark | None) -> bool:
-    """Whether `mark` is of a closed question, while `own` is missing, of an earlier one, or still has it open."""
+    """Return whether `mark` closes a question that `own` lacks, predates or still shows as open."""
     if mark.kind or mark.since is None:
         return False
     if own is None:
