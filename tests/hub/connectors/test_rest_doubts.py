@@ -8,6 +8,8 @@ from dataclasses import replace
 import pytest
 
 from crdtsync.hub.connector import Unavailable, Write
+from crdtsync.hub.connectors.http import api
+from crdtsync.hub.connectors.http.rest import absence
 from crdtsync.hub.store import state
 from tests.hub.connectors.messaging import connect  # noqa: F401
 from tests.hub.connectors.rest_api import rest  # noqa: F401
@@ -197,6 +199,27 @@ def test_after_a_revoked_token_the_hub_logs_in_again_and_misses_nothing(rest, co
         sessions.revoke()
         assert send(connector, write).status == "ok" or send(connector, write).status == "ok"
     assert [(each["sku"], each["title"]) for each in rest.items.values()] == [("A", "Urn"), ("B", "Desk")]
+
+
+@pytest.mark.parametrize("options", [BY_SKU, f"{BY_SKU}read = false"], ids=["with read", "without read"])
+@pytest.mark.parametrize("direction", ["both", "out"])
+def test_a_deletion_is_carried_out_after_a_new_token_was_revoked(rest, connect, direction, options):
+    sessions, connector = Sessions(rest), connect(file(rest, options, direction=direction, system=LOGIN))
+    send(connector, creation("A", title="Lamp"))
+    write = replace(deletion(rest.items[1]), ref="1" if direction == "both" else None)
+    sessions.revoke()
+    assert send(connector, write).status == "ok" or send(connector, write).status == "ok"
+    assert rest.items == {}
+
+
+def test_deletions_in_an_empty_api_share_one_new_login(rest, connect, monkeypatch):
+    monkeypatch.setattr(api, "JUST_NOW", 3600)
+    monkeypatch.setattr(absence, "JUST_NOW", 3600)
+    Sessions(rest)
+    connector, writes = connect(file(rest, system=LOGIN)), [deletion(rest.add(sku=sku)) for sku in "ABCDE"]
+    rest.items.clear()
+    assert [send(connector, write).status for write in writes] == ["ok"] * 5
+    assert [each.path for each in rest.requests].count("/api/login") == 2
 
 
 # -- ids that are used again

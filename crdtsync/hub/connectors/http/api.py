@@ -32,6 +32,7 @@ class Api:
         ca_file = self._settings.ca_file and str(connector.folder / self._settings.ca_file)
         self._client = HttpClient(timeout=self._settings.timeout, ca_file=ca_file)
         self._sent: Tokens | None = None  # with the last request
+        self._replacement: Tokens | None = None  # the last that `has_fresh_token` got in place of a doubted token
 
     def problems(self) -> list[Problem]:
         """For `Connector.validate`."""
@@ -89,9 +90,17 @@ class Api:
         return login.tokens(instead_of=sent if is_old else None, is_doubt=True) != sent
 
     def has_fresh_token(self) -> bool:
-        """Log in again, and return whether that has worked.  The next answer is then not about a lapsed token."""
+        """Log in again, and return whether that has worked.  The next answer is then not about a lapsed token.
+
+        Even a new token may have been revoked.  So only one that this method has just got is kept without a login.
+        """
         if self._login is None:
             return False
+        if self.may_hide_lapse and self._sent != self._replacement:
+            if not self.renew(0):
+                return False
+            self._replacement = self._login.tokens()
+            return True
         began = self._connector.clock.time()
         self.renew(JUST_NOW)
         return self._login.tokens().issued_at > began - JUST_NOW
