@@ -1,9 +1,12 @@
 """A new SKU reaches the same product in a shop, and a shop's new SKU reaches the same row in a database."""
 
 import json
+import threading
+import time
 
 import pytest
 
+from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.shopify_support import stand_in
@@ -52,8 +55,8 @@ def erp(tmp_path):
     return erp
 
 
-def start(hub, erp, store, direction, extra=""):
-    settings = store.shop.settings | {"poll_interval": 0.2}
+def start(hub, erp, store, direction, extra="", poll_interval=0.2):
+    settings = store.shop.settings | {"poll_interval": poll_interval}
     text = (
         "[hub]\nlisten = '127.0.0.1:0'\n[entities.item.fields]\nname = 'lww'\n" + erp.flow("both") + "[systems.shop]\n"
     )
@@ -62,6 +65,8 @@ def start(hub, erp, store, direction, extra=""):
     running = ready(hub(text + f"map = {{ name = '{store.title}' }}"))
     store.shop.webhook_url = f"http://{running.address}/hooks/shop"
     until(lambda: store.ids().keys() == {"A", "B"}, SECONDS)
+    if direction == "both":  # until the hub knows a product's id, it takes a new SKU for a new product
+        until(lambda: {"A", "B"} <= {key for keys in rows(running, state.ALIASES) for key in keys}, SECONDS)
     return running
 
 
@@ -94,6 +99,43 @@ def test_a_shops_new_skus_reach_the_same_rows(hub, erp, store):
     store.rename("A", "B")
     until(lambda: sorted(erp.run("SELECT * FROM products")) == [("B", "Lamp", "lamp"), ("C", "Desk", "desk")], SECONDS)
     assert (titles(store), rows(running, state.DEAD_LETTERS)) == (erp.names(), [])
+
+
+@pytest.mark.parametrize("new_sku", ["B", "D"], ids=["a SKU that was just left", "a new SKU"])
+def test_a_late_webhook_does_not_delete_a_product_that_was_renamed_during_its_creation(hub, erp, monkeypatch, new_sku):
+    """The hub reads the new SKU before it has stored the creation's answer, so it knows the variant under both."""
+    with stand_in() as shop:
+        store, late, may_confirm, confirm = Shopify(shop), [], threading.Event(), TwoWay.confirm
+        running = start(hub, erp, store, "both", poll_interval=600)
+        store.rename("B", "C")
+        until(lambda: erp.names().keys() == {"A", "C"}, SECONDS)
+
+        def confirm_later(self, *arguments):
+            assert self._flow.system != "shop" or may_confirm.wait(SECONDS)
+            confirm(self, *arguments)
+
+        second = int(time.time())
+        monkeypatch.setattr(shop._shop, "now", lambda: second)
+        monkeypatch.setattr(TwoWay, "confirm", confirm_later)
+        with monkeypatch.context() as patch:
+            patch.setattr(shop.webhooks, "send", lambda build, **_: late.append(build))
+            erp.run("INSERT INTO products VALUES ('N', 'Vase', 'vase')")
+            until(lambda: late and "N" in titles(store), SECONDS)
+        store.rename("N", new_sku)
+        until(lambda: new_sku in erp.names(), SECONDS)
+        may_confirm.set()
+        until(lambda: any("N" in keys for keys in rows(running, state.ALIASES)), SECONDS)
+        for build in late:
+            shop.webhooks.send(build)
+        shop.webhooks.wait()
+        variant = store.ids()[new_sku]
+        time.sleep(1)  # for a wrong deletion to happen
+        assert new_sku in erp.names()
+
+        second += 2
+        shop.edit(new_sku, title="Blue vase")
+        until(lambda: erp.names() == titles(store) == {"A": "Lamp", "C": "Desk", new_sku: "Blue vase"}, SECONDS)
+        assert (store.ids()[new_sku], rows(running, state.DEAD_LETTERS)) == (variant, [])
 
 
 def test_a_product_takes_the_sku_of_one_that_vanished_without_an_event(hub, erp):

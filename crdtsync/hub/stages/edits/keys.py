@@ -63,7 +63,7 @@ class KeyReader:
         elif record_key := self._changed_row(work, reading, key, old_key, known):
             located = self._change_key(work, reading, record_key, old_key or record_key, key, is_former)
         else:
-            located = self._unchanged(work, known, key) if known else self._at(work, reading, key)
+            located = self._unchanged(work, reading.arrival, known, key) if known else self._at(work, reading, key)
         if old_key and old_key != key and not located.is_renamed:
             self._changes.complete(work, reading.arrival, old_key, key)
         if old_key and old_key != key:  # also if the hub stopped just after the rename
@@ -111,11 +111,17 @@ class KeyReader:
         places = Places(work, self._route)
         return Located(keys, is_placed=any(places.is_moving(key) for key in keys))
 
-    def _unchanged(self, work: Work, known: list[str], key: str) -> Located:
-        """A row that is known under several keys was being deleted under the others when the hub stopped."""
+    def _unchanged(self, work: Work, arrival: Arrival, known: list[str], key: str) -> Located:
+        """A row that is known under several keys has left the others, unless the event is a late one.
+
+        The hub has stopped while it replaced the key, or has read the new key before the answer to the row's creation.
+        """
         places = Places(work, self._route)
         here = [each for each in known if places.system_key(each) == key]
-        return Located(here[-1:], [each for each in known if each not in here and not places.is_moving(each)])
+        others = [each for each in known if each not in here and not places.is_moving(each)]
+        if self._route.rules.history and not arrival.event.current:
+            others = [each for each in others if arrival.version > self._link(work, each).version]
+        return Located(here[-1:], others)
 
     def _at(self, work: Work, reading: Reading, key: str) -> Located:
         """The record whose row has this key."""
