@@ -222,6 +222,16 @@ def test_deletions_in_an_empty_api_share_one_new_login(rest, connect, monkeypatc
     assert [each.path for each in rest.requests].count("/api/login") == 2
 
 
+def test_a_deletion_in_an_empty_api_replaces_an_old_token_only_once(rest, connect, monkeypatch):
+    """An API may throttle logins."""
+    monkeypatch.setattr(absence, "JUST_NOW", 0)  # so that every token is old
+    Sessions(rest)
+    connector, write = connect(file(rest, system=LOGIN)), deletion(rest.add(sku="A"))
+    rest.items.clear()
+    assert send(connector, write).status == "ok"
+    assert [each.path for each in rest.requests].count("/api/login") == 2
+
+
 # -- ids that are used again
 
 

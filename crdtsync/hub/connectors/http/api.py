@@ -89,15 +89,16 @@ class Api:
         is_old = self._connector.clock.time() - sent.issued_at >= fresh_seconds
         return login.tokens(instead_of=sent if is_old else None, is_doubt=True) != sent
 
-    def has_fresh_token(self) -> bool:
-        """Log in again, and return whether that has worked.  The next answer is then not about a lapsed token.
+    def has_fresh_token(self, doubted: int) -> bool:
+        """Log in again if necessary, and return whether the next answer cannot be about a lapsed token.
 
-        Even a new token may have been revoked.  So only one that this method has just got is kept without a login.
+        `doubted` is the `login_number` of the answer that a lapsed token may explain.  Even a new token may have been
+        revoked, so that one is replaced.  Its replacement is trusted for `JUST_NOW`, which bounds the rate of logins.
         """
         if self._login is None:
             return False
         if self.may_hide_lapse and self._sent != self._replacement:
-            if not self.renew(0):
+            if self.login_number == doubted and not self.renew(0):
                 return False
             self._replacement = self._login.tokens()
             return True

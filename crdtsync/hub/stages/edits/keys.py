@@ -114,12 +114,12 @@ class KeyReader:
     def _unchanged(self, work: Work, arrival: Arrival, known: list[str], key: str) -> Located:
         """A row that is known under several keys has left the others, unless the event is a late one.
 
-        The hub has stopped while it replaced the key, or has read the new key before the answer to the row's creation.
+        That happens if the hub stopped while it replaced a key, or read a new key before the answer to the creation.
         """
         places = Places(work, self._route)
         here = [each for each in known if places.system_key(each) == key]
         others = [each for each in known if each not in here and not places.is_moving(each)]
-        if self._route.rules.history and not arrival.event.current:
+        if self._route.rules.history and not arrival.event.current:  # with the link's version, it may be the earlier
             others = [each for each in others if arrival.version > self._link(work, each).version]
         return Located(here[-1:], others)
 

@@ -43,7 +43,8 @@ def login_works(resource: Resource, *, is_read: bool) -> bool:
 
 def may_believe_deleted(resource: Resource, *, is_read: bool) -> bool:
     """Like `login_works`, for a record that is to be deleted anyway.  It may have been the API's last one."""
-    return login_works(resource, is_read=is_read) or resource.api.has_fresh_token()
+    doubted = resource.api.login_number
+    return login_works(resource, is_read=is_read) or resource.api.has_fresh_token(doubted)
 
 
 def has_new_login(resource: Resource, earlier: int) -> bool:
