@@ -228,4 +228,5 @@ class TestThroughTheHub(SourceContract, SinkContract):
         return target
 
     def test_a_killed_broker_loses_nothing(self, hub, origin, target, rabbitmq):
+        time.sleep(2)  # RabbitMQ 3.10 does not recover a quorum queue that was declared just before the kill
         assert_outage_loses_nothing(hub, origin, target, rabbitmq)
