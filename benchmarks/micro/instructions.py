@@ -4,8 +4,8 @@
     python -m benchmarks.micro.instructions --write    # update the baseline after an intended change
 
 A baseline in instructions.json applies to one combination of Python, Cython minor version, compiler and processor
-architecture. An increase of over 10 % is a regression. Counts of one build usually vary by less than 1 %, because the
-node's timers and threads are kept out of the counted calls. A rare run is costlier, so the lower of two counts is used.
+architecture. An increase of over 10 % is a regression. Counts of one build vary by less than 1 %, because the node's
+timers and threads are kept out of the counted calls.
 """
 
 from __future__ import annotations
@@ -106,12 +106,7 @@ def missing() -> str:
 
 
 def count() -> dict[str, int]:
-    """Return the inclusive instruction count per call of each kernel, as the lower of two runs."""
-    first, second = count_once(), count_once()
-    return {name: min(first[name], second[name]) for name in HOTTEST}
-
-
-def count_once() -> dict[str, int]:
+    """Return the inclusive instruction count per call of each kernel."""
     with tempfile.TemporaryDirectory() as place:
         out = Path(place, "callgrind.out")
         program = [sys.executable, "-m", "benchmarks.micro.instructions", "--call"]
