@@ -60,7 +60,8 @@ class MariaDB:
         self.port = free_port()
         directory.mkdir(parents=True, exist_ok=True)
         common = ["--no-defaults", f"--datadir={directory.absolute()}", f"--user={getpass.getuser()}"]
-        common.append(f"--tmpdir={directory.absolute()}")  # a server that starts deletes the temporary tables there
+        # Servers must not share a tmpdir: each one deletes all temporary tables in it when it starts.
+        common.append(f"--tmpdir={directory.absolute()}")
         quiet: dict[str, Any] = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         install = ["--auth-root-authentication-method=normal", "--skip-test-db", "--skip-name-resolve"]
         subprocess.run([program("mariadb-install-db"), *common, *install], check=True, **quiet)

@@ -32,7 +32,7 @@ class Api:
         ca_file = self._settings.ca_file and str(connector.folder / self._settings.ca_file)
         self._client = HttpClient(timeout=self._settings.timeout, ca_file=ca_file)
         self._sent: Tokens | None = None  # with the last request
-        self._replacement: Tokens | None = None  # the last that `has_fresh_token` got in place of a doubted token
+        self._replacement: Tokens | None = None  # the tokens that `has_fresh_token` last accepted as new
 
     def problems(self) -> list[Problem]:
         """For `Connector.validate`."""

@@ -112,14 +112,16 @@ class KeyReader:
         return Located(keys, is_placed=any(places.is_moving(key) for key in keys))
 
     def _unchanged(self, work: Work, arrival: Arrival, known: list[str], key: str) -> Located:
-        """A row that is known under several keys has left the others, unless the event is a late one.
+        """Return the record at the event's key, and the records of the other keys that the row has left.
 
-        That happens if the hub stopped while it replaced a key, or read a new key before the answer to the creation.
+        A row is known under several keys if the hub stopped while it replaced a key, or if it read a new key before
+        it stored the answer to the row's creation.
         """
         places = Places(work, self._route)
         here = [each for each in known if places.system_key(each) == key]
         others = [each for each in known if each not in here and not places.is_moving(each)]
-        if self._route.rules.history and not arrival.event.current:  # with the link's version, it may be the earlier
+        if self._route.rules.history and not arrival.event.current:
+            # An event with the same version as the other key's link may be older, so it must not delete that key.
             others = [each for each in others if arrival.version > self._link(work, each).version]
         return Located(here[-1:], others)
 
