@@ -121,6 +121,7 @@ def test_a_late_webhook_does_not_delete_a_product_that_was_renamed_during_its_cr
             patch.setattr(shop.webhooks, "send", lambda build, **_: late.append(build))
             erp.run("INSERT INTO products VALUES ('N', 'Vase', 'vase')")
             until(lambda: late and "N" in titles(store), SECONDS)
+        variant = store.ids()["N"]
         store.rename("N", new_sku)
         until(lambda: new_sku in erp.names(), SECONDS)
         may_confirm.set()
@@ -128,7 +129,6 @@ def test_a_late_webhook_does_not_delete_a_product_that_was_renamed_during_its_cr
         for build in late:
             shop.webhooks.send(build)
         shop.webhooks.wait()
-        variant = store.ids()[new_sku]
         time.sleep(1)  # for a wrong deletion to happen
         assert new_sku in erp.names()
 
