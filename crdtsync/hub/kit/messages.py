@@ -174,6 +174,11 @@ class Write:
     is_new: bool = False
     wants_event: bool = True  # False: if it inserts the row, its result needs no event, since the echo will show it
     only_existing: bool = False  # if no row has the key, insert none and answer `stale`, without an event
+    # These two are for an update in a database that the hub also reads.  Each names some columns of `changed`.
+    # By column, the value that the write replaces.  Leave a column alone that has another; see `Result.left_alone`.
+    expected: dict[str, Any] | None = None
+    # By column, the amount to add to a counter in place of setting it.  NULL counts as 0.
+    increments: dict[str, Any] | None = None
 
     @property
     def record(self) -> dict[str, Any]:
@@ -201,6 +206,8 @@ class Result:
     # With `stale`: all of the write was applied, and `event` shows a later change.  Otherwise the hub would add what it
     # has added to a stock level again.
     overtaken: bool = False
+    # With `stale` and an `event`: the columns that did not have their `Write.expected` values.  The rest was applied.
+    left_alone: Sequence[str] = ()
 
 
 @dataclass(slots=True)
