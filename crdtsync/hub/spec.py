@@ -163,6 +163,7 @@ class Field(Table):
     locations: list[str] = []  # of a ledger.  Each becomes a ledger of its own, and this field is their total
     placeholder: str | None = None  # in place of a personal value that `regions` withholds; `{key}` is the record's key
     nullable: bool = False  # of a ledger: a change of the level to null ends it, until the next count
+    start: Literal["added", "shared"] = "added"  # of a sum: whether the systems' first values add up, or count once
 
     def placeholder_for(self, key: str) -> str | None:
         return None if self.placeholder is None else self.placeholder.replace("{key}", key)

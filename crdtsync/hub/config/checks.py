@@ -190,6 +190,8 @@ def _field(config: HubConfig, field: Field) -> None:
         raise ValueError("`min` applies to ledgers. For other fields use a rule or the schema.")
     if field.nullable and (field.merge != "ledger" or field.locations):
         raise ValueError("`nullable` applies to a ledger without locations. Other fields can be null anyway.")
+    if field.start != "added" and field.merge != "sum":
+        raise ValueError('`start` applies to counters. Add merge = "sum", or remove `start`.')
     if field.review_above is not None:
         threshold(field.review_above)
         if field.merge in ("ledger", "union") or field.pii:

@@ -230,6 +230,7 @@ def _rules(pipeline: Pipeline, entity: str) -> str:
     """A digest of what merging depends on."""
     fields = msgspec.to_builtins(pipeline.config.entities[entity].fields, enc_hook=float)
     for field in fields.values():
+        del field["start"]  # it decides how rows are read, not how their edits are merged
         for key in ("locations", "nullable"):
             if not field[key]:  # so that an upgrade does not merge all records again
                 del field[key]
