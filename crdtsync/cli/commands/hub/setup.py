@@ -37,6 +37,10 @@ node_option = click.option(
 @click.option("--two-way", is_flag=True, help="Changes in any of the databases reach all others.")
 @click.option("--one-way", is_flag=True, help="The databases of --to only get a copy. The default for a new one.")
 @click.option("--tables", metavar="NAMES", multiple=True, help="These tables or patterns, such as `a,b,sales.*`.")
+@click.option(
+    "--counters", metavar="COLUMNS", multiple=True,
+    help="Numbers whose changes in all databases add up, such as `stock.quantity,*.balance`.",
+)  # fmt: skip
 @click.option("--insecure", is_flag=True, help="Allow connections without TLS to other machines.")
 @click.option("--add", is_flag=True, help="Fail unless FILE exists, so that it is edited.")
 @click.option("--force", is_flag=True, help="Replace FILE if it exists, and list what that discards.")
@@ -48,6 +52,7 @@ def init(
     two_way: bool,
     one_way: bool,
     tables: tuple[str, ...],
+    counters: tuple[str, ...],
     insecure: bool,
     add: bool,
     force: bool,
@@ -63,8 +68,9 @@ def init(
     or https://NAME.myshopify.com, with SHOPIFY_CLIENT_ID and SHOPIFY_CLIENT_SECRET. The first start then creates tables
     for its products, stock, customers, orders and shipments in the database.
 
-    If FILE exists, it is edited, and keeps your changes: --to adds a database, --tables adds tables, and --two-way or
-    --one-way turns the databases of --to, or all of them. The name of a system in FILE can stand for its URL.
+    If FILE exists, it is edited, and keeps your changes: --to adds a database, --tables adds tables, --counters adds
+    counters, and --two-way or --one-way turns the databases of --to, or all of them. The name of a system in FILE can
+    stand for its URL.
 
     Without options, it is a commented example. The two SQLite databases that it keeps in step are created beside it.
     """
@@ -76,8 +82,8 @@ def init(
         raise click.UsageError("Pass either --add or --force.")
     if two_way and one_way:
         raise click.UsageError("Pass either --two-way or --one-way.")
-    request = Request(source or "", targets, two_way, tables, insecure, one_way)
-    has_options = bool(source is not None or targets or two_way or one_way or tables or insecure or add)
+    request = Request(source or "", targets, two_way, tables, insecure, one_way, counters)
+    has_options = bool(source is not None or targets or two_way or one_way or tables or counters or insecure or add)
     if add or (has_options and file.exists() and not force):
         _edit(file, request, node)
     elif has_options and not (source and targets):

@@ -10,6 +10,7 @@ These modules write a new file:
 | `interleaving` | chooses between ranges, interleaved ids and local ids           |
 | `references` | declares the references whose table a type column names           |
 | `structures` | recognises the numbers and trees that an application maintains    |
+| `counters`   | declares the columns of `--counters`, and names likely ones       |
 | `targets`    | finds or names the table of each entity in a target               |
 | `migrations` | knows the tables in which frameworks note their migrations        |
 | `existing_rows` | compares a target's rows with the source's, and chooses `ids`  |

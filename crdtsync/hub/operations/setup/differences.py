@@ -17,7 +17,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.setup import text
 from crdtsync.hub.operations.setup.names import listed
 
-SHOWN = ("direction", "ids", "merge", "type", "except", "new_tables", "known_tables", "ask_above", "system")
+SHOWN = ("direction", "ids", "merge", "start", "type", "except", "new_tables", "known_tables", "ask_above", "system")
 
 
 class Place(NamedTuple):

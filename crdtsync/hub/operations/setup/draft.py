@@ -19,6 +19,7 @@ from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.setup import entities, interleaving, migrations, references, shops
 from crdtsync.hub.operations.setup.addresses import Address, addresses, shop_database
 from crdtsync.hub.operations.setup.connections import connected_to
+from crdtsync.hub.operations.setup.counters import Counters
 from crdtsync.hub.operations.setup.existing_rows import choose_ids
 from crdtsync.hub.operations.setup.notes import (
     GUARDS,
@@ -54,7 +55,7 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     with connected_to(source, path, insecure=request.insecure) as connector:
         catalogue = connector.catalogue()
         selection = select(catalogue, request.tables)
-        tables = selection.tables
+        tables, found = selection.tables, {source.name: catalogue.tables()}
         left_out = {table.name: reason for table in tables if (reason := entities.obstacle(table))}
         usable = [catalogue.fitted(table) for table in tables if table.name not in left_out]
     notes = [f"Left out {name}: {reason}." for name, reason in left_out.items()] + selection.notes
@@ -71,7 +72,8 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
         _keep_ids(subjects, connector, earlier, two_way=request.two_way)
     for address in everything[1:]:
         with connected_to(address, path, insecure=request.insecure) as connector:
-            targets.append(target_of(address, connector.catalogue().tables(), source, subjects))
+            found[address.name] = connector.catalogue().tables()
+            targets.append(target_of(address, found[address.name], source, subjects))
             if isinstance(connector, NumbersRows):
                 notes += about_copied_triggers(source, address, connector.numbering())
     about_migrations = list(migrations.set_apart(subjects, targets))
@@ -84,15 +86,13 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     ranged = [] if is_interleaved else entities.ranged_systems(everything, earlier, two_way=request.two_way)
     systems = systems_text(everything, insecure=request.insecure, written=written, ranged=ranged)
 
-    def text() -> str:
-        return hub_text(systems, source, selection, subjects, targets, two_way=request.two_way)
-
-    def load() -> HubConfig:
-        return parse(text(), path, {**os.environ, **passwords})
-
-    about_rows = choose_ids(source.name, subjects, targets, load) if request.two_way else []
+    draft = partial(hub_text, systems, source, selection, subjects, targets, two_way=request.two_way)
+    load = partial(parse, path=path, environment={**os.environ, **passwords})
+    counters = Counters(load(draft()), source.name, found, request.counters)
+    merged = targets if request.two_way else []
+    about_rows = choose_ids(source.name, subjects, merged, lambda: load(counters.declared_in(draft())))
     about_references = references.keep_needed(subjects)
-    write_file(path, text())
+    write_file(path, counters.declared_in(draft()))
 
     verb = "kept in step with" if request.two_way else "copied to"
     summary = f"Tables of {source.name} that are {verb} {', '.join(each.name for each in everything[1:])}"
@@ -100,7 +100,7 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     notes += [*about_references, *choice.notes]
     notes += [note for target in targets for note in about_target(target, two_way=request.two_way)]
     notes += about_schemas(source, targets)
-    notes += about_rows
+    notes += [*about_rows, *counters.notes()]
     notes += [*about_structures(subjects, source.name), *about_locks(written)] if request.two_way else []
     notes += [GUARDS.format(", ".join(each.name for each in written))] if written else []
     return Outcome(notes, passwords)

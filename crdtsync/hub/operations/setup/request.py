@@ -16,6 +16,7 @@ class Request:
     tables: Sequence[str] = ()  # see `selection.select`
     insecure: bool = False
     one_way: bool = False  # without this or `two_way`, a system of an existing file keeps its direction
+    counters: Sequence[str] = ()  # each has patterns of the form TABLE.COLUMN, with commas between them
 
 
 @dataclass

@@ -30,6 +30,7 @@ from crdtsync.hub.operations.setup import (
 )
 from crdtsync.hub.operations.setup.addresses import Address
 from crdtsync.hub.operations.setup.connections import connected, connected_to
+from crdtsync.hub.operations.setup.counters import Counters
 from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.existing_rows import choose_ids
 from crdtsync.hub.operations.setup.flow_tables import FlowTables
@@ -75,6 +76,7 @@ class _Steps:
         self._namings, self._find_decisions = namings, find_decisions
         self._editor, self._request, self._notes = editor, request, list[str]()
         self._filled: set[str] = set()  # the targets that a hub has run with
+        self._tables: dict[str, Sequence[TableDefinition]] = {}  # by system, as far as they have been read
         self._layout = layout = Layout(with_namings(editor.config, namings), source_of(editor.config, request.source))
         self._source = lookup.address_of(layout.config, layout.source)
         self._named = lookup.target_addresses(layout.config, request.targets)
@@ -99,7 +101,19 @@ class _Steps:
         if gaining or self._added or request.tables:
             with connected(self._layout.config, self._layout.source) as source:
                 self._revise(source, gaining)
+        elif request.counters:
+            counters = self._counters(self._layout.config)
+            self._editor.toml = TomlText(counters.declared_in(str(self._editor.toml)))
+            self._notes += counters.notes()
         return Outcome([*self._about_directions(), *self._notes], self._passwords)
+
+    def _counters(self, config: HubConfig) -> Counters:
+        source, options = self._layout.source, self._request.counters
+        for name in (source, *(self._layout.two_way_targets if options else ())):
+            if name not in self._tables:
+                with connected(config, name) as connector:
+                    self._tables[name] = connector.catalogue().tables()
+        return Counters(config, source, self._tables, options)
 
     def _read_again(self) -> None:
         if self._editor.has_changed:
@@ -124,10 +138,13 @@ class _Steps:
         if (gaining or subjects.new) and any(subject.has_local_ids for subject in subjects.all):
             references.declare(subjects.all, catalogue.tables(), db)
         base = str(self._editor.toml)
+        revision.apply(self._editor.toml)
+        counters = self._counters(self._edited())
 
         def write() -> HubConfig:
             self._editor.toml = TomlText(base)
             revision.apply(self._editor.toml)
+            self._editor.toml = TomlText(counters.declared_in(str(self._editor.toml)))
             return self._edited()
 
         returning = Returning(self._editor.config, subjects.new, compared, self._find_decisions)
@@ -135,6 +152,7 @@ class _Steps:
         about_rows += returning.notes() if self._filled else []
         references.keep_needed(subjects.all)
         self._notes += [*selection.notes, *subjects.notes, *self._about(revision, write()), *about_rows]
+        self._notes += counters.notes()
 
     def _let_source_read(self, selection: Selection) -> None:
         """A table that is named comes back also if only the source's `except` has kept it out."""
@@ -173,6 +191,7 @@ class _Steps:
         is_needed = bool(subjects.new or subjects.followed or revision.selection.named)
         addresses = [lookup.address_of(layout.config, name) for name in others if is_needed or name in revision.turned]
         tables = {each.name: self._tables_of(each, source) for each in (*addresses, *self._added)}
+        self._tables |= tables
         copies = [target_of(each, tables[each.name], self._source, subjects.followed) for each in addresses]
         copied = {each.subject.name for target in copies for each in target.placements if each.exists}
         subjects.drop([subject for subject in subjects.followed if subject.name not in copied])

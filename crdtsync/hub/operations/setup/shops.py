@@ -145,6 +145,8 @@ def system_text(path: Path, shop: ShopAddress, request: Request) -> str:
     """Return its `[systems.NAME]` table.  Raises Rejected."""
     if len(request.targets) != 1 or request.two_way or request.one_way or request.tables:
         raise Rejected("A shop takes one --to, and neither a direction nor --tables. Edit `parts` in the file instead.")
+    if request.counters:
+        raise Rejected("A shop's stock is a ledger, which counts each sale already. Leave out --counters.")
     variables = [f'{key} = "${{{name}}}"' for key, name in shop.credentials(os.environ).items()]
     text = "\n".join([f"[systems.{shop.name}]", *assignments(shop.settings(insecure=request.insecure)), *variables])
     parse_system(text, path, shop.name, os.environ)

@@ -20,14 +20,14 @@ COUNTER_COLUMN = re.compile(
 DISPOSABLE = re.compile(r"cache|session|transient|(^|_)locks?$")
 
 
-def _words(name: str) -> str:
+def words(name: str) -> str:
     """Return a name in lower case, with underscores between its words and without its schema."""
     return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name.rpartition(".")[2]).lower()
 
 
 def structure_of(table: TableDefinition) -> str:
     """Return what a table holds that only one site at a time can maintain, or an empty string."""
-    names = {_words(column.name): column for column in table.columns}
+    names = {words(column.name): column for column in table.columns}
     numbers = {name for name, column in names.items() if column.kind in ("integer", "decimal")}
     has_parent = any("parent" in name for name in names) or any(key.table == table.name for key in table.foreign_keys)
     for left, right in BOUNDS:
@@ -40,7 +40,7 @@ def structure_of(table: TableDefinition) -> str:
             return f"a tree, as a materialised path in {column.name}"
     if all(any(name.startswith(word) for name in names) for word in ("ancestor", "descendant")):
         return "a tree, as a closure table"
-    is_counter = any(map(COUNTER_COLUMN.search, numbers)) or (numbers and COUNTER_TABLE.search(_words(table.name)))
+    is_counter = any(map(COUNTER_COLUMN.search, numbers)) or (numbers and COUNTER_TABLE.search(words(table.name)))
     return "counters" if is_counter else ""
 
 
@@ -51,7 +51,7 @@ def can_clash(subject: Subject) -> bool:
     """
     columns = [column for name in subject.key if (column := subject.table.column(name))]
     has_values = len(columns) < len(subject.table.columns)
-    if subject.is_one_way or not has_values or DISPOSABLE.search(_words(subject.table.name)):
+    if subject.is_one_way or not has_values or DISPOSABLE.search(words(subject.table.name)):
         return False
     return not any(column.generated for column in columns) and any(column.kind != "uuid" for column in columns)
 
