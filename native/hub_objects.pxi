@@ -15,6 +15,7 @@ cdef enum EventField:
     # Positions in `connector.Event`, which the released interface fixes.
     RESOURCE, DATA, DELETED, ID, TIME, VERSION, CURRENT, OWN, REF, ALIASES, PREVIOUS, CORRELATION, TYPE, ERASE, ERROR
     TRANSACTION = 17
+    OLD_VALUES = 20
 
 cdef enum:
     SLOTS_MAX = 32

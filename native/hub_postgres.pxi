@@ -162,6 +162,20 @@ def read_tuple(bytes message not None, Py_ssize_t at, list columns not None):
     return data, at
 
 
+cdef inline bint take_logged_cell(Span* rest, Span* text) noexcept:
+    """Read the next column of a row. NULL has no data. Returns false if the value is left out or cut off."""
+    cdef uint64_t kind, size
+    if not take_number(rest, 1, &kind):
+        return False
+    if kind == c"n":
+        text[0] = Span(NULL, 0)
+        return True
+    if kind != c"t" or not take_number(rest, 4, &size):
+        return False
+    text[0] = Span(rest.data, size)
+    return skip_bytes(rest, size)
+
+
 @cython.final
 @cython.internal
 cdef class PlainTable:
@@ -170,14 +184,46 @@ cdef class PlainTable:
     cdef object layout
     cdef list columns, packed_names, parsers
     cdef tuple fields  # the first ones of an event
+    cdef bytes is_key, is_counter  # by column
 
     def __cinit__(self, layout, Codec codec):
         self.layout, self.columns, self.fields = layout, layout.columns, (layout.source.resource, None)
         self.parsers = [parser for _, parser in self.columns]
+        self.is_key = bytes([name in layout.source.keys for name, _ in self.columns])
+        self.is_counter = bytes([name in layout.source.counters for name, _ in self.columns])
         try:
             self.packed_names = None if codec is None else [codec.pack(name) for name, _ in self.columns]
         except ValueError:  # a name is not Unicode
             self.packed_names = None
+
+    cdef Py_ssize_t take_old_row(self, bytes message, dict counters) except -1:
+        """Add the old values of an update's counters to a dict, and return where its new row begins.
+
+        Returns 0 unless both rows are whole and have the same key.
+        """
+        cdef Span old = span_of(message), new, before, after
+        cdef Py_ssize_t index, start
+        if not skip_bytes(&old, TUPLE_START + 2):
+            return 0
+        new = old
+        for index in range(len(self.columns)):
+            if not take_logged_cell(&new, &before):
+                return 0
+        start = len(message) - new.size + 1
+        if not skip_bytes(&new, 3):
+            return 0
+        for index in range(len(self.columns)):
+            if not (take_logged_cell(&old, &before) and take_logged_cell(&new, &after)):
+                return 0
+            if self.is_key[index]:
+                if before.data == NULL or after.data == NULL or before.size != after.size:
+                    return 0
+                if memcmp(before.data, after.data, before.size):
+                    return 0
+            if self.is_counter[index]:
+                name, parser = self.columns[index]
+                counters[name] = None if before.data == NULL else parse_bytes(parser, before.data, before.size)
+        return start
 
 
 @cython.final
@@ -202,13 +248,14 @@ cdef class ChangeEvents:
             table = self.tables[oid] = PlainTable(layout, self.codec)
         return table
 
-    cdef object row_of(self, bytes message, PlainTable table):
+    cdef object row_of(self, bytes message, Py_ssize_t at, PlainTable table):
         """The new row of a change, as bytes or as a dict."""
-        data = None if table.packed_names is None else packed_tuple(self.codec, message, table.packed_names, table.parsers)
+        names = table.packed_names
+        data = None if names is None else packed_tuple(self.codec, message, at, names, table.parsers)
         if data is not None:
             return data
         cdef dict row = {}
-        take_tuple(message, TUPLE_START, table.columns, row)
+        take_tuple(message, at, table.columns, row)
         return row
 
     cdef bint is_marked(self, mark, layout, event, data) except -1:
@@ -224,7 +271,7 @@ cdef class ChangeEvents:
 
 
 def simple_change(bytes message not None, dict layouts not None, transaction, event_type):
-    """The event that `pgoutput.Decoder` makes of an insert, or of an update without an old row, in a plain table.
+    """The event that `pgoutput.Decoder` makes of an insert, or of an update that keeps its key, in a plain table.
 
     Returns None, and changes nothing, for any other message.
     """
@@ -234,13 +281,20 @@ def simple_change(bytes message not None, dict layouts not None, transaction, ev
 cdef object simple_event(bytes message, dict layouts, transaction, ChangeEvents events):
     cdef const unsigned char* content = <const unsigned char*>PyBytes_AS_STRING(message)
     cdef Maker maker
-    if PyBytes_GET_SIZE(message) < TUPLE_START or content[0] not in b"IU" or content[TUPLE_START - 1] != c"N":
+    cdef Py_ssize_t at = TUPLE_START
+    cdef dict old = None
+    if PyBytes_GET_SIZE(message) < TUPLE_START or content[0] not in b"IU" or content[TUPLE_START - 1] not in b"NO":
         return None
     oid = <object>uint32_at(content + 1)
     cdef PlainTable table = events.table_of(oid, layouts.get(oid))
     if table is None:
         return None
-    data = events.row_of(message, table)
+    if content[TUPLE_START - 1] == c"O":
+        old = {}
+        at = table.take_old_row(message, old)
+        if at == 0:
+            return None
+    data = events.row_of(message, at, table)
     version = transaction.version
     current = version >= transaction.version_max
     if not current:
@@ -254,6 +308,8 @@ cdef object simple_event(bytes message, dict layouts, transaction, ChangeEvents 
     maker.set(event, CURRENT, current)
     maker.set(event, TYPE, "insert" if content[0] == c"I" else "update")
     maker.set(event, TRANSACTION, transaction.id)
+    if old:
+        maker.set(event, OLD_VALUES, old)
     mark = transaction.mark
     if mark is not None and mark.table == oid:
         maker.set(event, OWN, events.is_marked(mark, table.layout, event, data))

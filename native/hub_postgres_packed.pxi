@@ -61,12 +61,12 @@ cdef bytes packed_texts(Codec codec, list packed_names, list parsers, tuple text
         close_buffer(&out)
 
 
-cdef bytes packed_tuple(Codec codec, bytes message, list packed_names, list parsers):
-    """The row of a change, packed. None if it lacks a column or is damaged, which is left to `take_tuple`."""
+cdef bytes packed_tuple(Codec codec, bytes message, Py_ssize_t at, list packed_names, list parsers):
+    """The row at an offset, packed. None if it lacks a column or is damaged, which is left to `take_tuple`."""
     cdef Span rest = span_of(message)
     cdef Buffer out
     cdef Py_ssize_t index
-    if rest.size > PACKED_MESSAGE_MAX or not skip_bytes(&rest, TUPLE_START + 2):
+    if rest.size > PACKED_MESSAGE_MAX or not skip_bytes(&rest, at + 2):
         return None
     open_buffer(&out)
     try:

@@ -39,6 +39,8 @@ class Event:
     transaction: str = ""  # the same for all events of one transaction of the system; the change log keeps it
     replaces: bool = False  # with `previous`: no two rows ever share a key, so any other row that had this one is gone
     shares_key: bool = False  # other rows may have the same key, so one that the flow leaves out changes no record
+    # By column, what counters with `start = "shared"` had before this update.  None if the log does not say.
+    old: dict[str, Any] | None = None
 
 
 @dataclass(slots=True)

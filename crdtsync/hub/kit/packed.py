@@ -108,13 +108,14 @@ if compiled.AVAILABLE:
 plain_numbers = compiled.native.plain_numbers if compiled.AVAILABLE else reference_plain_numbers
 column_values = compiled.native.column_values if compiled.AVAILABLE else reference_column_values
 
-_fields_after_data = attrgetter(*[each.name for each in fields(Event)][2:])
+_fields_after_data = attrgetter(*[each.name for each in fields(Event) if each.name != "old"][2:])
 
 
 def event_row(event: Event) -> tuple[Any, ...]:
     """Its fields in their order, for `codec.pack`.  Packed data stays packed."""
     data = _packed_data_of(event)
-    return (event.resource, data if type(data) is bytes else event.data, *_fields_after_data(event))
+    row = (event.resource, data if type(data) is bytes else event.data, *_fields_after_data(event))
+    return row if event.old is None else (*row, event.old)  # earlier releases know neither the field nor its option
 
 
 def event_from_row(row: list[Any]) -> Event:

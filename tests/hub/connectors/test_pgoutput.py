@@ -76,6 +76,7 @@ def mark(content):
 MESSAGES = st.one_of(
     st.builds(change, st.sampled_from([b"I", b"U"]), ROWS, st.sampled_from([TABLE, TABLE, 1])),
     st.builds(with_old_row, st.sampled_from([b"U", b"D"]), st.sampled_from([b"K", b"O"]), ROWS, ROWS),
+    st.builds(lambda old, new: with_old_row(b"U", b"O", old, (old[0], *new[1:])), ROWS, ROWS),
     st.builds(begin, st.integers(0, 2**32 - 1), st.integers(0, 2**50)),
     st.just(mark([TABLE, ["id"], [["1"], ["-2"]]])),
 )
@@ -103,6 +104,7 @@ def decoder_of_items(parsers, identity=("id",), lsn_offset=0):
         relation += bytes([name in identity]) + name.encode() + b"\0" + struct.pack(">Ii", oid, -1)
     decoder = pgoutput.Decoder("slot", lsn_offset, parsers.get)
     decoder.sources = [Source("items", table, [flow])]
+    decoder.sources[0].counters = ["price"]
     decoder.feed(relation)
     return decoder
 

@@ -42,6 +42,7 @@ class _Changes(Struct, gc=False):
     rows: list[tuple[Row | None, Row]]  # otherwise each before and after
     own: str  # the resource that the hub was writing
     hides_cascades: bool  # foreign keys have acted on them, and the log leaves that out
+    old_counters: Sequence[bytes]  # for each of `packed`, or empty
 
 
 class _Transaction(Struct, gc=False):
@@ -273,7 +274,8 @@ class Decoder:
             packed = layout.reader.packed_rows(event) if is_simple else None
             rows = [] if packed else list(layout.reader.rows(event))
             hides_cascades = not event[row_events.FLAGS_AT] & self._hides_no_cascade
-            transaction.changes.append(_Changes(layout, operation, packed, rows, transaction.own, hides_cascades))
+            old = layout.reader.old_counters(event) if packed else ()
+            transaction.changes.append(_Changes(layout, operation, packed, rows, transaction.own, hides_cascades, old))
             transaction.count += len(packed or rows)
             transaction.size += len(event)
             if transaction.count >= HELD_EVENTS or transaction.size >= HELD_BYTES:
@@ -310,6 +312,9 @@ class Decoder:
             rows, resource, operation, changes.own == resource, transaction.beginning, version, PackedEvent
         )
         transaction.version += len(rows)
+        if changes.old_counters:
+            for event, old in zip(self.events[-len(rows) :], changes.old_counters, strict=True):
+                event.old = codec.unpack(old) or None
 
     def _add_row(self, transaction: _Transaction, changes: _Changes, old: Row | None, new: Row) -> None:
         layout, operation = changes.layout, changes.operation
@@ -356,6 +361,7 @@ class Decoder:
         event = Event(source.resource, row, operation == "delete", "", beginning.time, transaction.version, False, own)
         event.type, event.transaction = operation, beginning.id
         if old is not None:
+            event.old = None if is_inferred else source.old_values(old)
             for name in source.keys:
                 if name in old and old[name] != row[name]:
                     event.previous, event.replaces = {key: old[key] for key in source.keys}, source.is_unique

@@ -78,7 +78,8 @@ class Layouts:
             _, names = present_names(self.steps, self._tally.done.count, schema.tables.resource_of(logged), names)
             for column, present in zip(columns, names, strict=True):
                 column.name = present
-            reader = RowReader(columns, table, schema.charsets, json_nulls, compared)
+            counters = {name for source in layout.sources for name in source.counters}
+            reader = RowReader(columns, table, schema.charsets, json_nulls, compared, counters)
             if absent := {key for source in layout.sources for key in source.keys} - reader.names:
                 raise Unreadable(f"it had no column {min(absent)}")
             layout.reader = reader

@@ -39,7 +39,7 @@ _from_bytes = int.from_bytes
 class RowReader:
     """Reads the events of a table with certain columns.  Raises Unreadable.
 
-    Of the row before an update it parses only the columns `compared`.
+    Of the row before an update it parses only the columns `compared` and the `counters`.
     """
 
     def __init__(
@@ -49,9 +49,10 @@ class RowReader:
         charsets: Charsets,
         json_nulls: Mapping[str, bool],
         compared: Collection[str],
+        counters: Collection[str] = (),
     ) -> None:
         present = table.columns if table else {}
-        self._columns, self._compared = columns, compared
+        self._columns, self._old_names = columns, {*compared, *counters}
         self._cells: list[Cell] = [
             cell_of(column, present.get(column.name), charsets, json_nulls) for column in columns
         ]
@@ -61,6 +62,7 @@ class RowReader:
         self._count_size = 1 if len(columns) < 251 else 3
         self._images: dict[tuple[bytes, bool], _Image] = {}
         self._whole, self._compared_part = self._compiled(self.names), self._compiled(compared)
+        self._counters = self._compiled(counters) if counters else None
         self._all = (1 << len(columns)) - 1  # in a bitmap
 
     def _compiled(self, wanted: Collection[str]) -> MySQLColumns | None:
@@ -89,6 +91,15 @@ class RowReader:
         if kind >= COMPRESSED:
             event, at = inflated(event[at:]), 0
         return self._whole.logged_rows(event, at, self._compared_part if is_update else None)
+
+    def old_counters(self, event: bytes) -> Sequence[bytes]:
+        """Return the packed counters from before each of the `packed_rows`, if those are updates."""
+        kind = event[KIND_AT]
+        if self._counters is None or OPERATIONS[kind] != "update":
+            return ()
+        rows = event[self._bitmaps_at(event) + 2 * self._bitmap :]
+        old_and_new = self._counters.logged_rows(inflated(rows) if kind >= COMPRESSED else rows, 0, None)
+        return old_and_new[::2] if old_and_new else ()
 
     def _bitmaps_at(self, event: bytes) -> int:
         """Where an event says which columns it has."""
@@ -121,7 +132,7 @@ class RowReader:
 
     def _image(self, bitmap: bytes, *, is_old: bool) -> _Image:
         if (image := self._images.get((bitmap, is_old))) is None:
-            bits, wanted = int.from_bytes(bitmap, "little"), self._compared if is_old else self.names
+            bits, wanted = int.from_bytes(bitmap, "little"), self._old_names if is_old else self.names
             image = self._images[bitmap, is_old] = [
                 (column.name, cell.size, cell.prefix, cell.parse if column.name in wanted else None)
                 for number, (column, cell) in enumerate(zip(self._columns, self._cells, strict=True))

@@ -13,6 +13,7 @@
 | `rows`        | rows to events, and their versions                        |
 | `pgoutput`    | the parser of the replication protocol                    |
 | `publication` | creates the publication and the slot                      |
+| `old_rows`    | which tables have to log their old rows, for counters     |
 | `position`    | what the hub stores of the stream                         |
 | `lineage`     | tells a restart from a failover and a restore             |
 | `details`     | reads a table's rules, for a copy of another kind         |

@@ -11,6 +11,7 @@ from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.postgres import old_rows
 from crdtsync.hub.connectors.postgres.advice import Advisor, needing
 from crdtsync.hub.connectors.postgres.database import Database, Relation, table_name
 from crdtsync.hub.connectors.postgres.ids import sequence_problems
@@ -172,7 +173,17 @@ def _sets_identity(db: Database, table: Relation) -> bool:
     return bool(db.settings.set_replica_identity and table.logged and db.one(owns, table.oid))
 
 
+def _old_rows(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:
+    if (parts := old_rows.lacking_parts(db, table, flow)) and (obstacle := old_rows.obstacle(db, table, parts)):
+        message = (
+            f"The log lacks the old values of the counters in {table.name}, so those should not change until the hub "
+            f"has read the table once. {obstacle}"
+        )
+        yield Problem(message, flow, "resource", warning=True)
+
+
 def _identity(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:
+    yield from _old_rows(db, flow, table)
     keys = [flow.options.id_column] if flow.options.mode == "outbox" else sql.identifying_columns(flow, table.columns)
     if _sets_identity(db, table) and (needed := identity_fixes(db, table, flow)):
         message = f"The table {table.name} needs a replica identity. The hub will run: {' '.join(needed)}"

@@ -219,7 +219,7 @@ class Decoder:
         layout = self._layouts.get(oid)
         if layout is None or (layout.source.outbox and kind != INSERT):
             return
-        source, transaction, previous = layout.source, self._transaction, None
+        source, transaction, previous, old = layout.source, self._transaction, None, None
         read = partial(reference_read_tuple, codec=self.codec) if self.codec else read_tuple
         data, end = read(message, 6, layout.columns)
         if message[5] != NEW:
@@ -235,6 +235,8 @@ class Decoder:
         else:
             event.current = True
         event.version, event.type, event.transaction = transaction.version, OPERATIONS[kind], transaction.id
+        if old and kind == UPDATE:
+            event.old = source.old_values(old)
         if previous:
             event.previous, event.replaces = previous, source.always_unique
             if len(data) < len(layout.columns):
@@ -281,7 +283,8 @@ class Decoder:
         renamed = {first: name for flow in source.readers for first, name in flow.renamed.items()}
         if oid != table.oid or not renamed or names == list(table.columns):
             return names
-        return present_names(logged, self.attributes_of(oid), renamed, table.identity)
+        key = table.key if source.counters else table.identity  # which then has all columns
+        return present_names(logged, self.attributes_of(oid), renamed, key)
 
     def _source_of(self, oid: int, schema: str, name: str) -> Source | None:
         renamed = next((source for source in self.sources if source.table.oid == oid), None)

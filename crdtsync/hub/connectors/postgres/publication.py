@@ -15,7 +15,8 @@ from psycopg2 import errors
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.postgres.database import Database, Relation, explain
+from crdtsync.hub.connectors.postgres import old_rows
+from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Relation, explain
 from crdtsync.hub.connectors.postgres.position import Server
 from crdtsync.hub.connectors.postgres.rows import Source
 from crdtsync.hub.kit.hub_objects import REPLICA_IDENTITY_OF, SLOT, HubObject, Inventory
@@ -219,30 +220,48 @@ class Publication:
         if obstacle := self.generated_obstacle(table):
             raise Unavailable(obstacle)
         sql.require_columns(flow, table.columns)
-        return table
+        return self.db.table(flow.resource) if self._log_old_rows(table, flow) else table
+
+    def _log_old_rows(self, table: Relation, flow: Flow) -> bool:
+        """Return whether it has changed the table.  A busy table that is read already is tried again later."""
+        parts = old_rows.lacking_parts(self.db, table, flow)
+        if not parts or old_rows.obstacle(self.db, table, parts):
+            return False
+        self._note_identities(flow, {part.oid: "FULL" for part in parts})
+        try:
+            self.db.query(f"{PATIENCE}; {old_rows.statements(parts)}")
+        except errors.LockNotAvailable:
+            if self.membership(table):
+                return False
+            raise Unavailable(
+                f"The counters of {table.name} need REPLICA IDENTITY FULL. The hub sets that once no long transaction "
+                "uses the table."
+            ) from None
+        return True
 
     def _set_identity(self, table: Relation, flow: Flow) -> bool:
         """Whether it has changed anything.  While it waits for the table's lock, the table's users wait behind it."""
         if not (fixes := identity_fixes(self.db, table, flow)):
             return False
-        self._note_identities(table, flow)
+        keys, parts = sql.identifying_columns(flow, table.columns), (table, *self.db.partitions(table))
+        lacking = (part for part in parts if lacks_identity(part, keys, is_keyless=flow.is_keyless))
+        self._note_identities(flow, {part.oid: identity_for(part, keys) for part in lacking})
         try:
             self.db.query(f"SET LOCAL lock_timeout = '2s'; {' '.join(fixes)}")
         except (errors.InsufficientPrivilege, errors.LockNotAvailable):
             return False
         return True
 
-    def _note_identities(self, table: Relation, flow: Flow) -> None:
-        """If the hub has set one before, the setting from before that counts."""
-        keys, inventory = sql.identifying_columns(flow, table.columns), self.inventory()
+    def _note_identities(self, flow: Flow, settings: dict[int, str]) -> None:
+        """Record the coming settings, by OID.  If the hub has set one before, the setting from before that counts."""
+        inventory = self.inventory()
         earlier = {each.name: each.former for each in inventory.objects() if each.kind == IDENTITY and each.former}
-        for part in (table, *self.db.partitions(table)):
-            if lacks_identity(part, keys, is_keyless=flow.is_keyless):
-                ((name, was),) = self.db.query(REPLICA_IDENTITY, part.oid)
-                if name in earlier and earlier[name]["now"] == was:
-                    was = earlier[name]["was"]
-                former = {"oid": part.oid, "was": was, "now": identity_for(part, keys)}
-                inventory.note(HubObject(IDENTITY, name, flow.resource, True, is_shared=True, former=former))
+        for oid, setting in settings.items():
+            ((name, was),) = self.db.query(REPLICA_IDENTITY, oid)
+            if name in earlier and earlier[name]["now"] == was:
+                was = earlier[name]["was"]
+            former = {"oid": oid, "was": was, "now": setting}
+            inventory.note(HubObject(IDENTITY, name, flow.resource, True, is_shared=True, former=former))
 
     def _note_entries(self, tables: dict[str, Relation]) -> None:
         """All of the hub's own publication, and in another those that the hub is about to add."""

@@ -75,6 +75,17 @@ def used_columns(flow: Flow, columns: Collection[str]) -> set[str]:
     return {name for name in listed if name in columns}.union(*(used_by(path, columns) for path in paths))
 
 
+def counter_columns(flows: Iterable[Flow], columns: Collection[str]) -> list[str]:
+    """Return those of a table's columns whose values from before an update its flows need, in `Event.old`."""
+    needed: set[str] = set()
+    for flow in (flow for flow in flows if flow.inbound and not flow.is_keyless):
+        for name in (name for name, field in flow.fields.items() if field.merge == "sum" and field.start == "shared"):
+            if flow.transform:
+                return list(columns)
+            needed |= used_by(flow.map.get(name, ""), columns) if flow.map else {flow.column_for(name)}
+    return [name for name in columns if name in needed]
+
+
 def used_by(path: str, columns: Collection[str]) -> set[str]:
     """Those of a table's columns that an expression may read."""
     return set(columns) if "@" in path or "*" in path else set(columns_in([path])).intersection(columns)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from typing import Any
 
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
@@ -26,7 +27,12 @@ class TableSource:
         self.is_unique = table.index_within(self.keys) is not None
         self.shares_keys = self.leaves_rows_out and not self.is_unique
         self.plain = not (self.outbox or self.shares_keys or self.is_keyless)  # its events need no `complete`
+        self.counters = sql.counter_columns(readers, table.columns)
         self.restores = 0  # of the server.  After one, an outbox may hand out the same ids again
+
+    def old_values(self, row: dict[str, Any]) -> dict[str, Any] | None:
+        """Return `Event.old` for what the log has of a row before its update."""
+        return {name: row[name] for name in self.counters if name in row} or None
 
     def complete(self, event: Event) -> Event:
         """Add what the row says about the event."""

@@ -200,11 +200,15 @@ def event_of(change: Row, kinds: dict[str, str] | None = None) -> Event:
     seq, op, at, own, layout, *recorded = change
     table, columns, keys, recorded_kinds = parsed_layout(layout)
     kinds = recorded_kinds if kinds is None else kinds
-    data, previous = values.record(columns, recorded, kinds), None
+    data = values.record(columns, recorded, kinds)
+    event = Event(table, data, op == "delete", time=at, version=seq, own=bool(own), type=op)
     if op == "update":
         old = values.record(keys, recorded[len(columns) :], kinds)
-        previous = old if any(data[name] != value for name, value in old.items()) else None
-    return Event(table, data, op == "delete", time=at, version=seq, own=bool(own), previous=previous, type=op)
+        event.previous = old if any(data[name] != value for name, value in old.items()) else None
+        if (counters := recorded[len(columns) + len(keys) :]) and counters[0] is not None:
+            names = [columns[number] for number in counters[::2] if number is not None]
+            event.old = values.record(names, counters[1::2], kinds)
+    return event
 
 
 def gap_of(change: Row) -> Gap:

@@ -73,10 +73,12 @@ class Installation:
                 used[flow.resource].update(sql.key_columns(flow))
                 if layout.index_within(sql.key_columns(flow)) is None:
                     self.with_unique_keys.discard(flow.resource)
-        return {
-            table: Triggers(self._changes.name, layout, [name for name in layout.columns if name in used[table]])
-            for table, layout in layouts.items()
-        }
+        needed = {}
+        for table, layout in layouts.items():
+            keys = [name for name in layout.columns if name in used[table]]
+            counters = sql.counter_columns((flow for flow in flows if flow.resource == table), layout.columns)
+            needed[table] = Triggers(self._changes.name, layout, keys, counters)
+        return needed
 
     def renew(self, *, note_gaps: bool) -> None:
         """Create the change table and the triggers, unless they are as they should be."""

@@ -7,6 +7,8 @@ INSERT OR REPLACE removes the rows in its way without firing delete triggers.  W
 trigger notes that key before the statement, and a deletion is recorded if the key is gone afterwards.  The notes are
 rows of the change table with negative numbers.
 
+An update has the new row, the old key, and for each counter the number of its column and its old value.
+
 Of a table without a key, a deletion has the whole row, and an update is a deletion and an insert.
 """
 
@@ -14,7 +16,7 @@ from __future__ import annotations
 
 import json
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from crdtsync.hub.connectors.sql import literal, quote, quoted
 from crdtsync.hub.connectors.sqlite.change_table import NOW
@@ -25,9 +27,10 @@ NOTES_MAX = 1 << 16  # for each table
 
 
 class Triggers:
-    def __init__(self, change_table: str, layout: Layout, keys: list[str]) -> None:
+    def __init__(self, change_table: str, layout: Layout, keys: list[str], counters: Sequence[str]) -> None:
         self.layout, self.keys = layout, keys
-        self.width = len(layout.columns) + len(keys)  # the most values that one of them records
+        self.width = len(layout.columns) + len(keys) + 2 * len(counters)  # the most values that one of them records
+        self._counters = counters
         self.description = self._describe(list(layout.columns))
         self._prefix = f"{change_table}:{layout.name}:"
         self._changes = quote(change_table)
@@ -47,7 +50,7 @@ class Triggers:
         replaced = self._record_replaced() if self._other_indexes else []
         bodies = {
             "insert": ("AFTER INSERT", [*replaced, self._record_row("insert", [])]),
-            "update": ("AFTER UPDATE", [*replaced, self._record_row("update", old_keys)]),
+            "update": ("AFTER UPDATE", [*replaced, self._record_row("update", [*old_keys, *self._old_counters()])]),
             "delete": ("AFTER DELETE", [self._record("delete", self._describe(self.keys), old_keys, "")]),
         }
         if not self.keys:
@@ -65,6 +68,11 @@ class Triggers:
             f"BEGIN {'; '.join(body)}; END"
             for suffix, (when, body) in bodies.items()
         }
+
+    def _old_counters(self) -> Iterable[str]:
+        for name in self._counters:
+            yield str(list(self.layout.columns).index(name))
+            yield f"(SELECT (SELECT OLD.{quote(name)}) FROM (SELECT {_nulls([name])}) AS old)"
 
     def _describe(self, columns: list[str]) -> str:
         return literal(json.dumps([self.layout.name, columns, self.keys, self.layout.kinds]))

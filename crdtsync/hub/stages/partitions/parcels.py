@@ -123,11 +123,11 @@ def _row_with_packed_data(event: Event) -> list[Any]:
 
 
 def _packable(event: Event) -> Event:
-    if _can_pack([event.data, event.previous]):
+    if _can_pack([event.data, event.previous, event.old]):
         return event
     data = {name: value for name, value in event.data.items() if _can_pack([{name: value}])}
     reason = "The event has a value that is nested too deeply, or cannot be stored."
-    return dataclasses.replace(event, data=data, previous=None, error=event.error or reason)
+    return dataclasses.replace(event, data=data, previous=None, old=None, error=event.error or reason)
 
 
 def _can_pack(row: list[Any]) -> bool:

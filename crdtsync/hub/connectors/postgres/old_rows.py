@@ -1,0 +1,43 @@
+"""Decides which tables need `REPLICA IDENTITY FULL`, so that the log has the old values of their counters."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.postgres.database import Database, Relation
+from crdtsync.hub.spec import Flow
+
+OWNS = "SELECT bool_and(pg_has_role(relowner, 'USAGE')) FROM pg_class WHERE oid = ANY (%s::oid[])"
+WITH_COLUMN_LIST = """
+    SELECT min(pubname) FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
+    WHERE prrelid = ANY (%s::oid[]) AND prattrs IS NOT NULL
+"""
+UNPUBLISHED_COLUMN = """
+    SELECT min(attname) FROM pg_attribute WHERE attrelid = %s::oid AND NOT attisdropped
+        AND (attgenerated = 'v' OR attgenerated = 's' AND EXISTS (SELECT FROM pg_publication WHERE pubgencols != 's'))
+"""
+
+
+def lacking_parts(db: Database, table: Relation, flow: Flow) -> list[Relation]:
+    """Return the table and its partitions, as far as the flow needs their old rows and the log lacks those."""
+    if not sql.counter_columns([flow], table.columns):
+        return []
+    return [part for part in (table, *db.partitions(table)) if len(part.identity) < len(part.columns)]
+
+
+def statements(parts: Sequence[Relation]) -> str:
+    return " ".join(f"ALTER TABLE {part.sql} REPLICA IDENTITY FULL;" for part in parts)
+
+
+def obstacle(db: Database, table: Relation, parts: Sequence[Relation]) -> str:
+    """Say why the hub cannot run the `statements`, or return an empty string.
+
+    The server refuses the application's updates if a publication leaves out a column of the replica identity.
+    """
+    oids, version = [part.oid for part in parts], db.connection.server_version
+    if version >= 15_0000 and (name := db.one(WITH_COLUMN_LIST, [table.oid, *oids])):
+        return f"The publication {name} lists columns of the table, which rules out REPLICA IDENTITY FULL."
+    if version >= 18_0000 and (name := db.one(UNPUBLISHED_COLUMN, table.oid)):
+        return f"The generated column {name!r} is not published, which rules out REPLICA IDENTITY FULL."
+    return "" if db.one(OWNS, oids) else f"Run: {statements(parts)}"
