@@ -2,10 +2,13 @@
 
 import pytest
 
+from crdtsync.hub.connectors.sqlite import SQLite
 from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.schema.tables.keeper import TableKeeper
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from tests.hub.clock import clock
-from tests.hub.whole_databases.copying import TWO_WAYS, become_equal
+from tests.hub.helpers import until
+from tests.hub.whole_databases.copying import TWO_WAYS, become_equal, is_in_step
 from tests.hub.whole_databases.databases import has, status_of
 
 pytestmark = pytest.mark.long
@@ -40,3 +43,60 @@ def test_an_edit_of_a_null_that_both_had_opens_no_conflict(database, connect):
     source.run("ALTER TABLE item ADD colour text", "UPDATE item SET name = 'new'")
     has(target, "SELECT name FROM item", [("new",)])
     assert status_of(running)["open_conflicts"] == 0
+
+
+COLOURS = "SELECT sku, colour FROM item ORDER BY sku"
+ADD_COLOUR = "ALTER TABLE item ADD colour varchar(9) DEFAULT 'red'"
+
+
+def test_a_null_stays_if_the_copy_gets_its_column_while_the_row_is_on_its_way(database, connect, monkeypatch):
+    """The hub's insert leaves the column out, and its echo does not show the default that the row has got."""
+    source, target = database("mariadb"), database("sqlite")
+    source.run("CREATE TABLE item (sku varchar(9) PRIMARY KEY)")
+    running = connect(source, target, options=TWO_WAYS)
+    assert is_in_step(running)
+    write, migrations = SQLite.write, [ADD_COLOUR]
+
+    def write_after_migration(*arguments):
+        if migrations:
+            target.run(migrations.pop())
+        return write(*arguments)
+
+    monkeypatch.setattr(TableKeeper, "_add_columns", lambda *_: [])
+    monkeypatch.setattr(SQLite, "write", write_after_migration)
+    source.run(ADD_COLOUR, "INSERT INTO item VALUES ('a', NULL)")
+    has(target, COLOURS, [("a", None)])
+    assert source.run(COLOURS) == [("a", None)]
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "mariadb", "postgres"])
+@pytest.mark.parametrize("is_source_first", [True, False])
+def test_a_null_stays_if_the_other_database_has_the_migration_later(database, connect, kind, is_source_first):
+    both = database("sqlite", "main"), database(kind)
+    for each in both:
+        each.run("CREATE TABLE item (sku varchar(9) PRIMARY KEY)", "INSERT INTO item VALUES ('a')")
+    running = connect(*both, options=TWO_WAYS)
+    assert is_in_step(running)
+    early, late = both if is_source_first else reversed(both)
+    early.run(ADD_COLOUR)
+    until(lambda: running.node.map("item:a").value.get("colour") == "red")
+    early.run("INSERT INTO item VALUES ('b', NULL)")
+    has(late, "SELECT count(*) FROM item", [(2,)])
+    late.run(ADD_COLOUR)
+    for each in (late, early):
+        has(each, COLOURS, [("a", "red"), ("b", None)])
+
+
+def test_a_user_of_the_copy_can_replace_such_a_null_with_the_default(database, connect, monkeypatch):
+    source, target = database("mariadb"), database("sqlite")
+    source.run("CREATE TABLE item (sku varchar(9) PRIMARY KEY)")
+    running = connect(source, target, options=TWO_WAYS)
+    assert is_in_step(running)
+    with monkeypatch.context() as delay:
+        delay.setattr(TableKeeper, "_add_columns", lambda keeper, catalogue, likeness, lacking: lacking)
+        source.run(ADD_COLOUR, "INSERT INTO item VALUES ('a', NULL)")
+        has(target, "SELECT * FROM item", [("a",)])
+    has(target, COLOURS, [("a", None)])
+    assert is_in_step(running)
+    target.run("UPDATE item SET colour = 'red'")
+    has(source, COLOURS, [("a", "red")])

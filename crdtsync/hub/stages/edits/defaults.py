@@ -11,6 +11,7 @@ again, that default would tie with the value in the original row, or be later.
 This holds only if both tables had the column when the row was inserted.  A migration's default has to fill the NULLs.
 
 Two databases may add a column at different times.  What a migration has filled in then loses to any other value.
+In a row that the hub has inserted, it also loses to a NULL that the original row has in spite of a default.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from crdtsync.hub.stages.core.pages import Arrival
 from crdtsync.hub.stages.mapping.sameness import is_stamp, same
 from crdtsync.hub.store.links.edit import BEFORE_INITIAL, DEFAULTED, EXISTS, INITIAL, NEVER, TICK, Time, time_of
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
 
@@ -81,8 +83,26 @@ class Defaults:
                 continue
             # A framework may drop the default after it has used it.
             is_filled = edit.time <= INITIAL and _is_copy(link) and self._had_column_before(work, name, added_at)
-            if is_filled or _is_constant_default(column, arrival.event.data.get(column.name)):
+            value = arrival.event.data.get(column.name)
+            if self._yields_to_original(work, record, link, name) and _may_be_default(
+                column, value, link.created_at, arrival.origin.received
+            ):
+                edit.time = _time_in_copy(record, column, value)
+            elif is_filled or _is_constant_default(column, value):
                 edit.time = _before_first_values(record)
+
+    def _yields_to_original(self, work: Work, record: Record, link: Link, field: str) -> bool:
+        """Return whether the hub has copied the row from one in which only a user can have left the field NULL.
+
+        The migration's gap stays open until every filled row has been read.  A value that appears later is an edit.
+        """
+        creation = record.merged.winners.get(EXISTS)
+        creator = self._readers.get(creation.system) if creation and _is_copy(link) else None
+        if creation is None or creator is None or verifications.open_gap(work.state, self._flow.name) is None:
+            return False
+        column, added_at = _added_column(work, creator, field)
+        # A column that the hub adds is NULL in the rows that its table already has.
+        return column is not None and column.has_default and (not creator.table_like or added_at < creation.time)
 
     def _had_column_before(self, work: Work, field: str, time: Time) -> bool:
         """Return whether any of the databases had."""
