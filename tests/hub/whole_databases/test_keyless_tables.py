@@ -11,11 +11,15 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.sql.multisets import Multiset
+from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.verify import verify
+from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.spec import ROW
+from crdtsync.hub.stages.outbound.delivery import Delivery
 from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.identity.support import questions
 from tests.hub.kept.support import take_back
 from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step  # noqa: F401
 from tests.hub.whole_databases.databases import has, init, run_despite_deadlocks, status_of
@@ -212,6 +216,27 @@ def test_the_application_can_still_migrate_the_table(databases, connect, first, 
     source.run("ALTER TABLE log DROP COLUMN old", "DELETE FROM log", "INSERT INTO log (level) VALUES (5)")
     has(target, LEVELS, [(5, 1)])
     running.stop()
+
+
+@cases("mariadb sqlite two ways", "postgres postgres two ways", "postgres mariadb one way", "sqlite sqlite two ways")
+def test_a_column_is_dropped_in_a_copy_that_is_behind(databases, connect, monkeypatch, first, second, options):  # noqa: F811
+    """The drop gives the copy's rows other names, under which no deletion would find them."""
+    source, target = databases
+    source.run("CREATE TABLE log (level int, old int)", "INSERT INTO log VALUES (1, 7), (1, 8), (2, 7), (3, 7)")
+    running = connect(source, target, options=options)
+    has(target, LEVELS, [(1, 2), (2, 1), (3, 1)])
+    assert is_in_step(running)
+    with monkeypatch.context() as backlog:
+        backlog.setattr(Delivery, "reason_to_wait", lambda _: conditions.SURVEY.about("copy"))
+        clock.sleep(1)
+        source.run("DELETE FROM log WHERE level = 2", "UPDATE log SET level = 4 WHERE level = 3")
+        source.run("ALTER TABLE log DROP COLUMN old")
+        (question,) = questions(running)
+        side = question["sides"][0]["system"]
+        actions.resolve(running.pipeline.state, question["id"], by="test", reason="known", side=side, wait=0)
+        clock.sleep(4)
+    for each in (target, source):
+        has(each, "SELECT * FROM log ORDER BY level", [(1,), (1,), (4,)])
 
 
 @cases("postgres postgres one way")

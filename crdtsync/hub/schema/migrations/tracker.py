@@ -59,7 +59,7 @@ class _Look:
     held: dict[str, Hold] = field(default_factory=dict)  # by entity
     revised: set[str] = field(default_factory=set)  # entities
     converted: set[str] = field(default_factory=set)  # likewise
-    replaced: list[Flow] = field(default_factory=list)  # that read a field from another column than before
+    gaps: dict[str, str] = field(default_factory=dict)  # by flow, why its rows have changed without a trace in the log
     changes: dict[str, list[Change]] = field(default_factory=dict)  # of the tables with flows, by their earlier names
 
 
@@ -333,7 +333,9 @@ class Tracker:
                 look.converted.update(flow.entity for each in changes if each.kind is Kind.CONVERTED)
             if continued != naming:
                 naming = continued
-                look.replaced.append(flow)
+                look.gaps[flow.name] = f"A column of {flow.resource} was replaced."
+            elif flow.is_keyless and any(each.kind is Kind.COLUMN_DROPPED for each in changes):
+                look.gaps[flow.name] = f"The table {flow.resource} has no key, and has lost a column."
             _replace_naming(look.namings, flow, naming)
             if hold := outcomes.hold_after(look.holds.held.get(flow.entity), old, new, flow, naming):
                 look.held[flow.entity] = hold
@@ -373,8 +375,8 @@ class Tracker:
                 store_holds(store, self._system, now)
                 if has_new_names:
                     renames.store_namings(store, self._system, look.namings)
-                for flow in (each for each in look.replaced if each.verify):
-                    verifications.note_gap(store, flow.name, "lost", f"A column of {flow.resource} was replaced.")
+                for flow in (each for each in self._flows if each.verify and each.name in look.gaps):
+                    verifications.note_gap(store, flow.name, "lost", look.gaps[flow.name])
         self.is_outdated = has_new_names
         self._questions = [each for each in asked if questions.is_open(store, each)]
         self._remember(look)

@@ -2,6 +2,9 @@
 
 A column that the model gets under the name of a kept one is another column.  The kept values move to a table of their
 own, so that they are neither lost nor taken for new ones.
+
+The rows of a table without a key are known by their values, so a drop turns them into other rows.  One whose deletion
+was still on its way would stay, and pass for an insert.  Such a copy keeps the column until it has caught up.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from crdtsync.hub.safety.gate.effects import Effect
 from crdtsync.hub.schema.migrations.models import load_model
 from crdtsync.hub.schema.tables import remembered_drops
 from crdtsync.hub.schema.tables.copies import Copies
+from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.questions import Case
@@ -37,7 +41,7 @@ def make_room(copies: Copies, likeness: Likeness, table: TableDefinition) -> Non
                 _note_gone(copies, flow, case, f"{flow.table_like} has a new column of that name.")
 
 
-def follow(copies: Copies, likeness: Likeness, table: TableDefinition) -> None:
+def follow(copies: Copies, likeness: Likeness, table: TableDefinition, earlier: EarlierChanges) -> None:
     """Ask about the dropped columns, and carry out the answers.  Call it once the copy has lost their rules."""
     flow = likeness.flow
     for field in _dropped_fields(copies, likeness, table):
@@ -51,7 +55,10 @@ def follow(copies: Copies, likeness: Likeness, table: TableDefinition) -> None:
         if (case := remembered_drops.with_answer(copies, case)) is None:
             continue
         with copies.attempt(f"drop {place}"):
-            if case.answer == "follow":
+            if case.answer == "follow" and flow.is_keyless and not earlier.has_caught_up(flow, likeness.model_flow):
+                copies.is_unfinished = True
+                copies.notes.append(f"{flow.system} drops {place} once it has the present rows of {flow.table_like}.")
+            elif case.answer == "follow":
                 copies.alterations.drop_column(flow.resource, name)
                 log.info("%s: dropped %s, as %s has", flow.system, place, flow.table_like)
                 _note_gone(copies, flow, case, "")

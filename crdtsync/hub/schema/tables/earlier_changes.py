@@ -1,7 +1,7 @@
 """Says how far a model's changes have come, for what may only follow them into the copy.
 
 A rule that is NOT VALID spares the rows that its table has.  The copy must get the changes from before it first, or
-the rule would refuse them there.
+the rule would refuse them there.  A table without a key needs them before it loses a column; see `dropped_columns.py`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from crdtsync.hub.kit.catalogue import ObjectId
 from crdtsync.hub.runtime.tasks.worker import WorkerContext
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
-from crdtsync.hub.store.logs import cursors
+from crdtsync.hub.store.logs import cursors, verifications
 
 
 def has_read_until(context: WorkerContext, system: str, moment: float) -> bool:
@@ -36,12 +36,27 @@ class EarlierChanges:
     def __init__(self, context: WorkerContext, model: str) -> None:
         self._context, self._model = context, model
         self._waits: dict[ObjectId, _Wait] = {}
+        self._table_waits: dict[str, _Wait] = {}  # by the flow that writes the copy
 
     def awaited_by(self, rules: Mapping[ObjectId, Collection[Flow]]) -> set[ObjectId]:
         """Take the rules that the copy lacks, with the flows that write their tables.  Return those that must wait."""
         now = self._context.store.clock.time()
         self._waits = {id: self._waits.get(id) or _Wait(now) for id in rules}
         return {id for id, flows in rules.items() if not self._have_arrived(self._waits[id], flows)}
+
+    def has_caught_up(self, flow: Flow, reader: Flow) -> bool:
+        """Return whether the flow has delivered the changes from before the first call, also those in a gap.
+
+        `reader` reads the model's table.  Once this has returned true, the next call begins another wait.
+        """
+        store = self._context.store
+        wait = self._table_waits.pop(flow.name, None) or _Wait(store.clock.time())
+        have_arrived = self._have_arrived(wait, [flow])
+        if verifications.open_gap(store, reader.name) is not None:
+            wait.read_version, have_arrived = None, False
+        if not have_arrived:
+            self._table_waits[flow.name] = wait
+        return have_arrived
 
     def _have_arrived(self, wait: _Wait, flows: Collection[Flow]) -> bool:
         store = self._context.store

@@ -274,7 +274,8 @@ class TableKeeper:
         closest = [each for each in likenesses if each.flow.schema == "whole" and each.flow.name not in exact]
         warnings += self._follow_rules(catalogue, closest, tables)
         for each in present:
-            dropped_columns.follow(copies, each, tables[each.flow.resource])
+            earlier = self._earlier_changes[each.flow.table_like]
+            dropped_columns.follow(copies, each, tables[each.flow.resource], earlier)
         self._take_alterations(copies, tables)
         warnings = [*keys.refusals.warnings, *keys.warnings, *warnings, *copies.refusals.warnings]
         self.worker.warn([*warnings, *self._retained.warnings()][:WARNINGS_MAX])
