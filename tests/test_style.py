@@ -111,7 +111,7 @@ ARROWS = {
 HUB_LAYERS = [
     "_native default_extension spec kit store connector capabilities",
     "runtime.lifecycle runtime.tasks runtime.tracing.context safety.gate.effects safety.gate.policy",
-    "connectors",
+    "connectors stages.mapping.values stages.mapping.sameness",
     "runtime.leases runtime.tracing.settings",
     "stages.core.pages",
     "stages.mapping",

@@ -210,6 +210,13 @@ class Result:
     overtaken: bool = False
     # With `stale` and an `event`: the columns that did not have their `Write.expected` values.  The rest was applied.
     left_alone: Sequence[str] = ()
+    # The write had `increments` or `expected`, and stays applied even if the transaction around it is undone.
+    is_committed: bool = False
+
+    @property
+    def is_written(self) -> bool:
+        """Return whether the write was applied, apart from the columns that were `left_alone`."""
+        return self.status == "ok" or bool(self.left_alone)
 
 
 @dataclass(slots=True)

@@ -63,8 +63,8 @@ def database(request, tmp_path):
     def make(kind):
         if kind == "postgres":
             made.append(Postgres(request.getfixturevalue("postgres_server")))
-        elif kind == "mariadb":
-            made.append(MariaDB(request.getfixturevalue("mariadb_server")))
+        elif kind in ("mariadb", "mysql"):
+            made.append(MariaDB(request.getfixturevalue(f"{kind}_server")))
         else:
             made.append(SQLite(tmp_path / f"{len(made)}.db"))
         return made[-1]

@@ -6,7 +6,7 @@ run the triggers of an insert.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from crdtsync.hub.connectors.mysql import values
 from crdtsync.hub.connectors.mysql.database import SCRIPT_CHARACTERS, quote
@@ -21,8 +21,11 @@ DECIMAL_CHARACTERS = 32  # any two such numbers fit the 65 digits of one DECIMAL
 class Updates:
     """Of one table.  An update that names one of the `kept_columns` keeps its ON UPDATE from stamping it."""
 
-    def __init__(self, table: Relation, key: KeyColumns, kept_columns: Sequence[str]) -> None:
-        self._table, self._key = table, key
+    def __init__(
+        self, table: Relation, key: KeyColumns, kept_columns: Sequence[str], counters: Collection[str]
+    ) -> None:
+        """The values of the `counters` are amounts to add."""
+        self._table, self._key, self._counters = table, key, counters
         self._kept = [name for name in kept_columns if name in table.columns]
         self._is_unique = table.index_within(key.names) is not None
 
@@ -44,10 +47,17 @@ class Updates:
             if literals.count(value) < len(literals):
                 cases = [f"WHEN {branch} THEN {each}" for branch, each in zip(branches, literals, strict=True)]
                 value = f"CASE {subject} {' '.join(cases)} END"
+            if name in self._counters:
+                value = f"coalesce({quote(name)}, 0) + {value}"
             assignments.append(f"{quote(name)} = {value}")
         assignments += [f"{quote(name)} = {quote(name)}" for name in self._kept if name not in names]
         where = self._key.among(branches) if self._is_unique else self._key.identical(keys[0])
-        return f"UPDATE {self._table.sql} SET {', '.join(assignments)} WHERE {where}"
+        return f"UPDATE {self._table.sql} SET {', '.join(assignments)} WHERE ({where})"
+
+
+def adds_exactly(column: Column) -> bool:
+    """Return whether the server's own sum is exact.  For any other type it computes in binary floating point."""
+    return column.type in values.INTEGERS or column.type == "decimal"
 
 
 def _are_alike(column: Column, literals: list[str]) -> bool:

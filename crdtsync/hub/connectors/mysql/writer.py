@@ -3,12 +3,16 @@
 A row that is probably new is inserted without a look-up, and after a refusal the batch is tried again with one.
 ON DUPLICATE KEY UPDATE is of no use here, since it would change the row that has any of the unique values.  If the
 server refuses a batch, the halves are tried on their own, down to the rows at fault.
+
+The look-up also reads the columns that have expected values.  A table without transactions has no locks, and undoes
+nothing.  There, such a row is written alone, and by an UPDATE that requires what was read.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from itertools import groupby
 from typing import Any
 
@@ -22,15 +26,17 @@ from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.literals import literals_of
 from crdtsync.hub.connectors.mysql.rows import RowFormat, version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
-from crdtsync.hub.connectors.mysql.updates import Updates
+from crdtsync.hub.connectors.mysql.updates import Updates, adds_exactly
 from crdtsync.hub.connectors.mysql.user_triggers import MySQLTriggers
 from crdtsync.hub.connectors.numbering import ROW_EXISTS, ROW_MISSING
-from crdtsync.hub.connectors.sql.refusals import OK, Refused, Results, misfits, results_of
+from crdtsync.hub.connectors.sql.expectations import Expectations, NoNumber, guarded_columns, sum_of, with_stale
+from crdtsync.hub.connectors.sql.refusals import OK, Refused, Results, misfits, narrow_down, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.spec import COPIES, Flow
 
 SPARED_ROWS_MIN = 50  # fewer are read back sooner than the server lists its triggers
+RACES_MAX = 20  # with the application, for a row of a table without transactions
 STALE = Result("stale", ROW_EXISTS)
 MISSING = Result("stale", ROW_MISSING)
 
@@ -51,11 +57,17 @@ class Writer:
         self.writes: Sequence[Write] = ()
         self.kept_columns: Sequence[str] = ()  # an update that names one keeps its ON UPDATE from stamping it
         self.keys: dict[int, Key] = {}  # of the writes, as the table stores them
+        self._expectations = Expectations(flow, self._fits)
+        self._resolved: dict[int, dict[str, Any]] = {}  # what an update assigns or adds, if that is not `Write.changed`
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
         """Call it within a transaction."""
         self.writes, known = writes, misfits(self.flow, writes, self.table.columns)
         known |= self._screen(known)
+        for index, write in enumerate(() if self.table.has_transactions else writes):
+            if (write.expected or write.increments) and index not in known:
+                result = narrow_down([index], self.attempt).get(index, OK)
+                known[index] = replace(result, is_committed=result.is_written)
         results = results_of(len(writes), self.attempt, known)
         for index, write in enumerate(writes):
             if write.deleted and index not in known and results[index].status == "ok":
@@ -107,8 +119,14 @@ class Writer:
 
     def apply(self, batch: list[int]) -> Results:
         writes, stored = self.writes, self.keys
+        guarded = [index for index in batch if writes[index].expected or writes[index].increments]
+        if guarded and not self.table.has_transactions and (results := self._update_unlocked(guarded[0])) is not None:
+            return results
         unchecked = self._unchecked(batch)
-        present = self.lock([stored[index] for index in batch if index not in unchecked])
+        wanted = [stored[index] for index in batch if index not in unchecked]
+        rows = {self.key.of_row(row): row for row in self._select(self._format_for(guarded), wanted, "FOR UPDATE")}
+        present = set(rows)
+        left_alone = {index: self._resolve(index, rows[stored[index]]) for index in guarded if stored[index] in rows}
         self.db.run(self._deletions([stored[i] for i in batch if writes[i].deleted and stored[i] in present]))
         stale = {index: STALE for index in batch if writes[index].only_new and stored[index] in present}
         stale |= {index: MISSING for index in batch if writes[index].only_existing and stored[index] not in present}
@@ -119,7 +137,54 @@ class Writer:
         taken = self._taken([index for index in live if stored[index] not in present], strangers)
         live = [index for index in live if index not in taken]
         self.db.run(self._statements(live, present))
-        return stale | taken | self.read_back(live, new={index for index in live if stored[index] not in present})
+        results = self.read_back(live, new={index for index in live if stored[index] not in present})
+        return with_stale(results, left_alone) | stale | taken
+
+    def _format_for(self, guarded: list[int]) -> RowFormat:
+        """Return the columns that `_resolve` needs for these writes, after those of the key."""
+        writes, columns = [self.writes[index] for index in guarded], self.table.columns
+        names = {name for write in writes for name in guarded_columns(write)}
+        names.update(name for write in writes for name in write.increments or () if not adds_exactly(columns[name]))
+        if not (others := sorted(names.difference(self.key.names))):
+            return self._key_format
+        return RowFormat(self.table, [*self.key.names, *others], self.schema.charsets, self.source.json_nulls)
+
+    def _resolve(self, index: int, row: Mapping[str, Any]) -> list[str]:
+        """Note what a write changes in its row, and return the columns that it leaves alone.  Raises Unfit."""
+        write = self.writes[index]
+        edited = self._expectations.edited_columns(write, row)
+        changes = self._resolved[index] = {name: value for name, value in write.changed.items() if name not in edited}
+        try:
+            for name, amount in (write.increments or {}).items():
+                changes[name] = amount if adds_exactly(self.table.columns[name]) else sum_of(name, row[name], amount)
+        except NoNumber as error:
+            raise values.Unfit(str(error)) from None
+        return edited
+
+    def _fits(self, name: str, value: Any) -> bool:
+        return KeyColumns(self.table, [name]).fits((value,))
+
+    def _update_unlocked(self, index: int) -> Results | None:
+        """Update a row of a table without transactions.  Returns None if there is no such row.
+
+        The statement is logged at once, so the version is taken before it.
+        """
+        columns = self._format_for([index])
+        raw = [f"HEX(CAST({selection} AS BINARY))" for selection in columns.selections]
+        select = f"SELECT {columns.sql}, {', '.join(raw)} FROM {self.table.sql}"
+        select += f" WHERE {self.key.identical(self.keys[index])} LIMIT 1"
+        for _ in range(RACES_MAX):
+            if not (found := list(self.db.raw_rows(select))):
+                return None
+            edited, version = self._resolve(index, columns.parse(found[0])), self._version()
+            seen = ["NULL" if text is None else f"'{text.decode()}'" for text in found[0][len(raw) :]]
+            unchanged = "".join(f" AND {column} <=> {text}" for column, text in zip(raw, seen, strict=True))
+            statements = [statement + unchanged for statement in self._updates([index])]
+            self.db.run(statements)
+            # The server counts a row only if a value has changed.
+            if not statements or self.db.one("SELECT ROW_COUNT()") or list(self.db.raw_rows(select)) == found:
+                return with_stale(self._events([index], version), {index: edited})
+        return {index: Result("retry", "The row has changed each time that the hub was about to update it.")}
 
     def _unchecked(self, batch: list[int]) -> set[int]:
         """The writes that are inserted without a look-up."""
@@ -161,8 +226,8 @@ class Writer:
         wanted.difference_update(self.key.names)
         ordered, others = [], defaultdict(list)
         for index in batch:
-            if self.keys[index] in present and wanted.isdisjoint(changed := self.writes[index].changed):
-                others[tuple(changed)].append(index)
+            if self.keys[index] in present and wanted.isdisjoint(changed := self._changes_of(index)):
+                others[tuple(changed), tuple(self.writes[index].increments or ())].append(index)
             else:
                 ordered.append(index)
         for exists, group in groupby(ordered, lambda index: self.keys[index] in present):
@@ -174,11 +239,15 @@ class Writer:
         for alike in others.values():
             yield from self._updates(alike)
 
+    def _changes_of(self, index: int) -> Mapping[str, Any]:
+        return self._resolved.get(index, self.writes[index].changed)
+
     def _updates(self, batch: list[int]) -> Iterator[str]:
         """For writes that change the same columns."""
-        columns = _by_column([self.writes[index].changed for index in batch])
+        columns = _by_column([self._changes_of(index) for index in batch])
         literals = self._literals_of({name: cells for name, cells in columns.items() if name not in self.key.names})
-        updates = Updates(self.table, self.key, self.kept_columns)
+        counters = [name for name in self.writes[batch[0]].increments or () if adds_exactly(self.table.columns[name])]
+        updates = Updates(self.table, self.key, self.kept_columns, counters)
         for statement in updates.statements([self.keys[index] for index in batch], literals):
             yield refusals.sendable(statement, self.db.server)
 
@@ -223,9 +292,15 @@ class Writer:
         spared = {index for index in new if not self.writes[index].wants_event}
         if len(spared) >= SPARED_ROWS_MIN and not MySQLTriggers(self.schema).may_change_new_rows(self.table.full_name):
             batch = [index for index in batch if index not in spared]
-        if not batch:
+        return self._events(batch, self._version()) if batch else {}
+
+    def _version(self) -> int | None:
+        return None if self._offset is None else version_at(horizon.logged(self.db).count, self._offset)
+
+    def _events(self, batch: list[int], version: int | None) -> Results:
+        if version is None:
             return {}
-        source, version = self.source, version_at(horizon.logged(self.db).count, self._offset)
+        source = self.source
         found = self._select(source.format, [self.keys[index] for index in batch])
         rows = {self.key.of_row(row): row for row in found}
         stored = ((index, rows.get(self.keys[index])) for index in batch)

@@ -31,6 +31,7 @@
 | `rowsets`     | the rows of a batch as a relation in SQL                  |
 | `copying`     | new rows as the data of a COPY                            |
 | `writer`      | upserts and history rows                                  |
+| `updates`     | adds to counters, and compares expected values            |
 | `multisets`   | writes to a table without a key                           |
 | `violations`  | finds the rows of a batch that a foreign key refuses      |
 | `names`       | refuses a row whose `regclass` or the like is unknown     |

@@ -26,7 +26,7 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import ROW_EXISTS, ROW_MISSING
-from crdtsync.hub.connectors.postgres import values
+from crdtsync.hub.connectors.postgres import updates, values
 from crdtsync.hub.connectors.postgres.copying import copy_of
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, refusal
 from crdtsync.hub.connectors.postgres.ids import advance_sequences, with_numbers
@@ -37,6 +37,7 @@ from crdtsync.hub.connectors.postgres.rowsets import Rows, RowSet, row_sets
 from crdtsync.hub.connectors.postgres.similar_keys import SimilarKeys
 from crdtsync.hub.connectors.postgres.violations import Violations
 from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.sql.expectations import Expectations, with_stale
 from crdtsync.hub.connectors.sql.refusals import OK, Refused, Results, misfits, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.kit.packed import column_values, first_of_new_rows
@@ -52,6 +53,7 @@ NO_COLUMNS: dict[str, Any] = {}
 NO_ROWS = "[0, [], []]"  # the mark that ends another
 
 Stored = dict[int, Sequence[Any]]  # the text of all columns, by the write's index in the batch
+LeftAlone = dict[int, list[str]]  # the columns that an update spares, for each write whose row has been compared
 
 
 def _by_index(numbered: list[Any]) -> Stored:
@@ -79,6 +81,7 @@ class Writer:
         self.reads_back = any(other.inbound and other.resource == flow.resource for other in flows)
         self.similar_keys = SimilarKeys(self.table, self.keys, owners, is_read=self.reads_back)
         self.all_columns = ", ".join(f"t.{quote(name)}" for name in self.table.columns)
+        self._compares_in_sql = not self.table.has_rules
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
         self.writes = self._with_stand_ins(writes) if self.flow.name in self.db.needs_stand_ins else writes
@@ -165,6 +168,9 @@ class Writer:
                 rest = [index for index in batch if index not in results] if results else batch
                 return results | (self._history(transaction, rest) if self.history else self._upsert(transaction, rest))
         except psycopg2.Error as error:
+            result = self._refusal(error)
+            if self._stop_comparing_in_sql():
+                return self._attempt(batch)
             if (writes := with_numbers(self.db, self.flow, error, list(self.writes))) is not None:
                 self.writes = writes
                 return self._attempt(batch)
@@ -173,12 +179,19 @@ class Writer:
                 self.db.needs_stand_ins.add(self.flow.name)
                 self.writes = self._with_stand_ins(self.writes)
                 return self._attempt(batch)
-            result, is_duplicate = self._refusal(error), isinstance(error, errors.UniqueViolation)
+            is_duplicate = isinstance(error, errors.UniqueViolation)
             raise Refused(result, is_duplicate=is_duplicate, at_fault=self._at_fault(error, batch)) from None
         except UnicodeError:
+            if self._stop_comparing_in_sql():
+                return self._attempt(batch)
             raise Refused(
                 Result("rejected", "PostgreSQL refused the row: it has text that is not valid Unicode.")
             ) from None
+
+    def _stop_comparing_in_sql(self) -> bool:
+        """Return whether an error may have been that of an expected value.  The server then gets no more of those."""
+        did_compare, self._compares_in_sql = self._compares_in_sql, False
+        return did_compare and any(write.expected for write in self.writes)
 
     def _refusal(self, error: psycopg2.Error) -> Result:
         """Raises an error that is not the fault of a row."""
@@ -247,11 +260,11 @@ class Writer:
         new = set(self._absent(transaction, self._maybe_new(live)))
         stale = {index: Result("stale", ROW_EXISTS) for index in guarded if index not in new}
         live = [index for index in live if index not in stale] if stale else live
-        present = self._update(transaction, [index for index in live if index not in new], stored)
+        present, left_alone = self._update(transaction, [index for index in live if index not in new], stored)
         absent = [index for index in live if index not in present]
-        if updates := [index for index in absent if writes[index].only_existing]:
+        if required := [index for index in absent if writes[index].only_existing]:
             # A rule or a trigger can keep an update from reporting its row.
-            stale |= dict.fromkeys(self._absent(transaction, updates), Result("stale", ROW_MISSING))
+            stale |= dict.fromkeys(self._absent(transaction, required), Result("stale", ROW_MISSING))
             live = [index for index in live if index not in stale]
             absent = [index for index in absent if not writes[index].only_existing]
         if self.flow.creates and absent:
@@ -259,7 +272,7 @@ class Writer:
             advance_sequences(self.db, self.flow, inserted, is_two_way=self.reads_back)
             self._insert(transaction, absent, new if self.simple else set(), stored)
         results = self._results(transaction, live, stored) if self.reads_back and live else {}
-        return results | stale if stale else results
+        return with_stale(results | stale if stale else results, left_alone)
 
     @contextmanager
     def _marked(self, transaction: Transaction, batch: list[int]) -> Iterator[None]:
@@ -292,24 +305,48 @@ class Writer:
         writes, inserts = self.writes, self.simple and self.flow.creates
         if not (inserts and self.reads_back):
             batch = [index for index in batch if writes[index].only_new or (inserts and writes[index].is_new)]
-        return [index for index in batch if len(writes[index].changed) == len(writes[index].data)]
+        batch = [index for index in batch if len(writes[index].changed) == len(writes[index].data)]
+        return [index for index in batch if not (writes[index].expected or writes[index].increments)]
 
     def _absent(self, transaction: Transaction, batch: list[int]) -> list[int]:
         """The writes whose keys the table lacks."""
         present = {int(index) for (index,) in self._look_up(transaction, batch, [])}
         return [index for index in batch if index not in present]
 
-    def _update(self, transaction: Transaction, batch: list[int], stored: Stored) -> set[int]:
-        """Update the changed columns, and return the writes that found their row."""
+    def _update(self, transaction: Transaction, batch: list[int], stored: Stored) -> tuple[set[int], LeftAlone]:
+        """Update the changed columns.  Returns the writes that found their row, and the columns that they spared."""
+        guarded = [index for index in batch if self.writes[index].expected]
+        # A trigger can apply an update and yet hide its row, so an update that adds is never tried twice there.
+        may_repeat = self.simple or not any(self.writes[index].increments for index in guarded)
+        at_once = batch if self._compares_in_sql and may_repeat else sorted(set(batch).difference(guarded))
+        present = self._assign(transaction, at_once, {}, stored)
+        left_alone = self._compare(transaction, [index for index in guarded if index not in present])
+        self._assign(transaction, list(left_alone), left_alone, stored)
+        return present.union(left_alone), left_alone
+
+    def _compare(self, transaction: Transaction, batch: list[int]) -> LeftAlone:
+        """Lock and read the rows of these writes, and return the edited columns of each that exists."""
+        found = _by_index(self._look_up(transaction, batch, [self.all_columns], "FOR NO KEY UPDATE OF t"))
+        expectations = Expectations(self.flow, partial(updates.fits, self.table))
+        rows = {index: values.parse_row(self.table.parsers, texts) for index, texts in found.items()}
+        return {index: expectations.edited_columns(self.writes[index], row) for index, row in rows.items()}
+
+    def _assign(self, transaction: Transaction, batch: list[int], left_alone: LeftAlone, stored: Stored) -> set[int]:
+        """Run the UPDATE statements, and return the writes whose rows they have reported."""
+        if not batch:
+            return set()
         present: set[int] = set()
         returns_rows = self.reads_back and self.simple
-        for rows in self._row_sets(batch, [self.writes[index].changed for index in batch]):
-            names = [name for name in rows.columns if self._is_assigned(transaction, rows, name)]
+        changes = [updates.row_of(self.writes[index], left_alone.get(index)) for index in batch]
+        for rows in row_sets(self.db, updates.widened(self.table), self.keys, self.writes, batch, changes):
+            names = [name for name in rows.columns if name in self.table.columns]
+            names = [name for name in names if self._is_assigned(transaction, rows, name)]
             assignments = [f"{quote(name)} = {rows.columns[name]}" for name in names]
+            assignments += updates.additions(self.table, rows)
             if not assignments:
                 continue
             update = f"UPDATE {self.table.rows} t SET {', '.join(assignments)} FROM {rows.relation}"
-            update += f" WHERE {self._joined(rows)}"
+            update += f" WHERE {' AND '.join([self._joined(rows), *updates.guards(rows)])}"
             if returns_rows:
                 stored |= _by_index(transaction.query(f"{update} RETURNING v.n, {self.all_columns}", as_text=True))
                 present.update(stored)

@@ -59,6 +59,13 @@ def key_column(parts: Sequence[Any], declared: str) -> Sequence[Any] | None:
     return [key_value(part, declared) for part in parts]
 
 
+def counter_value(total: Decimal, old: Any, declared: str) -> str | int | float:
+    """Return a counter's new value in the storage class of its old one, as far as that can hold it."""
+    if isinstance(old, str) or TEXT_TYPE.search(declared):
+        return f"{total:f}"
+    return int(total) if total == int(total) and not isinstance(old, float) else float(total)
+
+
 def storable_column(cells: Sequence[Any], kind: str | None, declared: str) -> Sequence[Any]:
     """`storable` of each."""
     kinds = set(map(type, cells)) - {type(None)}

@@ -16,6 +16,7 @@ from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import ROW_EXISTS, ROW_MISSING
 from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.sql.expectations import Expectations, NoNumber, as_stale, sum_of
 from crdtsync.hub.connectors.sql.refusals import OK, Refused
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import guards, values
@@ -26,6 +27,8 @@ from crdtsync.hub.connectors.sqlite.new_rows import NewRows
 from crdtsync.hub.connectors.sqlite.triggers import same_key
 from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.spec import Flow
+
+HALF_STEP = 0.5  # puts a version between the numbers of two changes
 
 Record = dict[str, Any]
 Key = dict[str, Any]  # has the key's columns
@@ -71,7 +74,7 @@ class Writer:
         self._select = f"SELECT {quoted(self._layout.columns)} FROM {self._table} WHERE {equal}"
         self._same_key = same_key(keys, (f"?{number + 1}" for number in range(len(keys))))
         self._key_places = self._layout.places(keys)
-        self._version = changes.latest()
+        self._version, self._expectations = changes.latest(), Expectations(flow)
         # It overrules the table's own ON CONFLICT, but also the OR REPLACE and OR IGNORE in its triggers.
         self._on_conflict = "OR ABORT" if "CONFLICT" in self._layout.definition.upper() else ""
 
@@ -119,15 +122,20 @@ class Writer:
                 return Result("stale", ROW_EXISTS)
             if write.only_existing and old is None:
                 return Result("stale", ROW_MISSING)
-            self._apply(write, old)
-        except (sqlite3.IntegrityError, sqlite3.DataError, UnicodeError) as error:
-            if not self._db.connection.in_transaction:
+            left_alone = self._expectations.edited_columns(write, old) if old and write.expected else []
+            self._apply(write, old, left_alone)
+        except (sqlite3.IntegrityError, sqlite3.DataError, UnicodeError, NoNumber) as error:
+            # A trigger's RAISE(FAIL) keeps what the statement has added, so that has to be undone.
+            if write.increments or not self._db.connection.in_transaction:
                 raise Refused(rejection(error)) from None
             return rejection(error)
         new, is_taken = self._find(write, write.key_data, is_new=old is None and not write.deleted)
         if is_taken and old is None and not write.deleted:
             raise Refused(self._owners.refusal(write))
-        return self._result(old, new)
+        result = self._result(old, new)
+        if (write.expected or write.increments) and result.event is not None and not result.event.own:
+            result.event.version = self._version + HALF_STEP  # it has no echo whose number it could take
+        return as_stale(result, left_alone)
 
     def _find(self, write: Write, key: Key, *, is_new: bool = False) -> tuple[Record | None, bool]:
         """The write's row under a key, and whether only another key's row is there.  `is_new`: it was just inserted."""
@@ -149,12 +157,16 @@ class Writer:
     def _parts(self, key: Key) -> list[Any]:
         return [key[name] for name in self._keys]
 
-    def _apply(self, write: Write, old: Record | None) -> None:
+    def _apply(self, write: Write, old: Record | None, left_alone: Sequence[str]) -> None:
         if old is not None and write.deleted:
             self._db.execute(f"DELETE FROM {self._table} WHERE {self._same_key}", self._parts(old))
             self._owners.release([key_text(part) for part in self._parts(old)])
         elif old is not None:
-            self._update(old, self._layout.writable(write.changed))
+            changed = {name: value for name, value in write.changed.items() if name not in left_alone}
+            for name, amount in (write.increments or {}).items():
+                total = sum_of(name, old[name], amount)
+                changed[name] = values.counter_value(total, old[name], self._layout.columns[name].declared)
+            self._update(old, self._layout.writable(changed))
         elif self._flow.creates and not write.deleted:
             self._insert(self._layout.writable(write.data) | write.key_data)
 
@@ -172,16 +184,17 @@ class Writer:
 
     def _result(self, old: Record | None, new: Record | None) -> Result:
         before, self._version = self._version, self._changes.latest()
-        is_recorded = self._version > before
+        is_recorded, version = self._version > before, self._version
         if is_recorded and (touched := new or old):
-            self._mark_own({name: touched[name] for name in self._keys}, before)
+            echoes = self._mark_own({name: touched[name] for name in self._keys}, before)
+            version = echoes[0] if echoes and old else version
         if new is None:
             return Result()
-        return Result(event=Event(self._flow.resource, new, version=self._version, current=True, own=is_recorded))
+        return Result(event=Event(self._flow.resource, new, version=version, current=True, own=is_recorded))
 
-    def _mark_own(self, key: Key, after: int) -> None:
-        """What the application's triggers did to other rows in response remains the application's edit."""
-        more = True
+    def _mark_own(self, key: Key, after: int) -> list[int]:
+        """Mark a row's changes, and return their numbers.  What triggers did to other rows remains an edit."""
+        marked, more = [], True
         while more:
             rows, more = self._changes.page_after(after)
             for row in rows:
@@ -189,3 +202,5 @@ class Writer:
                 event = event_of(row) if row[1] in ROW_OPS else None
                 if event and event.resource == self._flow.resource and key.items() <= event.data.items():
                     self._changes.mark_own(after)
+                    marked.append(after)
+        return marked

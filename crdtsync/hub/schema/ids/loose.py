@@ -154,8 +154,13 @@ class LooseReferences:
 
 
 def _with_ids(table: IdColumns, write: Write) -> Write:
-    """With another type, the same key is another id."""
+    """With another type, the same key is another id.  So a new type and its id are set without a comparison."""
     more = dict(_retyped(table, write))
+    retyped = {column: each.type_column for column, each in table.typed.items() if each.type_column in write.changed}
+    if write.expected and retyped:
+        unguarded = {*retyped, *retyped.values()}
+        expected = {name: value for name, value in write.expected.items() if name not in unguarded}
+        write = dataclasses.replace(write, expected=expected)
     return dataclasses.replace(write, changed=write.changed | more) if more else write
 
 

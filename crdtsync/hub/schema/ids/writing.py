@@ -115,10 +115,12 @@ class Writer:
     def _look_up(self) -> None:
         keys: dict[str, set[Any]] = defaultdict(set)
         olds = [write.previous for write in self._writes if write.previous]
+        expected = [write.expected for write in self._writes if write.expected] if self._references else []
         for column, entity in self._references.items():
             keys[entity].update(
                 self._parents[column], [str(old[column]) for old in olds if old.get(column) is not None]
             )
+            keys[entity].update([str(old[column]) for old in expected if old.get(column) is not None])
             keys[entity].discard(None)
         if self._own is not None:
             keys[self._flow.entity].update(self._own_keys, [str(old[self._table.id]) for old in olds])
@@ -213,7 +215,18 @@ class Writer:
             _with_ids(self._writes[place], changes[place], self._table.id) if place in changes else self._writes[place]
             for place in places
         ]
+        if self._references:
+            writes = [self._with_expected_ids(write) if write.expected else write for write in writes]
         return [self._with_previous_ids(write) if write.previous else write for write in writes]
+
+    def _with_expected_ids(self, write: Write) -> Write:
+        """A reference whose old parent has no id any more is written without a comparison."""
+        expected = dict(write.expected or {})
+        for column, entity in self._references.items():
+            if expected.get(column) is not None:
+                key = str(expected.pop(column))
+                expected |= {column: self._ids[entity][key]} if key in self._ids[entity] else {}
+        return write if expected == write.expected else dataclasses.replace(write, expected=expected)
 
     def _with_previous_ids(self, write: Write) -> Write:
         previous = dict(write.previous or {})
@@ -239,7 +252,7 @@ class Writer:
             new = [place for place in new if place not in known and place not in self._results]
         self._apply(list(known), known)
         if vacant := self._vacant[self._flow.entity]:
-            present = (place for place in known if self._results[place].status == "ok" and not writes[place].deleted)
+            present = (place for place in known if self._results[place].is_written and not writes[place].deleted)
             vacant.difference_update(keys[place] for place in present)
         if new:
             self._insert(self._own, new)
@@ -256,7 +269,9 @@ class Writer:
             elif key in ids:
                 write, adopted[place] = self._writes[place], ids[key]
                 changed = {} if self._table.is_read else write.changed
-                self._writes[place] = dataclasses.replace(write, only_new=False, is_new=False, changed=changed)
+                self._writes[place] = dataclasses.replace(
+                    write, only_new=False, is_new=False, changed=changed, expected=None, increments=None
+                )
         return adopted
 
     def _apply(self, places: Places, own_ids: Ids) -> None:
@@ -418,6 +433,7 @@ class Writer:
             if changed := {column: id for column in self._self_references if self._is_itself(place, column)}:
                 (whole,) = self._translated([place], {place: id})
                 loops[place] = dataclasses.replace(whole, changed=changed, known=dict.fromkeys(changed), is_new=False)
+                loops[place].expected = loops[place].increments = None
         results = self._connector.write(self._flow, list(loops.values())) if loops else []
         self._results |= {place: result for place, result in zip(loops, results, strict=True) if result.status == "ok"}
         return ids

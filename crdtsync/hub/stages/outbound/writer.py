@@ -32,17 +32,18 @@ ITEM_ERRORS = (TypeError, ValueError, LookupError, ArithmeticError, AttributeErr
 
 def _without_json_null(write: Write) -> Write:
     data, known = as_none(write.data), as_none(write.known)
-    if data is write.data and known is write.known:
+    expected = write.expected and as_none(write.expected)
+    if data is write.data and known is write.known and expected is write.expected:
         return write
-    return dataclasses.replace(write, data=data, changed=as_none(write.changed), known=known)
+    return dataclasses.replace(write, data=data, changed=as_none(write.changed), known=known, expected=expected)
 
 
 def _without(write: Write, columns: set[str]) -> Write:
-    data, changed, known = (
+    data, changed, known, expected, increments = (
         {name: value for name, value in values.items() if name not in columns}
-        for values in (write.data, write.changed, write.known)
+        for values in (write.data, write.changed, write.known, write.expected or {}, write.increments or {})
     )
-    return dataclasses.replace(write, data=data, changed=changed, known=known)
+    return dataclasses.replace(write, data=data, changed=changed, known=known, expected=expected, increments=increments)
 
 
 def _as_erasure(write: Write) -> Write:
@@ -61,6 +62,7 @@ class Writer:
         self._takes_packed = connector_class(kind).takes_packed_writes(route.flow)
         self._screen = Screen.of(worker.context.store, route)
         self._free_at = 0.0  # when the rate limit allows the next write
+        self._suspects: set[str] = set()  # the keys of a batch with increments that the connector has choked on
 
     def keep_rate(self, count: int) -> Steps[None]:
         """Wait until so many items may be sent."""
@@ -124,7 +126,13 @@ class Writer:
         require_current_term()  # the node may have stood still since it planned
 
     def _call(self, items: list[Item]) -> list[Result]:
-        """Halve a batch that the connector chokes on, so that one item does not hold up the others."""
+        """Halve a batch that the connector chokes on, so that one item does not hold up the others.
+
+        A part of it may have been applied.  So a batch with increments is given up, and its records next go one by one.
+        """
+        if self._suspects and len(items) > 1 and any(item.write.key in self._suspects for item in items):
+            self._suspects.difference_update(item.write.key for item in items)
+            return [result for item in items for result in self._call([item])]
         connector, writes = self._worker.connector, [item.write for item in items]
         if self._may_have_json_null and not connector.has_json_null:
             writes = list(map(_without_json_null, writes))
@@ -139,6 +147,9 @@ class Writer:
                 self._worker.disconnect()
             if len(items) == 1:
                 return [Result("retry", f"The connector failed with {describe(error)}")]
+            if any(write.increments for write in writes):
+                self._suspects = {write.key for write in writes}
+                raise
             return [*self._call(items[: len(items) // 2]), *self._call(items[len(items) // 2 :])]
         check_results(results, writes)
         if self._tracker.is_used and "rejected" in map(attrgetter("status"), results):

@@ -40,8 +40,8 @@ class Outcome(NamedTuple):
 class Round:
     """The partition's writer calls its methods."""
 
-    def __init__(self, id: str, flows: Collection[str], is_stopping: Callable[[], bool]) -> None:
-        self.id, self.flows, self._is_stopping = id, flows, is_stopping
+    def __init__(self, id: str, flows: Collection[str], is_stopping: Callable[[], bool], *, takes_guards: bool) -> None:
+        self.id, self.flows, self._is_stopping, self.takes_guards = id, flows, is_stopping, takes_guards
         self.requests: queue.SimpleQueue[Request] = queue.SimpleQueue()
         self.replies: queue.SimpleQueue[list[Result] | Outcome] = queue.SimpleQueue()
         self.is_over = False  # for this partition
@@ -119,13 +119,18 @@ class JointConnector(Connector):
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         if self._is_joined:
+            if not self._round.takes_guards and any(write.expected or write.increments for write in writes):
+                raise TransactionRefused("The main hub runs an earlier release, so the partition writes by itself.")
             return self._round.ask(Request("write", flow.name, writes))
         if not self._round.is_over:  # a single write, for which the caller needs no transaction
+            results: list[Result] = []
             try:
                 with self.transaction():
-                    return self.write(flow, writes)
+                    results = self.write(flow, writes)
             except TransactionRefused:
-                pass
+                results = [result for result in results if result.is_committed]
+            if len(results) == len(writes):
+                return results
         return self._own.write(flow, writes)
 
 
@@ -136,6 +141,7 @@ class Seat:
         self._round: Round | None = None
         self._is_new = False  # the writer has yet to take the round
         self._is_closed = False
+        self._takes_guards = True  # the main hub knows `Write.expected` and `Write.increments`
 
     # -- for the partition's writer
 
@@ -158,9 +164,10 @@ class Seat:
 
     # -- for the main hub.  These raise Unavailable
 
-    def ready(self) -> dict[str, bool] | None:
+    def ready(self, *, takes_guards: bool = True) -> dict[str, bool] | None:
         """By flow, whether it may write now.  None if the partition's writer is busy.  It ends any earlier round."""
         with self._changed:
+            self._takes_guards = takes_guards
             if self._round is not None:
                 self._end(Outcome("failed", "The main hub has started again."))
             self._changed.wait_for(lambda: self._readiness is not None or self._is_closed, WAIT_SECONDS)
@@ -174,7 +181,8 @@ class Seat:
         with self._changed:
             if self._readiness is None:
                 raise Unavailable("Its writer has stopped.")
-            self._readiness, self._round, self._is_new = None, Round(round_id, flows, self._is_stopping), True
+            self._round = Round(round_id, flows, self._is_stopping, takes_guards=self._takes_guards)
+            self._readiness, self._is_new = None, True
             self._changed.notify_all()
         return self.answer(round_id, None)
 

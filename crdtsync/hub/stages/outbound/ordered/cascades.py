@@ -132,7 +132,7 @@ def _is_behind(child: Delivery, parent: Delivery, *, takes_part: bool) -> bool:
 
 def _unwritten(child: Delivery, results: Mapping[str, Result]) -> list[str]:
     """The records whose last write has failed."""
-    failed = [key for key, result in results.items() if result.status != "ok"]
+    failed = [key for key, result in results.items() if not result.is_written]
     return failed + [key for key in child.failures.lettered() if key not in results]
 
 

@@ -1,7 +1,8 @@
 """Preliminary writes for rows that are in each other's way.  The real write follows in the same transaction.
 
 Rows that refer to each other first get NULL in those references.  Rows that exchange a unique value first get NULL or
-a spare value there.
+a spare value there.  The preliminary write adds to the counters and compares the expected values, and the real one
+does neither again.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from random import Random
 from typing import Any
 from uuid import UUID
 
+from crdtsync.hub.connector import Result
 from crdtsync.hub.stages.core.pages import Item
 from crdtsync.hub.stages.outbound import spare_keys
 from crdtsync.hub.stages.outbound.ordered.tables import Table, Tables
@@ -45,6 +47,7 @@ def without_unique_values(
     changed, found = item.write.changed, dict[str, Any]()
     for key in keys:
         columns = [name for name in key if name in changed and name not in table.referenced]
+        columns = [name for name in columns if name not in (item.write.increments or ())]
         if attempt == 0 and (nullable := [name for name in columns if name in table.nullable]):
             found[nullable[-1]] = None
             continue
@@ -64,9 +67,21 @@ def detour(item: Item, columns: dict[str, Any]) -> Item:
     return Item(first, item.values)
 
 
-def sequel(item: Item) -> Item:
-    """The real write, whose row the detour may have created."""
-    return Item(dataclasses.replace(item.write, only_new=False), item.values)
+def sequel(item: Item, first: Result) -> Item:
+    """Return the real write, after a detour with this result.  The detour may have created the row."""
+    done = {*first.left_alone, *(item.write.increments or ())}
+    changed = {name: value for name, value in item.write.changed.items() if name not in done}
+    write = dataclasses.replace(item.write, changed=changed, only_new=False, expected=None, increments=None)
+    return Item(write, item.values)
+
+
+def outcome(item: Item, first: Result, last: Result) -> Result:
+    """Return the result of a detour and its sequel together.  Its place in the log is that of the detour."""
+    if not (last.is_written and (item.write.expected or item.write.increments)):
+        return last
+    if first.event is None or last.event is None:
+        return first
+    return dataclasses.replace(first, event=dataclasses.replace(last.event, version=first.event.version))
 
 
 def _spare(wanted: Any, attempt: int, random: Random) -> Any:

@@ -125,7 +125,11 @@ class Grouping(Batches):
         return Transaction(dues, attempts, tables, cascades, parents, self._compounds, self._clock)
 
     def note_written(self, batch: Batch) -> None:
-        statuses = {result.status for part in batch.parts.values() for result in part.results.values()}
+        statuses = {
+            "ok" if result.left_alone else result.status
+            for part in batch.parts.values()
+            for result in part.results.values()
+        }
         if "ok" in statuses:
             self._retries.notice_write()
         kept_for = DOUBTED_SECONDS if statuses - {"ok"} else CATALOGUE_SECONDS

@@ -18,7 +18,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Protocol
 
-from crdtsync.hub.connector import BrokenReference, Connector, TransactionRefused, Unavailable
+from crdtsync.hub.connector import BrokenReference, Connector, Result, TransactionRefused, Unavailable
 from crdtsync.hub.stages.core.pages import Invalid, Item
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
@@ -67,10 +67,11 @@ class Transaction(Batch):
         self._clock, self._tables, self._cascades, self._compounds = clock, tables, cascades, compounds
         self._moving_parents = parents
         self._written = 0  # items
-        # By flow, the keys of the rows that have got preliminary values, and of those that must not.
-        self._detoured: dict[str, set[str]] = defaultdict(set)
+        # By flow, the results of the rows that have got preliminary values, and the keys of those that must not.
+        self._detoured: dict[str, dict[str, Result]] = defaultdict(dict)
         self._no_detour: dict[str, set[str]] = defaultdict(set)
         self._joined: dict[str, set[str]] = defaultdict(set)  # by flow, the keys that were written with their cycles
+        self._committed: dict[str, dict[str, Result]] = defaultdict(dict)  # by flow, what no rollback undoes
         self._deferring: Callable[[], AbstractContextManager[None]] | None = None  # if the connector can
 
     # -- plan
@@ -148,6 +149,7 @@ class Transaction(Batch):
         self._is_atomic = True
         if sum(len(part.items) for part in self.parts.values()) == 1:  # one write needs no transaction around it
             for part in self.parts.values():
+                part.results = {}
                 self._send(part, part.items)
             if not self._refused():
                 return
@@ -218,16 +220,34 @@ class Transaction(Batch):
                 self._send(part, [item for item in part.items if item.write.key in rejected] if rejected else [])
 
     def _send(self, part: Part, items: list[Item]) -> None:
+        """An item that this attempt has written is never sent again."""
         flow = part.delivery.flow.name
+        if known := part.results:
+            items = [item for item in items if not (item.write.key in known and known[item.write.key].is_written)]
         if held := self._cascades.held(flow, items, self.parts) | self._moving_parents.held(flow, items):
             part.results |= held
             items = [item for item in items if item.write.key not in held]
         for batch in part.delivery.calls(items):
-            if detoured := self._detoured[flow]:
-                batch = [detours.sequel(item) if item.write.key in detoured else item for item in batch]
-            results = part.delivery.send(batch)
+            results = self._call(part, batch)
             part.results.update(zip([item.write.key for item in batch], results, strict=True))
-            self._written += [result.status for result in results].count("ok")
+            self._written += sum([result.is_written for result in results])
+
+    def _call(self, part: Part, items: list[Item]) -> list[Result]:
+        """Send items, without what an earlier write of this batch has done already, such as adding to a counter."""
+        flow = part.delivery.flow.name
+        if earlier := self._detoured[flow] | self._committed[flow]:
+            pairs = [(item, earlier.get(item.write.key)) for item in items]
+            answers = part.delivery.send([detours.sequel(item, first) if first else item for item, first in pairs])
+            results = [
+                detours.outcome(item, first, last) if first else last
+                for (item, first), last in zip(pairs, answers, strict=True)
+            ]
+        else:
+            results = part.delivery.send(items)
+        if any(map(attrgetter("is_committed"), results)):
+            written = zip(items, results, strict=True)
+            self._committed[flow] |= {item.write.key: result for item, result in written if result.is_committed}
+        return results
 
     def _repeat(self) -> None:
         """In turns backwards and forwards, so that a chain of rows is done in two rounds."""
@@ -271,7 +291,7 @@ class Transaction(Batch):
                 for _ in range(2):
                     for flow in results:
                         self._send(self.parts[flow], [item for name, item in rest if name == flow])
-                    rest = [each for each in rest if self.parts[each[0]].results[each[1].write.key].status != "ok"]
+                    rest = [each for each in rest if not self.parts[each[0]].results[each[1].write.key].is_written]
                 if rest:
                     raise BrokenReference
         except BrokenReference:
@@ -300,7 +320,7 @@ class Transaction(Batch):
     def _check_detours(self) -> None:
         is_dead_end = False
         for flow, detoured in self._detoured.items():
-            if failed := {key for key in detoured if self.parts[flow].results[key].status != "ok"}:
+            if failed := {key for key in detoured if not self.parts[flow].results[key].is_written}:
                 self._no_detour[flow] |= failed
                 is_dead_end = True
         if is_dead_end:
@@ -323,8 +343,10 @@ class Transaction(Batch):
 
     def _send_preliminary(self, part: Part, items: list[Item]) -> None:
         for batch in part.delivery.calls(items):
-            written = zip(batch, part.delivery.send(batch), strict=True)
-            self._detoured[part.delivery.flow.name] |= {item.write.key for item, each in written if each.status == "ok"}
+            written = zip(batch, self._call(part, batch), strict=True)
+            self._detoured[part.delivery.flow.name] |= {
+                item.write.key: each for item, each in written if each.is_written
+            }
 
     def _write_first_rows(self) -> None:
         """`_write_rows` for all items, in which many rows that refer to a later table take their detour at once.
