@@ -14,7 +14,7 @@
 | `gaps`        | notes what a log has missed, and holds back a burst of deletions    |
 | `log_waits`   | lets a task wait until other databases' logs have been read         |
 | `restarts`    | knows of a restart of the server that the stream has yet to meet    |
-| `brakes`      | tells such a burst from ordinary deletions                          |
+| `brakes`      | tells such a burst from `routine_deletions`                         |
 | `quarantine`  | sets aside the events that cannot be applied                        |
 | `other_writers` | reports edits of a table whose `writer` is another system         |
 | `reporting`   | the event log's entries and the statistics of a page                |

@@ -2,12 +2,16 @@
 
 A share of the table needs the table's size, and how far a deletion will go that has only begun to arrive.  So in a
 burst the brake counts the hub's records, and the rows that the system has left.
+
+Short-lived rows are no share of their table, and single deletions do not wait behind a bulk that is held.
+`routine_deletions.py` defines both.
 """
 
 from __future__ import annotations
 
 import math
 from collections import Counter, deque
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from typing import NamedTuple
 
@@ -22,6 +26,7 @@ from crdtsync.hub.spec import COPIES, HubConfig
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.edits.aliases import keys_under
 from crdtsync.hub.stages.edits.filters import columns_of
+from crdtsync.hub.stages.inbound.routine_deletions import RoutineDeletions
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.records.stored import load_published
 from crdtsync.hub.store.records.work import Work
@@ -32,11 +37,21 @@ RECOUNT_SHARE = 0.1  # of the table.  After so many further deletions, the syste
 ALL_ROWS_SHARE = 0.99  # of the table.  A `DELETE` without `WHERE` misses the rows that are being inserted
 
 
+class Held(NamedTuple):
+    events: Sequence[Event]
+    reason: str
+
+
+NOTHING_HELD = Held((), "")
+
+
 class _Page(NamedTuple):
     time: float
     deletions: int
-    net: int  # its deletions less its inserts
+    net: int  # its deletions less its inserts, without short-lived rows
     has_passed: bool
+    single: int = 0  # of its deletions, also without those rows
+    bulk: int = 0
 
 
 class _Count(NamedTuple):
@@ -55,7 +70,7 @@ class Brake:
         readers = [each for each in config.flows_about(flow.entity) if each.inbound]
         has_all_records = route.two_way or all(each.movements for each in readers if each.name != flow.name)
         self._rows_are_records = has_all_records and not (flow.where or flow.transform)
-        self._key = BRAKES + flow.name
+        self._key, self._routine = BRAKES + flow.name, RoutineDeletions(store, route)
         self._pages: deque[_Page] = deque()
         self._deletions = self._net = self._net_ever = 0  # the first two are of the window
         self._count: _Count | None = None
@@ -71,7 +86,7 @@ class Brake:
         self._net = self._net_ever = 0
         self._count = None
         if not was_asked and all(page.has_passed for page in self._pages):
-            self._pages = deque(page._replace(net=0) for page in self._pages)
+            self._pages = deque(page._replace(net=0, single=0) for page in self._pages)
             return
         self._pages.clear()
         self._deletions = 0
@@ -96,7 +111,7 @@ class Brake:
             return False
         return max(count.lost, self._deletions) >= ALL_ROWS_SHARE * count.table_rows
 
-    def is_deletion(self, event: Event) -> bool:
+    def _is_deletion(self, event: Event) -> bool:
         if event.own or event.erase or self.flow.resource not in ("", event.resource):
             return False
         if event.deleted and event.aliases and split_scope(event.aliases[0])[1]:  # it mostly finds no record
@@ -116,22 +131,38 @@ class Brake:
                 return bool(link.known.get(EXISTS)) and link.outside is None and self._columns <= event.data.keys()
         return False
 
-    def weigh(self, events: list[Event]) -> str:
-        """Why the deletions among the events must not pass, or "".  Raises Unavailable."""
-        own = [event for event in events if self.flow.resource in ("", event.resource) and not event.own]
-        deletions, inserts = sum(map(self.is_deletion, own)), sum(map(self._is_insert, own))
-        now, net = self._store.clock.monotonic(), max(deletions - inserts, -max(self._net, 0))
+    def weigh(self, events: list[Event]) -> Held:
+        """Return the deletions among the events that must not pass.  Raises Unavailable."""
+        events = [event for event in events if self.flow.resource in ("", event.resource)]
+        single, bulk = self._routine.split(list(filter(self._is_deletion, events)))
+        short_lived = self._routine.count_short_lived(single) if self.flow.explicit_deletes_share else 0
+        now, deletions = self._store.clock.monotonic(), len(single) + len(bulk)
+        net = max(deletions - short_lived - self._replacements(events), -max(self._net, 0))
         while self._pages and self._pages[0].time < now - WINDOW_SECONDS:
             old = self._pages.popleft()
             self._deletions, self._net = self._deletions - old.deletions, self._net - old.net
-        reason = self._judge(deletions, net) if deletions else ""
+        page = _Page(now, deletions, net, True, len(single) - short_lived, len(bulk))
+        held = self._judge(page, single, bulk) if deletions else NOTHING_HELD
         if deletions or net:
-            self._pages.append(_Page(now, deletions, net, not reason))
+            self._pages.append(page._replace(has_passed=not held.events))
             self._deletions, self._net = self._deletions + deletions, self._net + net
             self._net_ever += net
         if deletions and self.flow.explicit_deletes_max:
             self._remember(deletions)
-        return reason
+        return held
+
+    def _replacements(self, events: list[Event]) -> int:
+        """Count the inserts that make up for deletions.
+
+        The hub's own make up only for earlier ones, or the echo of a first copy would excuse the table's deletion.
+        """
+        inserts, missing = 0, max(self._net, 0)
+        for event in events:
+            if event.deleted:
+                missing += not event.own
+            elif self._is_insert(event) and (missing > inserts or not event.own):
+                inserts += 1
+        return inserts
 
     def _remember(self, deletions: int) -> None:
         """So that a restart or a failover does not let `explicit_deletes_max` further ones pass."""
@@ -139,18 +170,27 @@ class Brake:
         counts = Counter(dict(self._store.rows.get(self._key, []))) + Counter({second: deletions})
         self._store.rows.put(self._key, sorted(each for each in counts.items() if each[0] >= second - WINDOW_SECONDS))
 
-    def _judge(self, deletions: int, net: int) -> str:
-        flow, reported = self.flow, self._deletions + deletions
-        weighs_share = flow.explicit_deletes_share and self._net + net > BRAKE_ROWS_MIN
+    def _judge(self, page: _Page, single: list[Event], bulk: list[Event]) -> Held:
+        flow, reported = self.flow, self._deletions + page.deletions
+        weighs_share = flow.explicit_deletes_share and self._net + page.net > BRAKE_ROWS_MIN
         if not (weighs_share or 0 < flow.explicit_deletes_max < reported):
             self._count = None
-            return ""
+            return NOTHING_HELD
         allowed = allowances.allowed(self._store, flow, self._fingerprint)
         if "event" in allowed and (allowed["event"].is_from_earlier_release or not self._rows_are_records):
-            return ""
-        table_rows, lost = self._loss(net) if weighs_share else (0, 0)
-        is_emptied = 0 < table_rows <= lost
-        return judge(flow, Harm("event", table_rows, lost, reported=reported), () if is_emptied else allowed).reason
+            return NOTHING_HELD
+        table_rows, lost = self._loss(page.net) if weighs_share else (0, 0)
+        harm, is_emptied = Harm("event", table_rows, lost, reported=reported), 0 < table_rows <= lost
+        if not (reason := judge(flow, harm, () if is_emptied else allowed).reason):
+            return NOTHING_HELD
+        holds_single = single and judge(flow, self._harm_of_single(harm, page)).reason
+        return Held(single + bulk if holds_single else bulk, reason)
+
+    def _harm_of_single(self, harm: Harm, page: _Page) -> Harm:
+        """Return the harm without the bulk that is held.  A few single deletions are never a share of the table."""
+        held = page.bulk + sum(each.bulk for each in self._pages if not each.has_passed)
+        are_many = page.single + sum(each.single for each in self._pages) > BRAKE_ROWS_MIN
+        return Harm("event", harm.table_rows - held, harm.rows - held if are_many else 0, reported=harm.reported - held)
 
     def _loss(self, net: int) -> tuple[int, int]:
         """(the rows that the table had, how many fewer it has now)"""

@@ -197,11 +197,12 @@ class Gaps:
                 may_delete = flow.where or flow.resource in with_deletions or (with_deletions and not flow.resource)
                 if not (brake.is_counting or may_delete):
                     continue
-                if reason := brake.weigh(events):
-                    self.hold(flow.resource, "lost" if brake.is_guessing else "held", reason)
+                if (held := brake.weigh(events)).events:
+                    self.hold(flow.resource, "lost" if brake.is_guessing else "held", held.reason)
                     if brake.has_seen_all_rows_go:
                         self.hold(flow.resource, "emptied", f"{flow.system} has deleted all rows of {flow.resource}.")
-                    events = [event for event in events if not brake.is_deletion(event)]
+                    ids = set(map(id, held.events))
+                    events = [event for event in events if id(event) not in ids]
         return events
 
     def quiet_for(self, flow: Flow) -> float:

@@ -20,6 +20,7 @@ from crdtsync.hub.schema.migrations.lost_keys import OutdatedCascade
 from crdtsync.hub.schema.migrations.tracker import Tracker
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.gaps import Gaps
+from crdtsync.hub.stages.inbound.routine_deletions import transaction_of
 
 STARTING_SECONDS = 15.0  # after the hub's start, until which such deletions wait for a look at the other databases
 
@@ -58,11 +59,11 @@ class OutdatedCascades:
         return dataclasses.replace(page, events=[event for event in page.events if id(event) not in ids])
 
     def _held(self, page: Page, outdated: list[OutdatedCascade]) -> Iterator[tuple[Event, OutdatedCascade]]:
-        for transaction, events in grouped(self._deletions(page), _transaction_of).items():
+        for transaction, events in grouped(self._deletions(page), transaction_of).items():
             counts = Counter(map(self._entity_of, events))
             counts += self._last[1] if self._last[0] == transaction else Counter()
             self._last = transaction, counts
-            may_go_on = page.unfinished and transaction == _transaction_of(page.events[-1])
+            may_go_on = page.unfinished and transaction == transaction_of(page.events[-1])
             for cascade in outdated:
                 if may_go_on or counts[cascade.parent] > (cascade.parent in cascade.reached):
                     reached = (each for each in events if self._entity_of(each) in cascade.reached and not each.own)
@@ -73,8 +74,3 @@ class OutdatedCascades:
 
     def _entity_of(self, event: Event) -> str:
         return self._entities[event.resource]
-
-
-def _transaction_of(event: Event) -> str:
-    """SQLite names none, but gives all changes of a statement one time."""
-    return f"{event.transaction}@{event.time}"
