@@ -1,4 +1,4 @@
-"""Hub processes of releases 0.2.0 to 0.4.0 are replaced by this version.  The releases come from the git history."""
+"""Hub processes of releases 0.2.0 to 0.5.0 are replaced by this version.  The releases come from the git history."""
 
 import base64
 import io
@@ -34,7 +34,7 @@ from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
 
-RELEASES = {"0.2.0": "25300da8", "0.3.0": "05d7b637", "0.4.0": "8e82e4b8"}
+RELEASES = {"0.2.0": "25300da8", "0.3.0": "05d7b637", "0.4.0": "8e82e4b8", "0.5.0": "178cee52"}
 NEW = Path(crdtsync.__file__).parent.parent
 NAMES = ("a", "b", "c")
 PATIENCE = 120
@@ -427,8 +427,9 @@ def test_a_cluster_is_upgraded_one_node_at_a_time(old, tmp_path):
 
 
 @pytest.mark.timeout(1200)
-def test_hubs_of_the_last_release_and_of_this_version_take_over_from_each_other(tmp_path, tmp_path_factory):
-    release, erp = unpacked("0.4.0", tmp_path_factory), kills.sqlite(tmp_path / "erp.db")
+@pytest.mark.parametrize("version", ["0.4.0", "0.5.0"])
+def test_hubs_of_a_release_and_of_this_version_take_over_from_each_other(version, tmp_path, tmp_path_factory):
+    release, erp = unpacked(version, tmp_path_factory), kills.sqlite(tmp_path / "erp.db")
     order = {"erp": ["a", "b", "c"], "shop": ["b", "c", "a"], "copy": ["c", "a", "b"]}
     nodes = {system: {"nodes": names} for system, names in order.items()}
     with shop_and_databases(tmp_path, erp) as (traffic, copy, write_file), ExitStack() as stack:
@@ -509,7 +510,7 @@ def test_goods_that_return_count_once_although_both_versions_have_read_the_order
         assert levels(a) == levels(b) == [0, -5, -5]
 
 
-# -- from 0.3.0 and 0.4.0, with the file that its `hub init` has written
+# -- from 0.3.0 and later, with the file that its `hub init` has written
 
 STORE_TABLES = """
     CREATE TABLE customer (id serial PRIMARY KEY, name varchar(40) NOT NULL, since timestamp);
@@ -560,7 +561,7 @@ def come_to_rest(member, version, source, target):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", ["mariadb", "sqlite"])
 @pytest.mark.parametrize("options", [(), ("--two-way",)], ids=["one-way", "two-way"])
-@pytest.mark.parametrize("version", ["0.3.0", "0.4.0"])
+@pytest.mark.parametrize("version", ["0.3.0", "0.4.0", "0.5.0"])
 def test_an_upgraded_hub_asks_nothing_and_writes_nothing(version, kind, options, tmp_path, tmp_path_factory, request):
     release = unpacked(version, tmp_path_factory)
     source, file = Postgres(request.getfixturevalue("postgres_dsn")), tmp_path / "hub.toml"
