@@ -13,6 +13,7 @@ from tests.devtools.bench.test_hub import require
 
 EQUAL, STRUCTURE = "all tables are equal", "the indexes and foreign keys are there"
 CASES = [(name, system) for name in ("hub-shop-copy", "hub-shop-changes") for system in workload.find(name).systems]
+CASES += [("hub-counter-copy", "hub-shop-counter"), ("hub-two-way-changes", "hub-shop-counter")]
 
 
 @pytest.mark.parametrize("rows", [100, 2499, 110_000, 5_000_001])

@@ -72,6 +72,8 @@ def test_suite_has_every_target_with_its_goal() -> None:
         "H8": ["≥ 0.95 of the peer", "≥ 20"], "S10": ["≥ 1 of the peer", "≤ 2 of the peer"],
         "H12": ["≥ 0.35 of the peer", "≥ 0.3 of the peer"], "H13": ["≥ 0.7 of the peer", "≥ 0.6 of the peer"],
         "H15": ["≥ 1.5 of the peer"] * 2, "H19": ["≤ 1.3 of the peer"] * 2 + ["≤ 500 MB"] * 2,
+        "H20": ["≥ 0.9 of the peer"] * 4, "H21": ["≥ 0.95 of the peer"],
+        "H22": ["≤ 0 transactions", "≤ 1.2 of the peer", "≤ 100 ms"],
         "S11": ["≥ 1.2 of the peer", "≤ 1.5 of the peer"],
         "R1": ["≥ 0.9 of the peer"] * 5, "R2": ["≥ 0.7 of the peer"] * 5,
         "H11": ["≥ 1.8 of the peer", "≥ 1.8 of the peer"],

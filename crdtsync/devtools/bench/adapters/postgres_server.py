@@ -59,7 +59,7 @@ def _value(salt: str) -> str:
 class Postgres:
     """A running server. Its rows have the ids 0, 1, 2 and so on, and ten columns of 100 bytes."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *server_options: str) -> None:
         self._driver: Any = import_module("psycopg2")
         self._folder, self.port = directory / "postgres", free_port()
         user: dict[str, Any] = {}
@@ -73,6 +73,7 @@ class Postgres:
         initdb = ["-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"]
         subprocess.run([programs / "initdb", *initdb], check=True, **options)
         arguments = ["-D", "data", "-p", str(self.port), *(f"--{name}={value}" for name, value in SETTINGS.items())]
+        arguments += server_options
         self.process = subprocess.Popen([programs / "postgres", *arguments], stderr=subprocess.DEVNULL, **options)
         try:
             wait_until(self._connect, "PostgreSQL does not answer.", self.process)

@@ -131,9 +131,10 @@ class PostgresShop(Shop):
     """The shop in PostgreSQL, which is also where checkouts run."""
 
     missing = staticmethod(postgres_server.missing)
+    server_options: tuple[str, ...] = ()
 
     def __init__(self, directory: Path) -> None:
-        self.server = Postgres(directory)
+        self.server = Postgres(directory, *self.server_options)
         self.pids = (self.server.process.pid,)
         self.url = f"postgresql://keeper@{LOOPBACK}:{self.server.port}/shop"
         self.superuser_url = f"postgresql://postgres@{LOOPBACK}:{self.server.port}/shop"

@@ -214,7 +214,13 @@ class HubShopTwoWay(HubShopOneWay):
 
     title = "crdtsync hub, PostgreSQL to PostgreSQL, two-way"
     semantics = "as one way, with the sync state of both databases; changes in the target would flow back"
-    options = ("--two-way",)
+    options: tuple[str, ...] = ("--two-way",)
+
+
+class HubShopWithCounter(HubShopTwoWay):
+    title = "two-way, with the stock as a counter"
+    semantics = "as two-way, and the changes of a product's stock in both databases would add up"
+    options = ("--two-way", "--counters", "products.stock")
 
 
 class HubLargeShop(HubShopOneWay):

@@ -47,6 +47,8 @@ DRIVERS = {
     "hub_many_tables": "crdtsync.devtools.bench.drivers.hub_many_tables",
     "hub_shop_copy": "crdtsync.devtools.bench.drivers.hub_shop_copy",
     "hub_shop_changes": "crdtsync.devtools.bench.drivers.hub_shop_changes",
+    "hub_balances": "crdtsync.devtools.bench.drivers.hub_balances",
+    "hub_busy_sites": "crdtsync.devtools.bench.drivers.hub_busy_sites",
     "hub_stock": "crdtsync.devtools.bench.drivers.hub_stock",
     "hub_size": "crdtsync.devtools.bench.drivers.hub_size",
     "hub_latency": "crdtsync.devtools.bench.drivers.hub_latency",
