@@ -15,7 +15,7 @@ from crdtsync.hub.safety.kept import erasure
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import overlaps
-from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts
+from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts, starts
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.merge.publishing import publish
 from crdtsync.hub.store import state
@@ -35,6 +35,8 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
     elif "resolve" in request:
         always = request.get("always", False)
         resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"], always=always)
+    elif "starts" in request:
+        resolve_starts(pipeline, request["starts"], request["side"], request["by"], request["reason"])
     elif "pieces" in request:
         pieces.erase(pipeline, request["pieces"])
     elif request["entity"] in pipeline.mergers or _is_former(pipeline, request["entity"]):
@@ -72,7 +74,21 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, al
             work.late[state.OPEN_CONFLICTS + id] = row | {"reason": f"The resolution by {by} was refused: {error}"}
         else:
             record.cause.correlation = f"conflict-{id}"
-            merger.resolve(work, record, name, value, by, reason)
+            if row["kind"] == starts.KIND:
+                merger.starts.resolve(work, record, row, value, by, reason)
+            else:
+                merger.resolve(work, record, name, value, by, reason)
+
+
+def resolve_starts(pipeline: Pipeline, ids: list[str], side: str, by: str, reason: str) -> None:
+    """Choose one side in those conflicts about the starts of counters that are still open."""
+    with pipeline.work() as work:
+        for row in filter(None, (work.get(state.OPEN_CONFLICTS + id) for id in ids)):
+            values = {each["system"]: each["value"] for each in row["sides"]}
+            if side in values and row["entity"] in pipeline.mergers:
+                record = work.record(row["entity"], row["key"])
+                record.cause.correlation = f"conflict-{row['id']}"
+                pipeline.mergers[row["entity"]].starts.resolve(work, record, row, values[side], by, reason)
 
 
 def resolve_doubt(pipeline: Pipeline, work: Work, row: dict[str, Any], value: Any, by: str, reason: str) -> None:

@@ -104,6 +104,8 @@ def show(store: State, output: str, id: str, partition: int | None) -> None:
         choice = f"--side {row['sides'][0]['system']}" if row["flow"] and len(row["sides"]) == 1 else choice
         say()
         say(f"To settle it: crdtsync hub conflicts resolve {id} {choice} --reason TEXT")
+        if row["kind"] == "start":
+            say("With --all, that side is chosen in every row in which this counter differed.")
 
 
 def _field_conflict_lines(row: Row) -> list[str]:
@@ -134,6 +136,7 @@ def _flow_conflict_lines(row: Row) -> Iterator[str]:
 @click.option("--value", metavar="VALUE", help="Take this value. For a ledger it is a count.")
 @json_option
 @click.option("--always", is_flag=True, help="Give this answer in later cases too, if `show` offers that.")
+@click.option("--all", "for_all", is_flag=True, help="Choose this side in all rows whose counter differed at first.")
 @click.option("--reason", required=True, metavar="TEXT", help="Why; it goes into the conflict log.")
 @click.option("--by", metavar="NAME", help="Who decided.  [default: your user name]")
 @click.option(
@@ -145,7 +148,7 @@ def _flow_conflict_lines(row: Row) -> Iterator[str]:
 @output_option
 def resolve(
     store: State, output: str, id: str, side: str | None, value: str | None, as_json: bool, reason: str, by: str | None,
-    file: Path | None, wait: float, always: bool, partition: int | None,
+    file: Path | None, wait: float, always: bool, for_all: bool, partition: int | None,
 ) -> int:  # fmt: skip
     """Settle a conflict with one side's value, or with another value.
 
@@ -159,6 +162,10 @@ def resolve(
     if (side is None) == (value is None):
         raise click.UsageError("Give either --side or --value.")
     store = _state_of(store, partition)
+    if for_all:
+        if side is None or always:
+            raise click.UsageError("--all goes with --side, and with neither --value nor --always.")
+        return _resolve_all(store, output, id, side=side, by=by or user(), reason=reason, wait=wait)
     choice: Row = {"side": side}
     if value is not None:
         try:
@@ -169,6 +176,17 @@ def resolve(
     row = actions.resolve(store, id, by=by or user(), reason=reason, cipher=cipher, wait=wait, always=always, **choice)
     Printer(output).one(row, [_outcome(row)])
     return 3 if row["status"] == "open" else 0
+
+
+def _resolve_all(store: State, output: str, id: str, **answer: Any) -> int:
+    from crdtsync.hub.operations.start_answers import resolve_all
+
+    done = resolve_all(store, id, **answer)
+    outcome = "are resolved" if done.is_applied else "have an answer which the hub has yet to apply"
+    lines = [safe(f"Conflicts about {done.entity}.{done.field} that {outcome}: {done.answered:,}.")]
+    lines += [f"Conflicts that lack this side, and stay open: {done.left:,}."] if done.left else []
+    Printer(output).one(done._asdict(), lines)
+    return 0 if done.is_applied else 3
 
 
 @conflicts.command("remembered")
@@ -213,6 +231,6 @@ def _outcome(row: Row) -> str:
         )
     if row["kind"] == "creation":
         return safe(f"Resolved {row['id']} for {row['entity']}:{row['key']}. {row['value']}")
-    if row["kind"] == "unexplained":
+    if row["kind"] in ("unexplained", "start"):
         return safe(f"Resolved {row['id']}. For the present level, see: crdtsync hub why {row['entity']}:{row['key']}")
     return safe(f"Resolved {row['id']}: {row['field']} of {row['entity']}:{row['key']} is {as_json(row['value'])}.")

@@ -39,7 +39,7 @@ class Source:
     def __init__(self, pipeline: Pipeline, system: str) -> None:
         verified = {flow.name for flow in pipeline.config.flows_of(system) if flow.verify}
         self.intake = Intake(pipeline, system, verified)
-        self.backfills = Backfills(pipeline.state, pipeline.lock, self.intake, can_scan=True)
+        self.backfills = Backfills(pipeline, self.intake, can_scan=True)
 
 
 class SourceReading:

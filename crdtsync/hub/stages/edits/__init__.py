@@ -14,6 +14,7 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `echoes`         | leaves out of an echo what may have happened in a gap of the log  |
 | `missed_edits`   | marks the edits that may have been made within a gap of the log   |
 | `defaults`       | dates a column's default so that it loses to a user's value       |
+| `openings`       | separates a sum's value at the start from the changes of it       |
 | `slow_reads`     | leaves out of a poll what the hub has replaced since it began     |
 | `restores`       | leaves what a restore or a load may have reverted to verification |
 | `settled`        | a compiled shortcut for settled records                           |

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.safety.privacy.screen import Screen
-from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Outcome, Reading
+from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Origin, Outcome, Reading
 from crdtsync.hub.stages.edits import echoes, missed_edits, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.filters import Filter
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.keys import KeyReader
+from crdtsync.hub.stages.edits.openings import Openings
 from crdtsync.hub.stages.edits.overlaps import Overlaps
 from crdtsync.hub.stages.edits.restores import Restores
 from crdtsync.hub.stages.edits.settled import SettledEdits
@@ -28,6 +29,9 @@ from crdtsync.hub.store.records.places import Places
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.spellings import Spellings
 from crdtsync.hub.store.records.work import Work
+
+if TYPE_CHECKING:
+    from crdtsync.hub._native import SettledReader
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -46,7 +50,7 @@ class RecordReader:
         self._key_changes = KeyChanges(route, routes)
         self._keys = KeyReader(route, self._key_changes, self._overlaps)
         self.settled = SettledEdits(route, validator)
-        self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
+        self._openings = Openings(route, routes)
         self._written_counts = _written_fields(route, routes, "ledger")
         self._written_amounts = self._written_counts + _written_fields(route, routes, "sum")
         self._readers = [each for each in routes if each.flow.inbound]
@@ -77,6 +81,10 @@ class RecordReader:
         if self._validator.needed or self._merges_each_event:
             return False
         return not (Places(work, self._route).any or Spellings(work, self._route).any)
+
+    def shortcut(self, work: Work, origin: Origin) -> SettledReader | None:
+        """Return the compiled routine for a page, if it can take the page's events."""
+        return None if not origin.baseline and self._openings.needs_changes(work) else self.settled.reader(work)
 
     def _follows_unmerged_edit(self, work: Work, reading: Reading) -> bool:
         """One merge for both would log nothing of a value that changes back, or of a record that comes and goes.
@@ -229,6 +237,7 @@ class RecordReader:
         has_returned = baseline and link.exists and NEVER < record.merged.deleted_at < link.created_at
         if baseline:
             self._assume_before_baseline(work, record, link, snapshot, arrival)
+        self._openings.take(work, record, link, snapshot, arrival)
         if event.own:
             echoed = self._observe_echo(record, link, snapshot, arrival)
             link.pending |= awaited
@@ -366,14 +375,8 @@ class RecordReader:
         """Give the link what the system must have had, so that the snapshot's first values are judged against that."""
         if snapshot[EXISTS]:
             reused_keys.note_free_key(work, self._route, record, arrival)
-        self._assume_totals(record, link, snapshot)
+        self._openings.assume_totals(record, link, snapshot)
         self._assume_forms(record, link, snapshot)
-
-    def _assume_totals(self, record: Record, link: Link, snapshot: Snapshot) -> None:
-        """A system whose first value of a sum is the total only shows it, and does not add to it."""
-        for name in self._sums:
-            if name not in link.known and snapshot.get(name, UNKNOWN) == record.merged.values.get(name):
-                link.assume(name, snapshot[name])
 
     def _assume_forms(self, record: Record, link: Link, snapshot: Snapshot) -> None:
         """A database's first value may be the record's in another type, as a time is text in SQLite."""

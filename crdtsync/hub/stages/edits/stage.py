@@ -56,7 +56,7 @@ def _find_until_flushed(readings: Sequence[Reading], readers: Mapping[str, Reade
 def _shortcut(reader: Reader, flow: str, readings: Sequence[Reading], work: Work) -> Shortcut | None:
     if isinstance(reader, BulkReader):
         return reader.begin(work, [reading for reading in readings if reading.flow.name == flow])
-    return reader.settled.reader(work) if isinstance(reader, RecordReader) else None
+    return reader.shortcut(work, readings[0].arrival.origin) if isinstance(reader, RecordReader) else None
 
 
 def _load(records: EntityWork, readings: list[Reading]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal
 
@@ -18,18 +19,21 @@ from crdtsync.hub.kit.page_sizes import events_at_once
 from crdtsync.hub.runtime.lifecycle.copies import is_read
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.stages.inbound.intake import Intake
+from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.partitions.keys import own_events
 from crdtsync.hub.store import state
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.records.joining import Joining
 
 log = logging.getLogger("crdtsync.hub")
 
 # Records at a time, so that streams get the lock in between: through the stages, and through the compiled shortcut.
 SCAN_STEP, EXPRESS_STEP = 250, 5000  # each step costs a turn of every flow that delivers the records
 STEP_BESIDE_CRITICAL = 1000  # through the shortcut, in a hub that has a critical flow
+PAGES_AHEAD = 16  # that the scan of a joining database reads while the first of them waits for the log
 
 
 class Backfill(Struct):
@@ -49,8 +53,9 @@ class Backfill(Struct):
 class Backfills:
     """Of the inbound flows of one system."""
 
-    def __init__(self, store: State, lock: FairLock, intake: Intake, *, can_scan: bool) -> None:
-        self._state, self._rows, self._clock, self._lock = store, store.rows, store.clock, lock
+    def __init__(self, pipeline: Pipeline, intake: Intake, *, can_scan: bool) -> None:
+        self._pipeline, store = pipeline, pipeline.state
+        self._state, self._rows, self._clock, self._lock = store, store.rows, store.clock, pipeline.lock
         self._intake, self.can_scan = intake, can_scan
         self._began = store.clock.time()
         self.blocked: dict[str, str] = {}  # see `Page.blocked`
@@ -82,6 +87,12 @@ class Backfills:
         """Call it before the flow's first event."""
         if not self.is_complete(route):
             self._intake.filling.add(route.flow.name)
+        with self._lock:
+            self._joining(route).refresh(self._state)
+
+    def _joining(self, route: Route) -> Joining:
+        flows = self._pipeline.config.flows_about(route.flow.entity)
+        return Joining(route.flow.entity, [self._pipeline.routes[flow.name] for flow in flows])
 
     def restart(self, route: Route) -> None:
         with self._lock:
@@ -120,25 +131,63 @@ class Backfills:
     def _scan(
         self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]
     ) -> Steps[None]:
-        flow = route.flow
-        follows_log = route.exact and (route.traits.scans_after_log or self._intake.resumption.was_copy(route))
+        flow, joining = route.flow, self._joining(route)
         has_changed = backfill.complete not in ("", route.fingerprint) or self._intake.resumption.is_resumed(route)
         # The log has the times of the edits that were made while the file was being changed.  A row has none.
         if route.exact and has_changed and not (yield from _await_log(worker, has_read_until, self._began)):
             return
-        for page in worker.connector.scan(flow, backfill.position):
-            check_page(page, "scan")
-            worker.context.tracker(flow.system).require_noted(flow, page.events)
-            if follows_log and page.events and not (yield from _await_log(worker, has_read_until, self._clock.time())):
+        if not (yield from self._await_backlogs(worker, joining)):
+            return
+        for page, read_at in self._pages(worker, route, backfill, has_read_until):
+            if read_at and not (yield from _await_log(worker, has_read_until, read_at)):
                 return
+            worker.context.tracker(flow.system).require_noted(flow, page.events)
             if not (yield from self._take_page(worker, route, backfill, page)) or worker.paused:
                 return
+        if not (yield from self._await_openings(worker, joining)):
+            return
         level = logging.INFO if backfill.complete else logging.DEBUG  # a first copy is reported for all tables together
         backfill.state, backfill.finished = "done", self._clock.time()
         backfill.total, backfill.complete = backfill.done, route.fingerprint
         if self._store(worker, route, backfill, []):
             self._intake.filling.discard(flow.name)
+            with self._lock:
+                joining.refresh(self._state)
             log.log(level, "%s: the backfill is complete (records: %d)", flow.name, backfill.done)
+
+    def _pages(
+        self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]
+    ) -> Iterator[tuple[Page, float]]:
+        """Yield each page with the time up to which the log has to be read before it, or 0.
+
+        The log of a joining database has the openings of the rows that were changed; see `edits/openings.py`.
+        """
+        follows_log = route.exact and (route.traits.scans_after_log or self._intake.resumption.was_copy(route))
+        joining, waiting = self._joining(route), deque[tuple[Page, float]]()
+        for page in worker.connector.scan(route.flow, backfill.position):
+            check_page(page, "scan")
+            is_joining = route.exact and joining.current(self._rows.get) is not None
+            waiting.append((page, self._clock.time() if page.events and (follows_log or is_joining) else 0))
+            while waiting and (not is_joining or len(waiting) > PAGES_AHEAD or has_read_until(waiting[0][1])):
+                yield waiting.popleft()
+        yield from waiting
+
+    def _await_backlogs(self, worker: Worker, joining: Joining) -> Steps[bool]:
+        """A dump has the changes that the earlier databases have made before the join, so those are read first."""
+        if (join := joining.current(self._rows.get)) is None:
+            return True
+        earlier = (each for each in joining.readers if each.flow.name not in join.flows)
+        logs = LogWait(self._pipeline, worker.context.progress, earlier)
+        return (yield from _await(worker, lambda: logs.reason_to_wait(join.since) is None))
+
+    def _await_openings(self, worker: Worker, joining: Joining) -> Steps[bool]:
+        """The node that merges needs the join, which the end of this backfill may end, to compare the openings."""
+        deadline = self._clock.monotonic() + FAILING_SECONDS_MAX
+
+        def are_merged() -> bool:
+            return not joining.has_unmerged_openings(self._state) or self._clock.monotonic() > deadline
+
+        return joining.current(self._rows.get) is None or (yield from _await(worker, are_merged))
 
     def _take_page(self, worker: Worker, route: Route, backfill: Backfill, page: Page) -> Steps[bool]:
         """Returns whether to go on."""
@@ -175,8 +224,12 @@ class Backfills:
 
 
 def _await_log(worker: Worker, has_read_until: Callable[[float], bool], moment: float) -> Steps[bool]:
+    return _await(worker, lambda: has_read_until(moment))
+
+
+def _await(worker: Worker, is_ready: Callable[[], bool]) -> Steps[bool]:
     """Returns False if the worker was stopped or paused first."""
-    while not has_read_until(moment):
+    while not is_ready():
         if worker.stopping or worker.paused:
             return False
         yield WAKE / 4

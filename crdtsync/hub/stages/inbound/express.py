@@ -88,7 +88,7 @@ class Express:
             if not lane.are_all_new:
                 records.load(lane.keys)
             records.load_maps(lane.edited_keys)
-            lane.reader, lane.may_overtake = way.reader.settled.reader(work), way.reader.may_be_overtaken(work)
+            lane.reader, lane.may_overtake = way.reader.shortcut(work, origin), way.reader.may_be_overtaken(work)
             if origin.baseline:
                 _hold_creations(records, way.flow, are_all_new=lane.are_all_new)
         left = express.take(events, f"{page_id}-")

@@ -23,6 +23,7 @@ from crdtsync.hub.schema.ids.former_copies import History, is_alike
 from crdtsync.hub.stages.core.pages import Invalid, Reading
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import missed_edits
+from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
 from crdtsync.hub.stages.mapping.sameness import is_stored_form, same
 from crdtsync.hub.store import state
@@ -217,7 +218,10 @@ class _CopiedRows:
         # In a table that the hub no longer writes, a difference would otherwise stay for good.
         has_edits = not (reading.arrival.origin.baseline and self._route.two_way)
         self._assume_written(record, link, EXISTS, True, True)
-        for name in values.keys() & merged.values.keys() - self._fields.ledgers:
+        counters = counters_before(self._route, reading.arrival.event)
+        for name, value in counters.items():
+            link.assume(name, value)
+        for name in values.keys() & merged.values.keys() - self._fields.ledgers - counters.keys():
             found, ours = values[name], merged.values[name]
             # When the hub moves a parent, the cascade gives a row that is behind a value that its record never had.
             is_cascade = reading.arrival.follows_move and self._route.two_way and history.may_be_behind_in(name)

@@ -63,7 +63,7 @@ class Source:
         self.tracker = context.tracker(system)
         self._flows = [route.flow for route in self._intake.routes]
         self._readers = {each.link_prefix: each for each in self._intake.routes if not each.flow.movements}
-        self._backfills = Backfills(pipeline.state, pipeline.lock, self._intake, can_scan="scan" in methods)
+        self._backfills = Backfills(pipeline, self._intake, can_scan="scan" in methods)
         passed_on = partitioned_readers(pipeline.config, system)
         self._pages = self._page_reader(system, methods - {"scan"}, exchange, passed_on)
         self.restarts = self._pages.restarts

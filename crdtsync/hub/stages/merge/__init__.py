@@ -9,6 +9,7 @@ One node at a time merges, so nodes never fight over a field.
 | `policies`        | which of them wins                                                  |
 | `conflicts`       | the conflict log, and the conflicts that wait for a person          |
 | `creations`       | conflicts about a key that two databases have both generated        |
+| `starts`          | conflicts about a counter that had different values at the start    |
 | `undated`         | conflicts about edits whose order the hub cannot tell               |
 | `service_edits`   | finds the edits that services have made through the store's API     |
 | `ledgers`         | counts, movements and levels                                        |

@@ -30,6 +30,7 @@ from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.pii import masked
 from crdtsync.hub.store.records.generated_keys import has_generated_key
+from crdtsync.hub.store.records.joining import shared_counters
 from crdtsync.hub.store.records.merged import WHOLE_RECORD, ConflictMark
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
@@ -86,9 +87,9 @@ class Creations:
             return None
         rows = [each for each in creators if self._has_its_own_row(record, each)]
         if len(rows) > 1:
-            if is_open and not _differ(rows):
+            if is_open and not _differ(rows, _started_counters(rows)):
                 self._conflicts.close(record, WHOLE_RECORD, "lapsed", None, reason="The rows have become equal.")
-                return _values(rows[0])
+                return _values(rows[0], _started_counters(rows))
             if is_open or self._collide(work, record, rows):
                 self._open(work, record, rows)
             return None
@@ -104,8 +105,9 @@ class Creations:
 
     def chosen(self, work: Work, record: Record, value: Any) -> dict[str, Any] | None:
         """The values of the row that a side of the conflict shows.  None if there is no such side."""
-        rows = (each for each in self._creators(work, record) if self._has_its_own_row(record, each))
-        return next((_values(each) for each in rows if str(value).startswith(_heading(each))), None)
+        rows = [each for each in self._creators(work, record) if self._has_its_own_row(record, each)]
+        counters = _started_counters(rows)
+        return next((_values(each, counters) for each in rows if str(value).startswith(_heading(each))), None)
 
     def _creators(self, work: Work, record: Record) -> list[Creator]:
         """The earliest first."""
@@ -141,7 +143,7 @@ class Creations:
         fields = rows[0].route.flow.fields
         sums = {name for name, field in fields.items() if field.merge in ACCUMULATING}
         ignored = _edited_since_copy(work, rows) | (set() if _is_generated(work, rows) else sums)
-        if _differ(rows, ignored):
+        if _differ(rows, ignored.union(_started_counters(rows))):
             return True
         record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", later.edit.time)  # so that it is not asked again
         record.merged_changed = True
@@ -156,7 +158,7 @@ class Creations:
             return False
         for one, other in combinations([each for each in rows if each.route.two_way], 2):
             ours, theirs = _values(one), _values(other)
-            names = ours.keys() & theirs.keys()
+            names = (ours.keys() & theirs.keys()).difference(shared_counters(one.route.flow))
             differing = [name for name in names if not same(ours[name], theirs[name])]
             if any(_is_as_found(one, name) and _is_as_found(other, name) for name in differing):
                 return True
@@ -253,9 +255,14 @@ def _has_received(creator: Creator, time: float) -> bool:
     return any(written.seen >= time for written in creator.link.written.values())
 
 
-def _values(creator: Creator) -> dict[str, Any]:
-    ledgers = creator.route.mapper.fields.ledgers
-    return {name: value for name, value in fields_of(creator.link.known).items() if name not in ledgers}
+def _started_counters(rows: list[Creator]) -> list[str]:
+    """Return the counters that `starts.py` compares, since one of the rows is from before the hub."""
+    return shared_counters(rows[0].route.flow) if any(each.edit.time <= INITIAL for each in rows) else []
+
+
+def _values(creator: Creator, without: Collection[str] = ()) -> dict[str, Any]:
+    left_out = {*creator.route.mapper.fields.ledgers, *without}
+    return {name: value for name, value in fields_of(creator.link.known).items() if name not in left_out}
 
 
 def _differ(rows: list[Creator], ignored: Collection[str] = ()) -> bool:

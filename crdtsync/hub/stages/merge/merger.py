@@ -18,6 +18,7 @@ from crdtsync.hub.stages.merge.moved_rows import MovedRows
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain, replaces_rivals_null
 from crdtsync.hub.stages.merge.publishing import Earlier, publish, withdrawal
 from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, restore_map
+from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
 from crdtsync.hub.stages.merge.undated import UNDATED, UndatedEdits
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, next_edit
@@ -56,6 +57,7 @@ class Merger:
         self._single_ledgers = fields.stored_ledgers.difference(*fields.totals.values())
         self.moved_rows = MovedRows(fields, self._single_ledgers)
         self._creations, self._undated = Creations(routes, conflicts), UndatedEdits(routes, conflicts)
+        self.starts = Starts(fields.entity, routes, conflicts)
         self._limits = {
             name: threshold(spec.review_above) for name, spec in specs.items() if spec.review_above is not None
         }
@@ -90,8 +92,9 @@ class Merger:
         elif stored != before:
             stored = comparable(stored, before)
             self._service_edits.note(record, editors, stored)
-        survivor = self._creations.review(work, record, has_remote_edits=self._note_remote_edits(record))
-        if survivor is not None:
+        has_remote_edits = self._note_remote_edits(record)
+        self.starts.review(work, record, editors, has_remote_edits=has_remote_edits)
+        if (survivor := self._creations.review(work, record, has_remote_edits=has_remote_edits)) is not None:
             self._keep_row(work, record, survivor, 0)
         if merged.open_conflict(WHOLE_RECORD):
             self._hold(work, record, editors)
@@ -164,6 +167,7 @@ class Merger:
 
     def _keep_row(self, work: Work, record: Record, values: dict[str, Any], at: float) -> None:
         """Make the record one system's row, in place of all edits so far."""
+        self.starts.lapse(record, values, "One system's row has replaced the others.")
         at = self.overrule(work, record, EXISTS, True, at)
         for name, value in values.items():
             self.overrule(work, record, name, value, at)

@@ -16,6 +16,7 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `places`       | under which key a system has a record, while a rename has not reached it     |
 | `spellings`    | a system's own spellings of keys                                             |
 | `departures`   | where the records went that have left a key, for late movements              |
+| `joining`      | what counters had at the start, while a database is read for the first time  |
 | `work`         | the records of one page: read once, changed in memory, committed once        |
 | `ledger_reads` | a record's ledgers as the store has them now                                 |
 """

@@ -1,0 +1,157 @@
+"""Counts the openings of a shared counter once, and asks a person if they differ.
+
+The record starts from the first opening that the hub has read.  Another one opens a conflict of the kind `start`, whose
+sides are the openings, and whose `value` is the one that the record has started from.  Meanwhile all changes are added
+up as usual, but the counter is not written to a system that differs.  The answer moves the total by its distance from
+that `value`, so it keeps every later change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.spec import Entity
+from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
+from crdtsync.hub.stages.merge.conflicts import Conflicts, sides_of
+from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import BLANK, INITIAL, NEVER, TICK, next_edit, total
+from crdtsync.hub.store.records.joining import AMOUNTS, OPENINGS, Join, Joining, Opening, row_key, row_of
+from crdtsync.hub.store.records.merged import ConflictMark, doubt_name
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
+
+KIND = "start"
+REASON = (
+    "This counter had different values when the hub began to follow these systems. Choose the one that was right then. "
+    "All changes since are added to it."
+)
+
+Row = dict[str, Any]
+
+
+class Starts:
+    """Compares the openings of one entity's counters."""
+
+    def __init__(self, entity: Entity, routes: Sequence[Route], conflicts: Conflicts) -> None:
+        """`routes` are those that read its records."""
+        self._routes, self._conflicts, self._joining = routes, conflicts, Joining(entity.name, routes)
+        self._fields = entity.fields
+        self._counters = [name for name, field in entity.fields.items() if field.start == "shared"]
+
+    def review(self, work: Work, record: Record, editors: list[Editor], *, has_remote_edits: bool) -> None:
+        """Take the new openings, and open, update or close their conflicts.  Call it before the fields are merged."""
+        if record.merged.conflicts:
+            asked = {slot.rpartition("@")[0] for slot, mark in record.merged.conflicts.items() if mark.kind == KIND}
+            plain = [name for name in asked if name not in self._fields or self._fields[name].merge != "sum"]
+            self.lapse(record, plain, "The field is no longer a counter.")
+        if not self._counters:
+            return
+        rows = {route.flow.link: self._take_openings(work, record, route, has_remote_edits) for route in self._routes}
+        for name in self._counters:
+            openings = {link: Opening(*row[name]) for link, row in rows.items() if name in row}
+            if not (openings or _slots(record, name)):
+                continue
+            _count_once(record, name, openings, candidates_of(record.merged, editors, name))
+            if candidates := candidates_of(record.merged, editors, name):
+                self._compare(work, record, name, openings, total([one.value or 0 for one in candidates]))
+
+    def resolve(self, work: Work, record: Record, row: Row, value: Any, by: str, reason: str) -> None:
+        """Let the counter have started from a person's value.  Merge the record afterwards."""
+        name, now = row["field"], work.clock.time()
+        if (value or 0) != row["value"]:
+            _correct(record, name, row["value"], value, max(now, record.merged.time_of(name) + TICK))
+        record.cause.system, record.cause.time = RESOLUTION, now
+        record.cause.resolved.append(name)
+        record.touch([name])
+        for slot in _slots(record, name):
+            self._conflicts.close(record, slot, "resolved", value, by=by, reason=reason)
+
+    def lapse(self, record: Record, names: Iterable[str], reason: str) -> None:
+        """Close the conflicts about these counters, which need no answer any more."""
+        for slot in [slot for name in names for slot in _slots(record, name)]:
+            self._conflicts.close(record, slot, "lapsed", None, reason=reason)
+
+    def _take_openings(self, work: Work, record: Record, route: Route, has_remote_edits: bool) -> Row:
+        if not (record.rows or has_remote_edits):
+            return {}
+        key = row_key(OPENINGS, route, record)
+        found: Row = record.rows.pop(key, None) or {}
+        if has_remote_edits and (stored := work.state.rows.get(key)):
+            record.rows[key] = None
+            return {**stored, **found}
+        return found
+
+    def _compare(self, work: Work, record: Record, name: str, openings: dict[str, Opening], present: Any) -> None:
+        join, slots = self._joining.current(work.cached), _slots(record, name)
+        start = expected = total([present, *(-amount for amount in self._amounts(work, record, name, join))])
+        differing, since = {}, join.since if join else NEVER
+        if slots:
+            mark = record.merged.conflicts[slots[0]]
+            if not (row := row_of(work.state, record, state.OPEN_CONFLICTS + mark.id)):
+                return
+            differing = {side["system"]: side["value"] for side in row["sides"] if side["value"] != row["value"]}
+            if join is None or mark.since != since:  # only within its own join can a backlog still move the start
+                start, since = row["value"], mark.since or NEVER
+            if start == row["value"] and not openings:
+                return
+        for route in (each for each in self._routes if each.flow.link in openings):
+            differing[self._side_of(route)] = total([openings[route.flow.link].value, start, -expected])
+        if any(value != start for value in differing.values()):
+            self._ask(work, record, name, start, differing, since)
+        else:
+            self.lapse(record, [name], "Earlier changes have explained the difference.")
+
+    def _amounts(self, work: Work, record: Record, name: str, join: Join | None) -> list[Any]:
+        """Return what each link has added to the counter since the join began."""
+        keys = [row_key(AMOUNTS, route, record) for route in self._routes] if join else []
+        return [row_of(work.state, record, key).get(name, 0) for key in keys]
+
+    def _side_of(self, route: Route) -> str:
+        is_only = sum(each.flow.system == route.flow.system for each in self._routes) == 1
+        return route.flow.system if is_only else route.flow.link
+
+    def _ask(self, work: Work, record: Record, name: str, start: Any, differing: Row, since: float) -> None:
+        """Open or update the one conflict.  It has a mark for each link that keeps its own value meanwhile."""
+        having = (route for route in self._routes if name in work.link(record, route.link_prefix).known)
+        links = {self._side_of(route): route.flow.link for route in having}
+        sides = [Candidate(side, links[side], INITIAL, differing.get(side, start), None, NEVER) for side in links]
+        agreeing = [side for side in sides if side.value == start]
+        # Systems that agree with each other go on exchanging their changes.
+        held = [doubt_name(name, side.link) for side in sides if side not in agreeing or len(agreeing) == 1]
+        if not agreeing:
+            sides.append(Candidate("hub", "", INITIAL, start, None, NEVER))
+        if not held:
+            return
+        marks, slots = record.merged.conflicts, _slots(record, name)
+        if not slots:
+            self._conflicts.open(record, held[0], self._fields[name], KIND, sides, REASON)
+        id = marks[(slots or held)[0]].id
+        key = state.OPEN_CONFLICTS + id
+        record.rows[key] = row_of(work.state, record, key) | {"field": name, "value": start, "sides": sides_of(sides)}
+        marks |= {slot: ConflictMark(id, KIND if slot in held else "", since) for slot in (*slots, *held)}
+        record.merged_changed = True
+
+
+def _slots(record: Record, name: str) -> list[str]:
+    """Return the names of the marks of a counter's open conflict."""
+    marks = record.merged.conflicts
+    return [slot for slot, mark in marks.items() if mark.kind == KIND and slot.rpartition("@")[0] == name]
+
+
+def _count_once(record: Record, name: str, openings: dict[str, Opening], candidates: list[Candidate]) -> None:
+    """Take back the surplus if several nodes have each read what they took for the first opening."""
+    valued = [one.link for one in candidates if one.time > BLANK]
+    counted = [opening.value for link, opening in openings.items() if opening.is_counted and link in valued]
+    has_start = any(link not in openings for link in valued)
+    for value in counted if has_start else counted[1:]:
+        _correct(record, name, value, 0, max(INITIAL, record.merged.deleted_at + TICK))
+
+
+def _correct(record: Record, name: str, old: Any, new: Any, time: float) -> None:
+    """Move the total by `new - old` with an edit of the store."""
+    edits = record.merged.store_edits
+    edits[name], record.merged_changed = next_edit("sum", edits.get(name), old, new, time, NEVER), True
+    record.touch([name])
