@@ -24,7 +24,7 @@ from crdtsync.hub.runtime.lifecycle.waits import Waiting
 from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.safety.gate.claims import WITHHELD
 from crdtsync.hub.safety.identity.restores import OUTDATED
-from crdtsync.hub.stages.merge import flow_conflicts, level_conflicts
+from crdtsync.hub.stages.merge import flow_conflicts, level_conflicts, starts
 from crdtsync.hub.stages.merge.undated import UNDATED
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import retirement, usage
@@ -137,8 +137,10 @@ def status(store: State) -> Row:
             reports[row["flow"]] = row
     conflicts, disputed, undated, doubts = [], 0, 0, []
     asked: dict[str, list[Row]] = defaultdict(list)  # by flow, the conflicts that its verification does not show
+    of_starts = 0
     for _, row in store.rows.items(state.OPEN_CONFLICTS):
         conflicts.append((row["entity"], math.inf if row["kind"] == flow_conflicts.DROPPED else row["deadline"]))
+        of_starts += row["kind"] == starts.KIND
         disputed += row["kind"] == level_conflicts.KIND
         undated += row.get("reason") == UNDATED
         if row["kind"] in health.QUESTIONS:
@@ -177,7 +179,8 @@ def status(store: State) -> Row:
     wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows)]
     wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles, reported), *health.alerts_of_flows(flows)]
     wrong += sagas.awaiting_replay(of_sagas)
-    wrong += [*_outdated(store, hub), *(_setup(text) for text in hub.risks), *_undecided(disputed, undated)]
+    wrong += [*_outdated(store, hub), *(_setup(text) for text in hub.risks)]
+    wrong += _undecided(disputed, undated, of_starts)
     early = _early_warnings(store, hub, beats)
     wrong += [each.alert for each in early if not each.is_note]
     notes = [text for _, text in _from_workers(beats, "notes")] + [each.alert.text for each in early if each.is_note]
@@ -463,10 +466,13 @@ def _warnings(found: Row, life_cycles: LifeCycles, reports: int) -> Iterator[Ale
         yield alerts.DEAD_LETTERS.alert(f"Dead letters that wait for a replay or a drop: {waiting:,}.")
 
 
-def _undecided(disputed: int, undated: int) -> Iterator[Alert]:
+def _undecided(disputed: int, undated: int, of_starts: int) -> Iterator[Alert]:
     advice = "See: crdtsync hub conflicts list"
     if disputed:
         text = f"Unexplained stock levels that wait for a person: {disputed:,}. {advice}"
         yield alerts.QUESTION.alert(text, subject="levels")
+    if of_starts:
+        text = f"Counters that wait for a person, since they had different values at the start: {of_starts:,}. {advice}"
+        yield alerts.QUESTION.alert(text, subject="starts")
     if undated:
         yield alerts.QUESTION.alert(f"Edits that the hub cannot order: {undated:,}. {advice}", subject="order")

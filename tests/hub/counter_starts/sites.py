@@ -46,10 +46,10 @@ class Sites:
         self._request.addfinalizer(self.stop)  # before the database goes
         return database
 
-    def stocked(self, kind="sqlite", name="east", rows=3, type="integer"):
+    def stocked(self, kind="sqlite", name="east", rows=3, type="integer", key="integer"):
         database = self.empty(kind, name)
         values = ", ".join(f"({id}, 'item {id}', 100)" for id in range(1, rows + 1))
-        database.run(f"CREATE TABLE stock (id integer PRIMARY KEY, name varchar(20), quantity {type})")
+        database.run(f"CREATE TABLE stock (id {key} PRIMARY KEY, name varchar(20), quantity {type})")
         database.run(f"INSERT INTO stock VALUES {values}")
         return database
 

@@ -96,7 +96,7 @@ def test_different_values_wait_for_an_answer_that_keeps_later_sales(sites, choic
     sell(east, 1, 3), sell(west, 1, 4), sell(east, 2, 1), sell(west, 3, 1)
     sites.start()
     all_have([east], [97, 99, 99]), all_have([west], [86, 99, 99])
-    assert status_of(sites.running)["health"] != "healthy"
+    assert any("different values at the start: 1." in each for each in status_of(sites.running)["warnings"])
     sites.answer(question, **choice)
     all_have([east, west], [level, 99, 99])
     sell(west, 1, 1)
@@ -150,7 +150,7 @@ def test_one_command_answers_for_all_rows(sites):
 
 
 def test_choosing_one_of_two_old_rows_keeps_the_sales_of_both(sites):
-    east = sites.stocked()
+    east = sites.stocked(key="int")  # which SQLite does not generate
     sites.init(east, west := sites.from_dump(east))
     west.run("UPDATE stock SET name = 'other' WHERE id = 1")
     sites.start()
@@ -249,8 +249,9 @@ def test_decimals_stay_exact_beside_sqlite(sites, kind, type):
     sites.init(east, west := sites.empty("sqlite", "west"))
     sites.start()
     has(west, "SELECT count(*) FROM stock", [(1,)])
-    for amount in ("0.1", "0.2", "49.6", "0.07"):
-        sell(east, 1, amount), sell(west, 1, amount)
+    for amount in ("99.1", "0.2", "0.6"):
+        sell(west, 1, amount)
+    sell(east, 1, "0.04")
     for each in (east, west):
         until(lambda each=each: Decimal(str(each.run("SELECT quantity FROM stock")[0][0])) == Decimal("0.06"))
     assert sites.store.bucket.map("stock:1").value["quantity"] == Decimal("0.06")

@@ -88,7 +88,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
         fence = Fence(system.name, flows, lambda: self.term)
-        self._database = Database(folder, self.settings.path, self.settings.timeout, fence)
+        self._database = Database(folder, self.settings.path, self.settings.timeout, fence, flows)
         self._database.around_write = lambda: self._housekeeping.activity.own_write()
         self._identity = FileIdentity(self._database, system.name, flows)
         self._inbound = [flow for flow in flows if flow.inbound]

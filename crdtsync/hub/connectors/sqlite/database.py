@@ -18,6 +18,7 @@ from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.fence import enter
 from crdtsync.hub.connectors.sqlite.file_watch import settled_state
+from crdtsync.hub.spec import Flow
 
 PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
@@ -43,8 +44,11 @@ class Entry(NamedTuple):
 
 
 class Transaction:
-    def __init__(self, connection: sqlite3.Connection, file_name: str, fence: Fence = UNFENCED) -> None:
+    def __init__(
+        self, connection: sqlite3.Connection, file_name: str, fence: Fence = UNFENCED, flows: Sequence[Flow] = ()
+    ) -> None:
         self.connection, self.file_name, self._fence = connection, file_name, fence
+        self.flows = flows  # they say which columns are counters
         self.execute = connection.execute
 
     def commit(self) -> None:
@@ -102,9 +106,11 @@ class Transaction:
 
 
 class Database:
-    def __init__(self, folder: Path, file_name: str, timeout: float, fence: Fence = UNFENCED) -> None:
+    def __init__(
+        self, folder: Path, file_name: str, timeout: float, fence: Fence = UNFENCED, flows: Sequence[Flow] = ()
+    ) -> None:
         self.path, self.file_name, self._timeout = (folder / file_name).absolute(), file_name, timeout
-        self._fence = fence
+        self._fence, self._flows = fence, flows
         self.joined: Transaction | None = None  # while it is set, `reading` and `writing` take part in it
         self.on_begin: Callable[[Transaction], None] | None = None  # it can refuse the file that was opened
         self.around_write: Callable[[], AbstractContextManager[None]] = nullcontext
@@ -118,7 +124,7 @@ class Database:
             return
         with self._connection("ro", self._timeout) as connection:
             connection.execute("BEGIN")
-            yield self._admitted(Transaction(connection, self.file_name))
+            yield self._admitted(Transaction(connection, self.file_name, flows=self._flows))
 
     def data_version(self) -> str:
         """See `Catalogue.data_version`."""
@@ -133,7 +139,7 @@ class Database:
             return
         with self._connection("ro", self._timeout) as connection:
             connection.execute("BEGIN")
-            yield Transaction(connection, self.file_name)
+            yield Transaction(connection, self.file_name, flows=self._flows)
 
     @contextmanager
     def writing(self, *, wait: bool = True) -> Iterator[Transaction]:
@@ -146,7 +152,7 @@ class Database:
             connection.execute("PRAGMA foreign_keys = ON")
             with connection:
                 connection.execute("BEGIN IMMEDIATE")
-                transaction = self._admitted(Transaction(connection, self.file_name, self._fence))
+                transaction = self._admitted(Transaction(connection, self.file_name, self._fence, self._flows))
                 enter(connection, self._fence)
                 yield transaction
                 transaction.commit()

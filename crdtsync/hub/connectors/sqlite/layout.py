@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
 
-from crdtsync.hub.connectors.sql import quote, tables
+from crdtsync.hub.connectors.sql import counter_columns, quote, tables
 from crdtsync.hub.connectors.sql.tables import Address, Index, NoTable, Table
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.database import Transaction
@@ -66,6 +66,8 @@ def layout_of(db: Transaction, table: str) -> Layout:
     columns = {name: Column(not required, bool(hidden), *rest) for name, _, required, hidden, *rest in rows}
     primary = [row[0] for row in sorted(rows, key=lambda row: row[1]) if row[1]]
     kinds = {name: kind for name, column in columns.items() if (kind := values.KINDS.get(column.declared.upper()))}
+    counters = counter_columns((flow for flow in db.flows if flow.resource == table), columns)
+    kinds |= {name: kind for name in counters if (kind := values.counter_kind(columns[name].declared))}
     in_sql, locator = quote(table), [ROW_ID]
     try:
         db.execute(f"SELECT {ROW_ID} FROM {in_sql} LIMIT 0")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
@@ -20,6 +21,9 @@ FLOATING_TYPE = re.compile(r"DECIMAL\b|NUMERIC|REAL|FLOA|DOUB", re.IGNORECASE)
 TEXT_TYPE = re.compile("CHAR|CLOB|TEXT", re.IGNORECASE)
 PLAIN_INTEGER = re.compile("0|-?[1-9][0-9]{0,14}")  # even a REAL holds it exactly
 NUMBER = re.compile(r"\s*[-+]?[0-9.]+(?:[eE][-+]?[0-9]+)?\s*")  # all that a column may take for one
+SCALED_TYPE = re.compile(r"(?:DECIMAL|NUMERIC)\w*\s*\(\s*\d+\s*,\s*(\d{1,2})\s*\)", re.IGNORECASE)
+SCALED = "scale "  # + its digits after the point: the kind of a decimal counter
+ERROR_DIGITS = 2  # a difference that is so many digits below a decimal's last is an error of floating-point arithmetic
 
 
 def record(columns: Iterable[str], values: Sequence[Any], kinds: dict[str, str]) -> dict[str, Any]:
@@ -31,7 +35,24 @@ def record(columns: Iterable[str], values: Sequence[Any], kinds: dict[str, str])
             data[name] = bool(value)
         elif kind == "json" and isinstance(value, str):
             data[name] = loads_exactly(value, is_checked=False)
+        elif kind.startswith(SCALED) and isinstance(value, float | str):
+            data[name] = _without_float_error(value, int(kind.removeprefix(SCALED)))
     return data
+
+
+def counter_kind(declared: str) -> str:
+    """Return how a counter of a declared type is decoded, or an empty string if it is read as it is."""
+    return SCALED + found[1] if (found := SCALED_TYPE.match(declared)) else ""
+
+
+def _without_float_error(value: float | str, scale: int) -> float | str:
+    """SQLite adds decimals as floats.  The 4 at the end of 0.1 + 0.2 = 0.30000000000000004 must not reach the total."""
+    with suppress(ArithmeticError):
+        number = Decimal(str(value))
+        rounded = round(number, scale)
+        if 0 < abs(number - rounded).scaleb(scale + ERROR_DIGITS) < 1:
+            return f"{rounded:f}" if isinstance(value, str) else float(rounded)
+    return value
 
 
 def text(raw: bytes) -> str | bytes:

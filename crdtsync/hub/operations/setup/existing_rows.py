@@ -133,7 +133,7 @@ def _ask_above(subject: Subject, tallies: list[Tally], *, is_numbered: bool) -> 
     """A person has been told of the rows that differ now.  About any others, the hub is to ask."""
     if subject.has_local_ids:
         return None
-    if not any(tally.differing for tally in tallies):
+    if not any(tally.differing or tally.counted for tally in tallies):
         return 0
     return max(min(tally.last_common_id or 0 for tally in tallies), 0) if is_numbered else None
 
@@ -159,6 +159,9 @@ def _about_rows(source: str, target: str, tallies: Tallies, subjects: Sequence[S
     rows, tables = total(lambda each: each.differing)
     if rows:
         yield f"Rows that both have, but with other values: {rows:,}, in {tables}. The values in {source} will win."
+    rows, tables = total(lambda each: each.counted)
+    if rows:
+        yield f"Rows that are the same but for their counters: {rows:,}, in {tables}. The hub will ask at its start."
     rows, tables = total(lambda each: each.older)
     if rows:
         yield (

@@ -99,6 +99,10 @@ class Digests:
             for number, key in enumerate(keys)
             if names.issuperset(key) and (found := [places[name] for name in key if name in places])
         }
+        specs = config.entities[ours.columns.flow.entity].fields
+        counters = [field for field in fields if field.name in specs and specs[field.name].start == "shared"]
+        moving = counters + [field for field in stamps if _UPDATED.search(field.name)]
+        self._steady = [places[field.name] for field in fields if field not in moving] if counters else None
         self._spellings = [_spelling(field) for field in self.fields]
         self._references = [place for place, field in enumerate(self.fields) if field.parent]
         self._moments = [
@@ -122,6 +126,10 @@ class Digests:
             if all(texts[place] for place in places)
         ]
         return Digest(b"".join(cells), b"".join(numbers), exact[0] if exact else None, keys)
+
+    def without_counters(self, cells: bytes) -> bytes | None:
+        """Return a digest of what a change of a row's counters leaves as it is, or None if it has no counters."""
+        return None if self._steady is None else xxh3_64_digest(b"".join(cell(cells, each) for each in self._steady))
 
     def _is_serial(self, places: list[int], texts: list[str | None]) -> bool:
         plain = (place for place in places if not (self.fields[place].parent or self.fields[place].is_time))

@@ -3,7 +3,7 @@
 Each rule takes the rows that the rules before it have left:
 
 1. Rows with the same `match` fields.
-2. Equal rows with the same id, and rows with the same id that were created in the same fraction of a second.
+2. Rows with the same id that are equal but for their counters, or were created in the same fraction of a second.
 3. Equal rows with different ids, if no other row has their values.
 4. Seed rows: they are equal but for their time stamps, in tables that are no copies of each other.
 5. Rows with the same value in a unique key.
@@ -35,7 +35,7 @@ SUPPORT_IF_ALIKE, SUPPORT_IF_UNLIKE, SUPPORT_OF_A_MOMENT = 2, 4, 1000
 
 # Without its type, SQLite would not use the index of an id for a join.
 SIDE = """
-    CREATE TABLE {0} (id INTEGER PRIMARY KEY, key, whole, content, cells, numbers, moment, is_stamped);
+    CREATE TABLE {0} (id INTEGER PRIMARY KEY, key, whole, content, cells, numbers, moment, is_stamped, steady);
     CREATE TABLE {0}_keys (number, value, id INTEGER, is_serial);
 """
 SCHEMA = f"""
@@ -96,6 +96,7 @@ class Tally:
 
     equal: int = 0
     differing: int = 0  # the same row, with other values
+    counted: int = 0  # the same row, in which only counters differ
     only_ours: int = 0
     only_theirs: int = 0
     older: int = 0  # of those two, the rows from before the copy, which the other side has probably deleted
@@ -114,6 +115,7 @@ class Tally:
         counts = {
             "equal in both": self.equal,
             f"the same with other values, where those of {theirs} win": self.differing,
+            "the same but for their counters": self.counted,
             f"only in {theirs}": self.only_theirs,
             f"only in {ours}": self.only_ours,
             "in doubt": self.doubtful,
@@ -167,8 +169,9 @@ class Matching:
         size, values = len(self._digests.content) * CELL, []
         for id, key, (cells, numbers, moment, _) in rows:
             whole, content = xxh3_128_digest(cells), xxh3_128_digest(cells[:size])
-            values.append((id, key, whole, content, cells, numbers, moment, any(cells[size:])))
-        self._db.executemany(f"INSERT OR IGNORE INTO {side} VALUES (?, ?, ?, ?, ?, ?, ?, ?)", values)
+            steady = self._digests.without_counters(cells)
+            values.append((id, key, whole, content, cells, numbers, moment, any(cells[size:]), steady))
+        self._db.executemany(f"INSERT OR IGNORE INTO {side} VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", values)
         keys = [(key.number, key.value, id, key.is_serial) for id, _, each in rows for key in each.natural_keys]
         self._db.executemany(f"INSERT INTO {side}_keys VALUES (?, ?, ?, ?)", keys)
         return len(rows)
@@ -193,7 +196,8 @@ class Matching:
             self._take(self._by_unique_keys(may_defer=False))
             return
         is_edited = "o.moment = t.moment AND o.whole NOT IN (SELECT whole FROM theirs)"
-        self._pair(f"SELECT id, id, 0 FROM ours o JOIN theirs t USING (id) WHERE o.whole = t.whole OR ({is_edited})")
+        is_equal = "o.whole = t.whole OR o.steady = t.steady"
+        self._pair(f"SELECT id, id, 0 FROM ours o JOIN theirs t USING (id) WHERE {is_equal} OR ({is_edited})")
         if not self._one("SELECT EXISTS (SELECT 1 FROM our_rest) AND EXISTS (SELECT 1 FROM their_rest)"):
             return
         last = self._last_common_id()  # an edited old row can equal a new one by chance
@@ -377,11 +381,14 @@ class Matching:
             return int(self._one(f"SELECT count(*) FROM {rows}"))
 
         last, doubts = self._last_common_id(), "pairs WHERE is_doubtful"
-        equal = count("sure p JOIN ours o USING (id) JOIN theirs t ON t.id = p.their_id WHERE o.whole = t.whole")
+        both = "sure p JOIN ours o USING (id) JOIN theirs t ON t.id = p.their_id"
+        equal = count(f"{both} WHERE o.whole = t.whole")
+        counted = count(f"{both} WHERE o.steady = t.steady AND o.whole != t.whole")
         renumbered = count("sure WHERE id != their_id")
         return Tally(
             equal=equal,
-            differing=count("sure") - equal,
+            differing=count("sure") - equal - counted,
+            counted=counted,
             only_ours=count("our_rest"),
             only_theirs=count("their_rest"),
             older=0 if renumbered else count(f"our_rest WHERE id < {last}") + count(f"their_rest WHERE id < {last}"),

@@ -52,6 +52,8 @@ class Starts:
         rows = {route.flow.link: self._take_openings(work, record, route, has_remote_edits) for route in self._routes}
         for name in self._counters:
             openings = {link: Opening(*row[name]) for link, row in rows.items() if name in row}
+            if record.edited is None and name not in record.merged.store_edits:
+                openings = self._counted_apart(work, record, name) | openings
             if not (openings or _slots(record, name)):
                 continue
             _count_once(record, name, openings, candidates_of(record.merged, editors, name))
@@ -83,6 +85,22 @@ class Starts:
             record.rows[key] = None
             return {**stored, **found}
         return found
+
+    def _counted_apart(self, work: Work, record: Record, name: str) -> dict[str, Opening]:
+        """Return the openings from which several nodes have each started the record, while they all merged."""
+        found, join = {}, self._joining.current(work.cached)
+        for route in self._routes:
+            link = work.link(record, route.link_prefix)
+            edit = link.edits.get(name)
+            if edit is None or name in link.written or edit.value != link.known.get(name):
+                continue
+            if INITIAL in (edit.time, edit.after):
+                found[route.flow.link] = Opening(edit.value if edit.time == INITIAL else edit.old, True)
+            elif join and route.flow.name in join.flows and link.created_at == INITIAL:
+                added = row_of(work.state, record, row_key(AMOUNTS, route, record)).get(name, 0)
+                if value := total([edit.value or 0, -added]):
+                    found[route.flow.link] = Opening(value, True)
+        return found if len(found) > 1 else {}
 
     def _compare(self, work: Work, record: Record, name: str, openings: dict[str, Opening], present: Any) -> None:
         join, slots = self._joining.current(work.cached), _slots(record, name)
