@@ -17,6 +17,7 @@ from crdtsync.hub.operations.partitions import in_partition, partition_of_record
 from crdtsync.hub.operations.reading import Row, instant, is_key, shown
 from crdtsync.hub.safety.privacy.lineage import closure
 from crdtsync.hub.spec import QUERY, STORE, Field, location_field
+from crdtsync.hub.stages.merge import starts
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
@@ -240,6 +241,8 @@ def _overruled(conflict: Row, spec: Field) -> list[Row]:
 def _note(store: State, record: str, merged: Merged, name: str, spec: Field) -> str:
     if kind := merged.open_conflict(name):
         return f"Conflict {merged.conflicts[name].id} ({kind}) is open."
+    if marks := starts.open_marks(merged, name):
+        return f"Conflict {merged.conflicts[marks[0]].id} ({starts.KIND}) is open."
     if spec.locations:
         parts = (f"{each} {merged.values.get(location_field(name, each), 0):,}" for each in spec.locations)
         return f"The total of its locations: {', '.join(parts)}."

@@ -5,8 +5,10 @@ from decimal import Decimal
 
 import pytest
 
+import crdtsync
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.start_answers import resolve_all
+from crdtsync.hub.operations.why import why
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.streams import PageReader
 from crdtsync.hub.store import state
@@ -97,6 +99,7 @@ def test_different_values_wait_for_an_answer_that_keeps_later_sales(sites, choic
     sites.start()
     all_have([east], [97, 99, 99]), all_have([west], [86, 99, 99])
     assert any("different values at the start: 1." in each for each in status_of(sites.running)["warnings"])
+    assert f"Conflict {question['id']} (start) is open." in str(why(sites.store, "stock:1"))
     sites.answer(question, **choice)
     all_have([east, west], [level, 99, 99])
     sell(west, 1, 1)
@@ -142,8 +145,9 @@ def test_one_command_answers_for_all_rows(sites):
     with pytest.raises(Rejected, match="no side 'south'"):
         resolve_all(sites.store, id, side="south", by="ann", reason="Counted")
     sell(east, 1, 5)
-    options = ["--side", "west", "--all", "--reason", "Counted", "--node", str(sites.folder / "hub-node")]
-    done = call("hub", "conflicts", "resolve", id, *options)
+    options = ["--side", "west", "--all", "--reason", "Counted"]
+    with crdtsync.serve(sites.running.node) as server:
+        done = call("hub", "conflicts", "resolve", id, *options, "--node", server.address)
     assert done.code == 0 and "resolved: 600" in done.out, done.err
     all_have([east, west], [196, *range(202, 801)])
     assert sites.questions() == []
@@ -218,14 +222,19 @@ def test_a_copy_that_is_behind_becomes_two_way_while_it_sells(sites, held):
     assert sites.questions() == []
 
 
-def test_nodes_that_each_read_one_database_count_its_rows_once(virtual_cluster, hub, sites):
-    east = sites.stocked()
+@pytest.mark.parametrize("is_staggered", [False, True])
+def test_nodes_that_each_read_one_database_count_its_rows_once(virtual_cluster, hub, sites, held, is_staggered):
+    """Hubs that start at the same moment each merge for a while."""
+    east = sites.stocked(key="int")
+    held |= {"east", "west"} if is_staggered else set()
     sell(west := sites.from_dump(east), 3, 10)
     sites.init(east, west)
     text = sites.text
     for number, name in enumerate(sites.names, 1):
         text = text.replace(f"[systems.{name}]", f'[systems.{name}]\nnodes = ["node{number}"]')
     sites.running, *_ = [hub(text, node=node) for node in virtual_cluster(3)]
+    clock.sleep(5)
+    held.clear()
     until(lambda: rows(sites.running, state.OPEN_CONFLICTS), 60)
     sell(east, 1, 1), sell(west, 1, 2), sell(east, 3, 1)
     sites.answer(*rows(sites.running, state.OPEN_CONFLICTS), side="west")

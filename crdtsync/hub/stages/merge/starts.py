@@ -19,7 +19,7 @@ from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import BLANK, INITIAL, NEVER, TICK, next_edit, total
 from crdtsync.hub.store.records.joining import AMOUNTS, OPENINGS, Join, Joining, Opening, row_key, row_of
-from crdtsync.hub.store.records.merged import ConflictMark, doubt_name
+from crdtsync.hub.store.records.merged import ConflictMark, Merged, doubt_name
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
 
@@ -54,7 +54,7 @@ class Starts:
             openings = {link: Opening(*row[name]) for link, row in rows.items() if name in row}
             if record.edited is None and name not in record.merged.store_edits:
                 openings = self._counted_apart(work, record, name) | openings
-            if not (openings or _slots(record, name)):
+            if not (openings or open_marks(record.merged, name)):
                 continue
             _count_once(record, name, openings, candidates_of(record.merged, editors, name))
             if candidates := candidates_of(record.merged, editors, name):
@@ -68,12 +68,12 @@ class Starts:
         record.cause.system, record.cause.time = RESOLUTION, now
         record.cause.resolved.append(name)
         record.touch([name])
-        for slot in _slots(record, name):
+        for slot in open_marks(record.merged, name):
             self._conflicts.close(record, slot, "resolved", value, by=by, reason=reason)
 
     def lapse(self, record: Record, names: Iterable[str], reason: str) -> None:
         """Close the conflicts about these counters, which need no answer any more."""
-        for slot in [slot for name in names for slot in _slots(record, name)]:
+        for slot in [slot for name in names for slot in open_marks(record.merged, name)]:
             self._conflicts.close(record, slot, "lapsed", None, reason=reason)
 
     def _take_openings(self, work: Work, record: Record, route: Route, has_remote_edits: bool) -> Row:
@@ -103,7 +103,7 @@ class Starts:
         return found if len(found) > 1 else {}
 
     def _compare(self, work: Work, record: Record, name: str, openings: dict[str, Opening], present: Any) -> None:
-        join, slots = self._joining.current(work.cached), _slots(record, name)
+        join, slots = self._joining.current(work.cached), open_marks(record.merged, name)
         start = expected = total([present, *(-amount for amount in self._amounts(work, record, name, join))])
         differing, since = {}, join.since if join else NEVER
         if slots:
@@ -143,7 +143,7 @@ class Starts:
             sides.append(Candidate("hub", "", INITIAL, start, None, NEVER))
         if not held:
             return
-        marks, slots = record.merged.conflicts, _slots(record, name)
+        marks, slots = record.merged.conflicts, open_marks(record.merged, name)
         if not slots:
             self._conflicts.open(record, held[0], self._fields[name], KIND, sides, REASON)
         id = marks[(slots or held)[0]].id
@@ -153,10 +153,9 @@ class Starts:
         record.merged_changed = True
 
 
-def _slots(record: Record, name: str) -> list[str]:
+def open_marks(merged: Merged, name: str) -> list[str]:
     """Return the names of the marks of a counter's open conflict."""
-    marks = record.merged.conflicts
-    return [slot for slot, mark in marks.items() if mark.kind == KIND and slot.rpartition("@")[0] == name]
+    return [slot for slot, mark in merged.conflicts.items() if mark.kind == KIND and slot.rpartition("@")[0] == name]
 
 
 def _count_once(record: Record, name: str, openings: dict[str, Opening], candidates: list[Candidate]) -> None:
