@@ -23,6 +23,7 @@ from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.messages import Event, Page, Problem, Range, Receipt, Request, Result, Write
+from crdtsync.hub.kit.row_locks import RowLocks
 from crdtsync.hub.kit.triggers import Triggers
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
@@ -265,6 +266,14 @@ class CanTransact(Capability, Protocol):
 
         The foreign keys are checked at its end, which raises BrokenReference, or else at the commit.  An exception
         undoes the writes within it, and no others.
+        """
+
+    def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
+        """Within a `transaction`, lock the rows that exist, table by table.  Raise Locked rather than wait for long.
+
+        From the first call on, which may name no rows, `write` and the commit raise Locked too.  The hub then undoes
+        the transaction and tries again.  With `queues` it holds no lock yet, and may wait in line for a second or two.
+        With `insists` it has given way many times, and may wait a little longer for any lock.
         """
 
 

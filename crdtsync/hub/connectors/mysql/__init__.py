@@ -22,6 +22,7 @@
 | `writer`, `renames`, `history`, `refusals`         | writes                                                     |
 | `updates`, `inserter`                              | update rows in sets; insert rows that the server numbers   |
 | `deferring`                                        | checks the foreign keys of rows that need each other       |
+| `locks`                                            | locks a delivery's rows, and gives way                     |
 | `multisets`                                        | writes to a table without a key                            |
 | `marks`                                            | tells the stream which writes are the hub's                |
 | `user_triggers`, `guards`, `replacement`           | read the application's triggers, and guard them            |
@@ -51,7 +52,7 @@ from crdtsync.hub.capabilities import (
     CanWrite,
 )
 from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
-from crdtsync.hub.connectors.mysql import horizon, identity, lineage, marks, removal
+from crdtsync.hub.connectors.mysql import horizon, identity, lineage, locks, marks, removal
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
 from crdtsync.hub.connectors.mysql.database import Database, unavailable_on_error
@@ -77,6 +78,7 @@ from crdtsync.hub.connectors.sql.own_tables import needed_tables
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
+from crdtsync.hub.kit.row_locks import RowLocks
 from crdtsync.hub.kit.triggers import KEPT_COLUMNS
 from crdtsync.hub.spec import Flow, System
 
@@ -170,6 +172,10 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
     def deferring(self) -> Iterator[None]:
         with unavailable_on_error(), self._deferred.deferring():
             yield
+
+    def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
+        with unavailable_on_error():
+            locks.lock_rows(self._schema, wanted, queues=queues, insists=insists)
 
     def close(self) -> None:
         self._db.close()

@@ -26,6 +26,7 @@ from crdtsync.hub.connectors.mysql.settings import Address, Settings
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence, FencedConnection
 from crdtsync.hub.kit.batching import within_size
+from crdtsync.hub.kit.row_locks import Locked
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import MySQLColumns
@@ -49,6 +50,7 @@ SESSION = f"""
 STARTED = "SELECT UUID_SHORT() >> 24"  # these bits hold the server's id and the second in which it started
 DENIED = (1044, 1142, 1143, 1227)  # error numbers: a privilege is missing
 LOCK_TIMEOUT = 1205  # an error number
+LOCKED = (LOCK_TIMEOUT, 1213, 3572)  # error numbers: that, a deadlock, and NOWAIT
 LOCK_PAUSE = 0.1  # s between two attempts to read the definition of a locked table
 
 
@@ -125,7 +127,8 @@ def unavailable_on_error() -> Iterator[None]:
         yield
     except pymysql.MySQLError as error:
         advice = " `crdtsync hub check` shows what to change." if error_number(error) in DENIED else ""
-        raise Unavailable(f"MySQL: {error_text(error)}.{advice}") from None
+        kind = Locked if error_number(error) in LOCKED else Unavailable
+        raise kind(f"MySQL: {error_text(error)}.{advice}") from None
     except sqlite3.OperationalError as error:
         raise Unavailable(f"The temporary index of foreign keys has failed: {error}. Make room in TMPDIR.") from None
     except OSError as error:
@@ -140,6 +143,7 @@ class Database(FencedConnection):
         self.settings, self._folder = settings, folder
         self.address = Address.parse(settings.url)
         self._depth = 0  # of `transaction`
+        self._row_seconds: int | None = None  # of `wait_for_rows`
         self.warnings = 0  # that the statements of `run` have caused
         self.process = ""  # once it is set, a new connection must find this `running_process`
 
@@ -314,6 +318,24 @@ class Database(FencedConnection):
         finally:
             self.run([f"SET sql_mode = '{SQL_MODE}'"])
 
+    def wait_for_rows(self, seconds: int) -> None:
+        """Limit each wait for a row's lock until the transaction ends.  MySQL has no 0; see `for_update`."""
+        if seconds != self._row_seconds:
+            self._row_seconds = seconds
+            self.run([f"SET innodb_lock_wait_timeout = {seconds if self.server.is_mariadb else max(seconds, 1)}"])
+
+    @property
+    def for_update(self) -> str:
+        return "FOR UPDATE NOWAIT" if self._row_seconds == 0 and not self.server.is_mariadb else "FOR UPDATE"
+
+    def _wait_as_usual(self) -> None:
+        if self._row_seconds is not None and self._connection is not None:
+            try:
+                self.wait_for_rows(max(math.ceil(self.settings.timeout), 1))
+            except pymysql.MySQLError:
+                self.close()
+        self._row_seconds = None
+
     @property
     def in_transaction(self) -> bool:
         return self._depth > 0
@@ -334,6 +356,8 @@ class Database(FencedConnection):
             self.run([f"RELEASE {savepoint}" if savepoint else "COMMIT"])
         finally:
             self._depth -= 1
+            if not self._depth:
+                self._wait_as_usual()
 
     def _roll_back(self, statement: str) -> None:
         """A deadlock has taken the savepoints with it.  Closing keeps later statements from committing one by one."""

@@ -23,6 +23,9 @@ BINARY = ("binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob")
 class KeyColumns:
     def __init__(self, table: Relation, names: Sequence[str]) -> None:
         self.names, self._columns = names, [table.columns[name] for name in names]
+        # The server would scan a small table, and a locking read would then meet the locks of other rows.
+        is_primary = any(each.sql == "`PRIMARY`" and set(each.columns) == set(names) for each in table.indexes)
+        self.table_by_index = f"{table.sql} FORCE INDEX (PRIMARY)" if is_primary else table.sql
 
     def of_row(self, row: Mapping[str, Any]) -> Key:
         return tuple([row[name] for name in self.names])

@@ -124,7 +124,8 @@ class Writer:
             return results
         unchecked = self._unchecked(batch)
         wanted = [stored[index] for index in batch if index not in unchecked]
-        rows = {self.key.of_row(row): row for row in self._select(self._format_for(guarded), wanted, "FOR UPDATE")}
+        found = self._select(self._format_for(guarded), wanted, self.db.for_update)
+        rows = {self.key.of_row(row): row for row in found}
         present = set(rows)
         left_alone = {index: self._resolve(index, rows[stored[index]]) for index in guarded if stored[index] in rows}
         self.db.run(self._deletions([stored[i] for i in batch if writes[i].deleted and stored[i] in present]))
@@ -193,11 +194,11 @@ class Writer:
 
     def lock(self, wanted: Iterable[Key]) -> set[Key]:
         """The keys of the rows that the server takes to have these."""
-        return {self.key.of_row(row) for row in self._select(self._key_format, wanted, "FOR UPDATE")}
+        return {self.key.of_row(row) for row in self._select(self._key_format, wanted, self.db.for_update)}
 
     def _select(self, columns: RowFormat, wanted: Iterable[Key], locking: str = "") -> Iterator[dict[str, Any]]:
         for condition in self.key.any_of(wanted):
-            rows = self.db.raw_rows(f"SELECT {columns.sql} FROM {self.table.sql} WHERE {condition} {locking}")
+            rows = self.db.raw_rows(f"SELECT {columns.sql} FROM {self.key.table_by_index} WHERE {condition} {locking}")
             yield from map(columns.parse, list(rows))
 
     def _taken(self, new: list[int], strangers: set[Key]) -> Results:

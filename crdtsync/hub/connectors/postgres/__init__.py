@@ -32,6 +32,7 @@
 | `copying`     | new rows as the data of a COPY                            |
 | `writer`      | upserts and history rows                                  |
 | `updates`     | adds to counters, and compares expected values            |
+| `locks`       | locks a delivery's rows, and gives way                    |
 | `multisets`   | writes to a table without a key                           |
 | `violations`  | finds the rows of a batch that a foreign key refuses      |
 | `names`       | refuses a row whose `regclass` or the like is unknown     |
@@ -68,7 +69,7 @@ from crdtsync.hub.capabilities import (
 )
 from crdtsync.hub.connector import BrokenReference, Event, Page, Problem, Range, Result, TransactionRefused, Write
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
-from crdtsync.hub.connectors.postgres import checks, fence, identity, removal
+from crdtsync.hub.connectors.postgres import checks, fence, identity, locks, removal
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.completion import await_visibility
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, refusal, unavailable_on_error
@@ -95,6 +96,7 @@ from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.packed import first_of_new_rows
+from crdtsync.hub.kit.row_locks import RowLocks
 from crdtsync.hub.spec import Flow, System
 
 
@@ -222,6 +224,10 @@ class Postgres(
                         savepoint.query("SET CONSTRAINTS ALL IMMEDIATE")
             except psycopg2.IntegrityError as error:
                 raise BrokenReference(refusal(error).reason) from None
+
+    def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
+        with unavailable_on_error():
+            locks.lock_rows(self.db, wanted, queues=queues, insists=insists)
 
     def close(self) -> None:
         self.db.close()

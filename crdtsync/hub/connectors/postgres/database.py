@@ -22,6 +22,7 @@ from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence, FencedConnection
 from crdtsync.hub.connectors.sql.tables import Index, MissingTable, NotATable, Table
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.json_null import loads_exactly, loads_with_digits, loads_with_null
+from crdtsync.hub.kit.row_locks import Locked
 from crdtsync.hub.spec import Flow
 
 SERVER_VERSION_MIN = 14_0000  # pgoutput passes on logical messages, which mark the hub's own writes
@@ -204,6 +205,8 @@ def refusal(error: psycopg2.Error, *also: str, shows_values: bool = False) -> Re
 def unavailable_on_error() -> Iterator[None]:
     try:
         yield
+    except (errors.LockNotAvailable, errors.DeadlockDetected) as error:
+        raise Locked(explain(error)) from None
     except psycopg2.Error as error:
         raise Unavailable(explain(error)) from None
 
@@ -245,6 +248,7 @@ class Database(FencedConnection):
         self._parsers: dict[int, values.Parser | None] = dict(values.PARSERS)
         self._prepared: set[str] | None = set()  # the statements that the session has; None: it does not keep any
         self.is_joined = False  # within `joined`
+        self.deferred: list[str] = []  # the statements that go before the next of a `Transaction`; see `defer`
         self._answers: dict[object, Any] | None = None  # within `remembering`
         self.process: tuple[int, str] | None = None  # once it is set, a new connection must find this `PROCESS`
 
@@ -305,8 +309,12 @@ class Database(FencedConnection):
             try:
                 yield
             finally:
-                self.is_joined = False
+                self.is_joined, self.deferred = False, []
             transaction.add("SELECT")  # fails if an error has aborted the transaction, which COMMIT would hide
+
+    def defer(self, statement: str) -> None:
+        """Within `joined`, run a statement that no row can fail in the next round trip of any `Transaction`."""
+        self.deferred.append(statement)
 
     @contextmanager
     def remembering(self) -> Iterator[None]:
@@ -481,8 +489,8 @@ class Transaction:
     def _after_unsent(self, statement: str) -> str:
         """Return the text of one round trip: the statements that were added, and then this one."""
         statements, self._unsent = [*self._unsent, statement], []
-        text = "; ".join(statements)
+        text = "; ".join([*self._db.deferred, *statements])
         if not text.isascii():
             text.encode()  # raises before anything is sent, so that no savepoint is taken to exist
-        self._has_begun = True
+        self._has_begun, self._db.deferred = True, []
         return text

@@ -22,6 +22,7 @@ from crdtsync.hub.spec import Flow
 
 PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
+LOOK_MILLISECONDS = 3  # of one attempt to get the write lock
 
 Row = tuple[Any, ...]
 T = TypeVar("T")
@@ -105,6 +106,20 @@ class Transaction:
         return bool(self.rows("SELECT 1 FROM pragma_table_info(?) LIMIT 1", name))
 
 
+def _take_write_lock(connection: sqlite3.Connection, timeout: float) -> None:
+    """Begin a transaction.  SQLite itself would soon look only ten times a second, and miss a busy writer's pauses."""
+    milliseconds = int(timeout * 1000)
+    connection.execute(f"PRAGMA busy_timeout = {min(milliseconds, LOOK_MILLISECONDS)}")
+    for remaining in reversed(range(milliseconds // LOOK_MILLISECONDS + 1)):
+        try:
+            connection.execute("BEGIN IMMEDIATE")
+            break
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY or not remaining:
+                raise
+    connection.execute(f"PRAGMA busy_timeout = {milliseconds}")
+
+
 class Database:
     def __init__(
         self, folder: Path, file_name: str, timeout: float, fence: Fence = UNFENCED, flows: Sequence[Flow] = ()
@@ -151,7 +166,7 @@ class Database:
         with self.around_write(), self._connection("rw", self._timeout if wait else 0) as connection:
             connection.execute("PRAGMA foreign_keys = ON")
             with connection:
-                connection.execute("BEGIN IMMEDIATE")
+                _take_write_lock(connection, self._timeout if wait else 0)
                 transaction = self._admitted(Transaction(connection, self.file_name, self._fence, self._flows))
                 enter(connection, self._fence)
                 yield transaction

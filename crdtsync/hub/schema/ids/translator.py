@@ -12,6 +12,7 @@ from typing import Any
 from crdtsync.hub.config.ids import IdColumns, holds_rows
 from crdtsync.hub.connector import Connector, Event, Gap, Page, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.extension import RowMatcher, extension_of
+from crdtsync.hub.kit.row_locks import RowLocks
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.schema.ids import origins, restores
 from crdtsync.hub.schema.ids.loose import LooseReferences
@@ -202,6 +203,16 @@ class Translator(Connector):
                 yield
         finally:
             self._defers = self._is_locked = False  # a rollback gives up the locks that were taken within it
+
+    def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
+        """While a table is not ready, no ids are looked up, so that only its own write reports that."""
+        located = []
+        for each in wanted:
+            if not self._translates(each.flow):
+                located.append(each)
+            elif not self._unusable and (writes := self._located(each.flow, each.writes)):
+                located.append(each._replace(writes=list(writes.values())))
+        self._inner.lock_rows(located, queues=queues, insists=insists)
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         if not (writes and self._translates(flow)):

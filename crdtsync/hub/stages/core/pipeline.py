@@ -37,6 +37,7 @@ from crdtsync.hub.runtime.tracing.context import HISTORY_MAX
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.stages.commit.forks import Forks
+from crdtsync.hub.stages.core.applications import Applications
 from crdtsync.hub.stages.core.layouts import Layouts
 from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.stages.core.signals import WritesInFlight
@@ -85,6 +86,7 @@ class Pipeline:
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
         self._forks = Forks(self.state, self.committer.copies, self.mergers)
         self.in_flight = WritesInFlight()
+        self.applications = Applications(config.flows, self.clock)
 
     def _merger_of(self, entity: str, routes: list[Route]) -> Merger:
         links, systems = merged_links(self.layouts.links[entity]), list(self.config.systems)

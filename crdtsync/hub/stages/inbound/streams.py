@@ -245,6 +245,7 @@ class PageReader:
         origin = Origin(method, self._pipeline.clock.time(), follows_failure=follows_failure)
         rows = {key: page.position} if moved else None
         if method == "stream" and self._transactions is not None:
+            self._pipeline.applications.note_events(self._system, page.events)
             self._transactions.apply(page, origin, rows)
         elif page.events or moved:
             self._intake.apply(page.events, origin, rows)

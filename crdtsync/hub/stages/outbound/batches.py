@@ -104,8 +104,9 @@ class Batch:
         self.parts = {each.flow.name: Part(each, due, attempts[each.flow.name]) for each, due in dues.items()}
         self._is_atomic = False  # a write that is given up leaves nothing of it in the system
         self._is_complete = False
-        # Its last write has added creations that await a standby, and has left nothing in the system.
+        # Its last write has given way, or has added creations that await a standby.  It has left nothing in the system.
         self.is_postponed = False
+        self.pause = 0.0  # s for which the system is to be left to its application after the last write
 
     def write(self, connector: Callable[[], Connector]) -> None:
         """Give each item its result, unless the batch `is_postponed` afterwards.  Raises Unavailable."""

@@ -46,6 +46,7 @@ class DeliveryLoop:
         self.active: list[Delivery] = []  # the flows that may write, as of the last review.  They are open
         self._candidates: Sequence[Delivery] = ()
         self.turn_began = 0.0
+        self._rested_at = 0.0  # until when the system is left to its application
 
     def run(self, candidates: Callable[[], Sequence[Delivery]]) -> Steps[None]:
         """Take turns until there are no `candidates`, or one is interrupted.  What is not committed is forgotten."""
@@ -76,6 +77,8 @@ class DeliveryLoop:
                 delivery.close()
 
     def _give_way(self) -> Steps[None]:
+        if (pause := self._rested_at - self._clock.monotonic()) > 0:
+            yield pause
         if "critical" not in self._tiers:
             yield from self._worker.yield_to_critical()
 
@@ -233,8 +236,13 @@ class DeliveryLoop:
             with self._before_sending([batch]):
                 yield from self._await_standby(dues, batch)
             self._write(batch)
+            self._rested_at = self._clock.monotonic() + batch.pause
             if not batch.is_postponed:
                 break
+            with self._before_sending([batch]):
+                self._stand_by(dues)
+                yield batch.pause
+                self._go_on(dues)
         outcome = self._confirm(batch, attempts)
         self._batches.note_written(batch)
         return outcome

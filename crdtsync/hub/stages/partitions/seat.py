@@ -14,6 +14,7 @@ from typing import Any, Literal, NamedTuple
 
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.row_locks import RowLocks
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.partitions.inlet import WAIT_SECONDS
@@ -116,6 +117,10 @@ class JointConnector(Connector):
         finally:
             self._is_joined = False
             self._round.leave("abort")
+
+    def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
+        if not self._is_joined:
+            self._own.lock_rows(wanted, queues=queues, insists=insists)
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         if self._is_joined:

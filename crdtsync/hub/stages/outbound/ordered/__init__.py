@@ -10,6 +10,7 @@
 | `rewinding`      | the records as they were at the end of a window                       |
 | `tables`         | foreign keys and unique keys, and the order that follows from them    |
 | `transaction`    | writes a set of records, and repeats what another write has cured     |
+| `locking`        | what a transaction locks first, and how it gives way                  |
 | `cascades`       | holds back a deletion whose cascade would reach rows that are to stay |
 | `moving_parents` | which rows go before a parent's change of key, and which after it     |
 | `detours`        | the preliminary writes that break a cycle                             |

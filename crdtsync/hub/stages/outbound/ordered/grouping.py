@@ -14,6 +14,7 @@ from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
 from crdtsync.hub.stages.outbound.ordered.dependencies import Dependencies
 from crdtsync.hub.stages.outbound.ordered.finder import Finder, pieces_of
+from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
@@ -122,7 +123,8 @@ class Grouping(Batches):
     def batch(self, dues: Dues, attempts: Attempts) -> Transaction:
         cascades = Cascades(self._pipeline, tables := self._read_tables(), self._system)
         parents = MovingParents(self._pipeline.state, tables, self._system)
-        return Transaction(dues, attempts, tables, cascades, parents, self._compounds, self._clock)
+        locking = Locking(self._pipeline, self._worker.system, tables)
+        return Transaction(dues, attempts, tables, cascades, parents, self._compounds, locking, self._clock)
 
     def note_written(self, batch: Batch) -> None:
         statuses = {

@@ -1,4 +1,4 @@
-"""Writes the records of several flows in one transaction of the target.
+"""Writes the records of several flows in one transaction of the target, once it has its locks; see `locking.py`.
 
 1. Rows are created and updated, parents first.  If one is refused, the rows that it refers to are added.
    Rows that need each other are written together; see `cycles.py`.  A row waits while another record's row has
@@ -19,11 +19,13 @@ from operator import attrgetter
 from typing import Protocol
 
 from crdtsync.hub.connector import BrokenReference, Connector, Result, TransactionRefused, Unavailable
+from crdtsync.hub.kit.row_locks import lock_behind
 from crdtsync.hub.stages.core.pages import Invalid, Item
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered import cycles, detours
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
+from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.window import RECORDS_MAX
@@ -33,6 +35,7 @@ REPEATS_MAX = 8
 RESTARTS_MAX = 4  # then it takes no detours
 REFUSALS_MAX = 2  # of the whole transaction; then each batch is committed by itself
 EARLY_DETOURS_MIN = 20  # rows; fewer are tried as they are first
+REST_FACTOR, REST_MAX = 3, 0.15  # an application has its rows for so many times as long as the hub, up to so many s
 PARENTS_SECONDS = 10.0  # for following references through the store
 
 Items = Mapping[str, list[Item]]  # by flow
@@ -60,12 +63,13 @@ class Transaction(Batch):
         cascades: Cascades,
         parents: MovingParents,
         compounds: Compounds,
+        locking: Locking,
         clock: Clock,
     ) -> None:
         """`dues` has the flows that may be written now, parents first."""
         super().__init__(dues, attempts)
         self._clock, self._tables, self._cascades, self._compounds = clock, tables, cascades, compounds
-        self._moving_parents = parents
+        self._moving_parents, self._locking = parents, locking
         self._written = 0  # items
         # By flow, the results of the rows that have got preliminary values, and the keys of those that must not.
         self._detoured: dict[str, dict[str, Result]] = defaultdict(dict)
@@ -145,9 +149,19 @@ class Transaction(Batch):
 
     def _send_all(self, connector: Callable[[], Connector]) -> None:
         connector()  # a failure to connect is that of all flows
+        try:
+            self._commit_all(connector)
+            self.pause = min(REST_FACTOR * self._locking.seconds_held(), REST_MAX)
+        except Unavailable as error:
+            if not self._is_atomic or (lock := lock_behind(error)) is None:
+                raise
+            self.pause, self.is_postponed = self._locking.give_way(error, lock), True
+
+    def _commit_all(self, connector: Callable[[], Connector]) -> None:
         refusals = restarts = 0
         self._is_atomic = True
-        if sum(len(part.items) for part in self.parts.values()) == 1:  # one write needs no transaction around it
+        is_single = sum(len(part.items) for part in self.parts.values()) == 1
+        if is_single and not (connector().can("lock_rows") and self._locking.locks_first(self.parts)):
             for part in self.parts.values():
                 part.results = {}
                 self._send(part, part.items)
@@ -159,6 +173,7 @@ class Transaction(Batch):
                 self._deferring = partial(_deferring, connector(), in_transaction=is_atomic)
             try:
                 with connector().transaction() if is_atomic else nullcontext():
+                    self._begin(connector())
                     self._write_in_order(takes_detours=is_atomic and restarts < RESTARTS_MAX)
                 return
             except _DeadEnd:
@@ -175,13 +190,25 @@ class Transaction(Batch):
         """Then a parent can be added only while the transaction can be undone, since it may have to await a standby."""
         return any(part.delivery.replication.holds_creations for part in self.parts.values())
 
-    def _write_in_order(self, *, takes_detours: bool) -> None:
-        """Raises _DeadEnd."""
+    def _begin(self, connector: Connector) -> None:
+        """Start an attempt, and take its locks.  New rows without a key go first, since their tables are scanned."""
         self._written = 0
         self._detoured.clear()
         self._joined.clear()
         for part in self.parts.values():
             part.results = {}
+        if not self._is_atomic:
+            return
+        self._locking.begin(connector, self.parts)
+        if self._locking.locks_first(self.parts):
+            for flow, part in self.parts.items():
+                is_apart = part.delivery.flow.is_keyless and not self._tables[flow].references
+                if is_apart and not any(item.write.deleted for item in part.items):
+                    self._send(part, part.items)
+            self._locking.lock(connector, self.parts)
+
+    def _write_in_order(self, *, takes_detours: bool) -> None:
+        """Raises _DeadEnd."""
         if takes_detours:
             self._write_first_rows()
         else:
