@@ -133,3 +133,25 @@ def test_mariadb_keeps_a_pair_to_which_a_row_of_its_own_refers(database, connect
     assert target.run(MANAGERS) == [("A", "Ida")]
     target.run("DELETE FROM tills")
     has(target, "SELECT count(*) FROM shops", [(0,)])
+
+
+@long
+@pytest.mark.parametrize("options", [[], ["--two-way"]], ids=["one way", "two-way"])
+@pytest.mark.parametrize("key", ["int", "serial"])
+def test_rows_arrive_and_go_although_their_keys_cannot_be_deferred(database, connect, key, options):
+    source, target = database("postgres"), database("postgres")
+    source.run(
+        f"CREATE TABLE shops (id {key} PRIMARY KEY, name text, manager_id int NOT NULL)",
+        f"CREATE TABLE employees (id {key} PRIMARY KEY, name text, shop_id int NOT NULL REFERENCES shops)",
+        "ALTER TABLE shops ADD FOREIGN KEY (manager_id) REFERENCES employees ON DELETE RESTRICT",
+    )
+    opening = "WITH s AS (INSERT INTO shops VALUES ({0}, '{1}', {0})) INSERT INTO employees VALUES ({0}, '{2}', {0})"
+    source.run(opening.format(1, "A", "Ida"))
+    running = connect(source, target, options=options)
+    has(target, "SELECT count(*) FROM pg_constraint WHERE contype = 'f' AND NOT condeferrable", [(2,)])
+    source.run("BEGIN", opening.format(2, "B", "Tom"), opening.format(3, "C", "Ann"), "COMMIT")
+    has(target, MANAGERS, [("A", "Ida"), ("B", "Tom"), ("C", "Ann")])
+    source.run("WITH s AS (DELETE FROM shops WHERE id = 2) DELETE FROM employees WHERE id = 2")
+    for db in (target, source):
+        has(db, MANAGERS, [("A", "Ida"), ("C", "Ann")])
+    until(lambda: status_of(running)["state"] == "healthy" and not letters(running))

@@ -33,6 +33,7 @@
 | `writer`      | upserts and history rows                                  |
 | `updates`     | adds to counters, and compares expected values            |
 | `locks`       | locks a delivery's rows, and gives way                    |
+| `cycles`      | writes rows that need each other in one statement         |
 | `multisets`   | writes to a table without a key                           |
 | `violations`  | finds the rows of a batch that a foreign key refuses      |
 | `names`       | refuses a row whose `regclass` or the like is unknown     |
@@ -72,6 +73,7 @@ from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.postgres import checks, fence, identity, locks, removal
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.completion import await_visibility
+from crdtsync.hub.connectors.postgres.cycles import HeldRows
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, refusal, unavailable_on_error
 from crdtsync.hub.connectors.postgres.ids import PostgresNumbering
 from crdtsync.hub.connectors.postgres.lineage import is_recognised
@@ -127,6 +129,7 @@ class Postgres(
         self._recognised: set[Server | None] = set()  # those of the positions that hold for this connection
         self._was_refused = False  # the last transaction was, at its commit
         self._defers = True  # the open transaction does
+        self._held: HeldRows | None = None  # within `deferring`
 
     @classmethod
     def takes_packed_writes(cls, flow: Flow) -> bool:
@@ -198,7 +201,9 @@ class Postgres(
             is_move = bool(writes) and (first_of_new_rows(writes) or writes[0]).previous is not None
             kind = Renamer if is_move else MultisetWriter if flow.is_keyless else Writer
             offset = self._offset_for(flow) or 0
-            return kind(self.db, flow, self.flows, slot, offset, RowOwners(self, flow)).write(writes)
+            writer = kind(self.db, flow, self.flows, slot, offset, RowOwners(self, flow))
+            results = writer.write(writes)
+            return self._held.hold(writer, results) if self._held and kind is Writer else results
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -219,11 +224,15 @@ class Postgres(
             try:
                 with Transaction(self.db) as savepoint:
                     savepoint.query("SET CONSTRAINTS ALL DEFERRED")
+                    held = self._held = HeldRows(self.db)
                     yield
+                    held.write()
                     if not self._defers:
                         savepoint.query("SET CONSTRAINTS ALL IMMEDIATE")
             except psycopg2.IntegrityError as error:
                 raise BrokenReference(refusal(error).reason) from None
+            finally:
+                self._held = None
 
     def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
         with unavailable_on_error():

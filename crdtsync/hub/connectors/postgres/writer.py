@@ -237,12 +237,25 @@ class Writer:
         return f"INSERT INTO {into} SELECT {', '.join(row.values())} FROM {rest}"
 
     def _delete(self, transaction: Transaction, batch: list[int]) -> None:
+        for statement in self._deletions(batch):
+            transaction.add(statement)
+
+    def _deletions(self, batch: list[int]) -> Iterator[str]:
         for rows in self._keys_of(batch):
             if rows.key_array:
                 where = f"WHERE t.{quote(self.keys[0])} = ANY ({rows.key_array})"
             else:
                 where = f"USING {rows.relation} WHERE {self.same_key}"
-            transaction.add(f"DELETE FROM {self.table.rows} t {where}")
+            yield f"DELETE FROM {self.table.rows} t {where}"
+
+    def unsent_statements(self, batch: list[int]) -> tuple[list[int], list[str]]:
+        """Return those of the writes that delete or insert a row, and the statements that would do so."""
+        deleted = [index for index in batch if self.writes[index].deleted]
+        with Transaction(self.db) as transaction:
+            new = self._absent(transaction, [index for index in batch if not self.writes[index].deleted])
+        sets = self._row_sets(new, [self.writes[index].data for index in new])
+        insertions = [self._insertion(rows.columns, rows.relation) for rows in sets]
+        return deleted + new, [*self._deletions(deleted), *insertions]
 
     def _upsert(self, transaction: Transaction, batch: list[int]) -> Results:
         with self._marked(transaction, batch):
@@ -290,15 +303,22 @@ class Writer:
         self._emit_mark(transaction, mark_of_all_rows(self.table.oid))
 
     def _mark(self, transaction: Transaction, batch: list[int]) -> None:
+        transaction.add(self.marking(batch))
+
+    def marking(self, batch: list[int]) -> str:
+        """Return the query that tells the stream that the hub writes these rows next."""
+        if not self.slot:
+            return "SELECT 1"
         writes = [self.writes[index] for index in batch]
         columns = [list(map(str, column_values(writes, name))) for name in self.keys]
-        self._emit_mark(
-            transaction, values.dumps([self.table.oid, self.keys, list(zip(*columns, strict=True))]).decode()
-        )
+        return self._emission(values.dumps([self.table.oid, self.keys, list(zip(*columns, strict=True))]).decode())
 
     def _emit_mark(self, transaction: Transaction, mark: str) -> None:
+        transaction.add(self._emission(mark))
+
+    def _emission(self, mark: str) -> str:
         prefix, content = self.db.literal(f"{MARK}:{self.slot}"), self.db.literal(mark)
-        transaction.add(f"SELECT pg_logical_emit_message(true, {prefix}, {content}::text)")
+        return f"SELECT pg_logical_emit_message(true, {prefix}, {content}::text)"
 
     def _maybe_new(self, batch: list[int]) -> list[int]:
         """The writes to look up before an update.  One that changes only some fields is not that of a new record."""
