@@ -44,6 +44,7 @@ nav:
           - guide/hub-existing-rows.md
           - guide/hub-ids.md
           - guide/hub-applications.md
+          - guide/hub-counters.md
           - guide/hub-migrations.md
           - guide/hub-changing.md
       - Shops:

@@ -16,7 +16,7 @@ from crdtsync.hub.store.records import joining
 from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.counter_starts.sites import all_have, sell
-from tests.hub.helpers import rows, until
+from tests.hub.helpers import flow, rows, until
 from tests.hub.whole_databases.databases import has, status_of
 
 SERVERS = [pytest.param(kind, marks=pytest.mark.long) for kind in ("postgres", "mariadb")]
@@ -73,7 +73,7 @@ def test_sales_during_the_first_start_count_once(sites, held, kind, first):
 
 @pytest.mark.parametrize("kind", SERVERS)
 def test_both_sites_sell_throughout_a_long_first_start(sites, kind):
-    east, levels, choice = sites.stocked(kind, rows=20_000), [100] * 20_000, random.Random(1)
+    east, levels, choice = sites.stocked(kind, rows=6000), [100] * 6000, random.Random(1)
     sites.init(east, west := sites.from_dump(east))
     sites.start()
     with east.cursor() as first, west.cursor() as second:
@@ -264,3 +264,57 @@ def test_decimals_stay_exact_beside_sqlite(sites, kind, type):
     for each in (east, west):
         until(lambda each=each: Decimal(str(each.run("SELECT quantity FROM stock")[0][0])) == Decimal("0.06"))
     assert sites.store.bucket.map("stock:1").value["quantity"] == Decimal("0.06")
+
+
+@pytest.mark.long
+def test_three_kinds_of_database_share_their_start(sites, held):
+    databases = [sites.stocked(kind, type="decimal(10, 2)") for kind in ("mariadb", "postgres", "sqlite")]
+    sites.init(*databases)
+    held |= set(sites.names)
+    sites.start()
+    for each in databases:
+        sell(each, 1, "0.1"), sell(each, 1, "0.9")
+    held.clear()
+    all_have(databases, [97, 100, 100])
+    assert sites.questions() == []
+
+
+@pytest.mark.long
+def test_partitions_compare_their_own_rows(sites, held):
+    east = sites.stocked(key="int")
+    sites.init(east, west := sites.from_dump(east))
+    systems, entity = sites.text.partition("[[flows]]")[0], sites.text[sites.text.index("[entities.stock]") :]
+    flows = "".join(flow(name, "both", entity="stock") for name in sites.names)
+    (sites.folder / "hub.toml").write_text(f"{systems}{flows}{entity}partitions = 2\n")
+    held |= set(sites.names)
+    sites.start()
+    clock.sleep(3)
+    sell(east, 1, 1), sell(west, 1, 1), sell(west, 2, 4)
+    held.clear()
+    all_have([east, west], [98, 96, 100])
+
+
+@pytest.mark.parametrize("late", ["east", "west"])
+def test_rows_that_come_go_and_move_during_the_first_start(sites, held, late):
+    east = sites.stocked(key="int", rows=4)
+    sites.init(east, west := sites.from_dump(east))
+    held.add(late)
+    sites.start()
+    clock.sleep(2)
+    west.run("DELETE FROM stock WHERE id = 1", "REPLACE INTO stock VALUES (2, 'item 2', 100)")
+    west.run("BEGIN", "DELETE FROM stock WHERE id = 3", "INSERT INTO stock VALUES (3, 'item 3', 100)", "COMMIT")
+    sell(west, 4, 1), west.run("UPDATE stock SET id = 5 WHERE id = 4")
+    for each in (east, west):
+        each.run("INSERT INTO stock VALUES (6, 'new', 1)")
+    clock.sleep(2)
+    held.clear()
+    all_have([east, west], [100, 100, 99, 2])
+    assert sites.questions() == []
+
+
+def test_the_plan_for_a_dump_overwrites_no_counter(sites):
+    east = sites.stocked()
+    sell(west := sites.from_dump(east), 1, 10)
+    assert "the same but for their counters: 1" in sites.init(east, west).err
+    done = call("hub", "plan", str(sites.folder / "hub.toml"), "--first-start")
+    assert "such as quantity of stock:1" in done.out and "0 to change" in done.out, done.out

@@ -68,11 +68,11 @@ class Openings:
                 self._note_amount(work, record, name, link.known[name], snapshot[name])
 
     def _is_old_row(self, work: Work, record: Record, link: Link, arrival: Arrival) -> bool:
-        """The value of a new row is a change.  But SQLite logs the REPLACE of an old row as an insert too."""
-        if link.known.get(EXISTS) is False:
-            return False
-        if arrival.event.type != "insert" or link.known:
+        """The value of a new row is a change.  But an insert can also replace an old row that the hub has not read."""
+        if link.known.get(EXISTS, arrival.event.type != "insert"):
             return True
+        if record.merged.deleted_at > NEVER:
+            return False
         others = (work.link(record, each.link_prefix).edits.get(EXISTS) for each in self._joining.readers)
         return self._flow.name in arrival.origin.filling and any(edit and edit.time == INITIAL for edit in others)
 
