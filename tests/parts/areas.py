@@ -37,7 +37,7 @@ AREAS = {
     "applications": Area(
         ["tests/hub/applications"], servers="drf gitea mediawiki oscar pocketbase tryton wagtail wordpress"
     ),
-    "randomised": Area(["tests/hub/randomised"]),
+    "randomised": Area(["tests/hub/randomised"], servers="mysql"),
     "hub-simulator": Area(["tests/devtools/hub_sim"]),
 }
 

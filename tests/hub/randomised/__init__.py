@@ -15,10 +15,13 @@ of its own, with the file of `hub init`.  Seeds from 100 to 199 change the file 
 Seeds from 200 to 299 make four or five migrations of any kind, often while the hub is down.  The hub has to ask before
 a copy loses data, and may ask only what `questions` allows.
 
-Seeds from 300 on have interleaved ids, which have to be equal in all databases.
+Seeds from 300 to 399 have interleaved ids, which have to be equal in all databases.
 
-Between two agreements, no two sites touch the same field, key or parent; see `claims`.  So the right result never
-depends on timing, and the comparison exempts no row.
+Seeds from 10,000 to 99,999 have `contention`.  Their sites add to the same numbers, edit the same fields, delete and
+insert the same rows, and share a queue of jobs, while lines are cut and the hub is killed.  No transfer may fail.
+
+In all other tables, no two sites touch the same field, key or parent between two agreements; see `claims`.  So there is
+always one right result, and the comparison exempts no row.
 
 | module         | job                                                                     |
 |----------------|-------------------------------------------------------------------------|
@@ -36,6 +39,7 @@ depends on timing, and the comparison exempts no row.
 | `questions`    | what the hub must or may ask about a migration, and the answers         |
 | `application`  | runs each statement in the oracle, and then in one of the `sites`       |
 | `claims`       | keeps the writers apart                                                 |
+| `contention`   | the tables that all sites write at once, and their transactions         |
 | `trial`        | runs a plan, and checks `rows`, `ids`, `catalogues` and the status      |
 | `journal`      | the statements, for the report of a failure                             |
 | `shrinking`    | leaves steps out of a failing plan                                      |

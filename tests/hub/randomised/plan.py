@@ -6,12 +6,22 @@ import tests.hub.randomised.events  # noqa: F401
 from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.events.preparation import MIGRATIONS
 from tests.hub.randomised.events.registry import EVENTS
-from tests.hub.randomised.setups import POSTGRES, Setup
+from tests.hub.randomised.setups import POSTGRES, SQLITE, Setup
 
 DISTURBED_ROUNDS = 2
 MIGRATIONS_IN_A_PLAN = 4
 FAILURES = {"stop_hub": 2, "kill_hub": 2, "kill_and_start_hub": 3, "": 3}
 DROPS = ("drop_column", "drop_table")
+OUTAGES = {  # the steps of each, between which the sites contend
+    ("kill_hub", "start_hub"): 3,
+    ("stop_hub", "start_hub"): 1,
+    ("kill_and_start_hub", "kill_and_start_hub"): 3,
+}
+SERVER_OUTAGES = {
+    ("cut_line", "mend_lines"): 6,
+    ("cut_line", "kill_and_start_hub", "mend_lines"): 2,
+    ("restart_server",): 2,
+}
 FLOODED_AFTERMATH = 3  # s.  A longer one is the hub's restart of its tasks, which a flood may meet instead
 
 
@@ -30,6 +40,8 @@ class Plan(NamedTuple):
         setup = Setup.of(seed)
         if setup.migrates:
             events = _migrating_events(setup, Dice(seed, "migrations"))
+        elif setup.is_contended:
+            events = _contended_events(setup, Dice(seed, "contention"))
         else:
             events = _events(setup, Dice(seed, "plan"), Dice(seed, "floods"))
         return cls(seed, setup, tuple(Step(number, event) for number, event in enumerate(events, 1)))
@@ -116,3 +128,27 @@ def _round(migrations, failure, dice):
         if failure and not is_down and at == failure_at:
             yield failure
     yield from ["write", *["start_hub"] * is_down, "write_steadily"]
+
+
+def _contended_events(setup, dice):
+    """Yield a plan with many agreements, since a later edit would hide the loss of an earlier one."""
+    outages = OUTAGES if set(setup.kinds) == {SQLITE} else OUTAGES | SERVER_OUTAGES
+    rounds = [list(_outage(dice.weighted(outages), dice)) for _ in range(DISTURBED_ROUNDS + 1)]
+    rounds += [["switch_counter", "contend"]] * dice.choice((0, 1, 2))
+    if set(setup.kinds[1:]) != {SQLITE} and not setup.uses_mysql and dice.chance(0.6):
+        migration = dice.weighted({"drop_unique_key": 3, "drop_cascade": 1})
+        rounds.append(["begin_report", migration, "contend", "contend", "end_report"])
+    dice.shuffle(rounds)
+    yield from ["create_tables_for_migrations"] * (not setup.uses_mysql)
+    yield from ["create_contended_tables", "start_hub"]
+    for each in (["contend"] * 2, *rounds) if dice.chance(0.5) else rounds:
+        yield from ["agree", *each]
+
+
+def _outage(steps, dice):
+    yield "contend"
+    for step in steps[:-1]:
+        yield from [step, "write", *["contend"] * dice.randint(2, 3)]
+    yield steps[-1]
+    if dice.chance(0.5):  # the hub catches up while the sites write
+        yield from ["contend", "answer_about_counters", "contend"]

@@ -1,4 +1,4 @@
-"""The questions that the hub must or may ask about a migration, and what an operator does about them.
+"""The questions that the hub must or may ask about a migration or a number, and what an operator does about them.
 
 The operator answers only those, and each once.  Any other stays open, so that the databases do not come to agree.
 Until the answer, the copy must still have the values that are at stake.
@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from itertools import product
 
 from tests.hub.randomised import commands
+from tests.hub.randomised.contention import IS_COUNTER
 from tests.hub.randomised.dialects import quoted
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import SQLITE
@@ -60,6 +61,7 @@ class Questions:
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
         self._copied = set()  # (table, column) for all that the copies had at the last agreement
         self._always = set()  # (site, topic)
+        self._numbers = dict(IS_COUNTER) if trial.setup.is_contended else {}  # that the hub may still ask about
 
     # -- for the migrations, which call before they change anything
 
@@ -131,10 +133,12 @@ class Questions:
                 self._drop_kept(each)
             if each.saved:
                 self._drop_saved(each)
-        if self._replaced or not all(each.answered for each in self._expected):
+        if self._numbers or self._replaced or not all(each.answered for each in self._expected):
             for conflict in self._trial.hub.conflicts():
                 if conflict["kind"] == "rename":
                     self._answer_about_rename(conflict)
+                elif conflict["kind"] == "counter":
+                    self._answer_about_number(conflict)
                 elif conflict["kind"] in ("deletions", "restore"):
                     self._answer_about_replacement(conflict)
                 elif question := next((each for each in self._expected if self._is_about(conflict, each)), None):
@@ -161,6 +165,12 @@ class Questions:
             question.answered, question.is_kept = conflict["id"], is_drop and self.answer == "keep"
             question.saved = "".join(SAVED.findall(side["value"]))
             self._always.update([(question.site, question.topic)] * is_always)
+
+    def _answer_about_number(self, conflict):
+        if name := next((each for each in self._numbers if each in conflict["reason"]), None):
+            (side,) = (each for each in conflict["sides"] if each["system"] == ("yes" if IS_COUNTER[name] else "no"))
+            if self._resolve(conflict, side):
+                del self._numbers[name]
 
     def _answer_about_rename(self, conflict):
         names = set(re.fullmatch(r"(.*) was renamed to (.*)\.", conflict["sides"][0]["value"]).groups())

@@ -12,6 +12,7 @@ CHANGING_SEEDS = range(100, 200)  # they change their hub files
 MIGRATING_SEEDS = range(200, 300)  # they rename, drop and convert
 INTERLEAVED_SEEDS = range(300, 400)  # each MariaDB database has a server of its own, with its own offset
 INTERLEAVED_PAIRS = [(MARIADB, MARIADB), (MARIADB, POSTGRES), (MARIADB, MARIADB), (POSTGRES, MARIADB)]
+CONTENDED_SEEDS = range(10_000, 100_000)  # their sites write the same rows
 ID_STEP = 10
 
 
@@ -25,12 +26,16 @@ class Setup(NamedTuple):
     adds_database: bool = False  # the last one is not in the first file
     migrates: bool = False
     is_interleaved: bool = False
+    is_contended: bool = False
+    uses_mysql: bool = False  # in place of MariaDB.  It lacks some of the types, so no tables are invented
 
     @classmethod
     def of(cls, seed):
         """Any 36 seeds in a row have each pair of kinds, one-way and two-way."""
         if seed in INTERLEAVED_SEEDS:
             return cls._interleaved(seed)
+        if seed in CONTENDED_SEEDS:
+            return cls._contended(seed)
         dice, (lap, pair) = Dice(seed, "setup"), divmod(seed, len(PAIRS))
         changes_file, is_two_way = seed in CHANGING_SEEDS, (lap + pair) % 3 != 0
         third = [dice.choice(KINDS)] if dice.chance(0.6 if changes_file else 0.2) else []
@@ -48,11 +53,17 @@ class Setup(NamedTuple):
         starts_two_way = not changes_file or dice.chance(0.5)
         return cls((*pair, *third), True, starts_two_way, changes_file, adds_database, is_interleaved=True)
 
+    @classmethod
+    def _contended(cls, seed):
+        """Any nine seeds in a row have each pair of kinds."""
+        dice = Dice(seed, "setup")
+        kinds = (*PAIRS[seed % len(KINDS) ** 2], *[dice.choice(KINDS)] * dice.chance(0.35))
+        return cls(kinds, True, True, is_contended=True, uses_mysql=MARIADB in kinds and dice.chance(0.25))
+
     def __str__(self):
         targets = (" and later " if self.adds_database else ", ").join(self.kinds[1:])
-        return (
-            f"{self.source} {'<->' if self.starts_two_way else '->'} {targets}{', interleaved' * self.is_interleaved}"
-        )
+        text = f"{self.source} {'<->' if self.starts_two_way else '->'} {targets}"
+        return (text.replace(MARIADB, "mysql") if self.uses_mysql else text) + ", interleaved" * self.is_interleaved
 
     @property
     def source(self):

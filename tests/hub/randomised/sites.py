@@ -34,10 +34,18 @@ class Site:
 
     def run(self, statement):
         """Return the statement's rows, if it has any."""
+        cursor = self._execute(statement)
+        return cursor.fetchall() if cursor.description else None
+
+    def changes_rows(self, statement):
+        """Run the statement, and return whether it has changed any row."""
+        return self._execute(statement).rowcount > 0
+
+    def _execute(self, statement):
         self._connection = self._connection or self._connect()
         cursor = self._connection.cursor()
         cursor.execute(statement)
-        return cursor.fetchall() if cursor.description else None
+        return cursor
 
     def begin(self):
         # A transaction of SQLite that reads first fails at once if the hub writes meanwhile.

@@ -1,11 +1,12 @@
 """The application's statements.  They name rows by their tags, so that each means the same in every database."""
 
 from dataclasses import dataclass
+from decimal import Decimal
 from functools import cache
 
 from tests.hub.randomised.dialects import literal, quoted
 from tests.hub.randomised.schema import Table
-from tests.hub.randomised.setups import MARIADB, POSTGRES
+from tests.hub.randomised.setups import MARIADB, POSTGRES, SQLITE
 
 
 @dataclass(frozen=True)
@@ -49,6 +50,35 @@ class Update:
         spell = _speller(site)
         values = ", ".join(f"{quoted(name)} = {spell(value)}" for name, value in self.values.items())
         return f"UPDATE {quoted(self.table.name)} SET {values} WHERE {_having(self.tags)}"
+
+
+@dataclass
+class Edit:
+    """It updates one field, unless that has the value already."""
+
+    table: Table
+    tag: str
+    column: str
+    value: object
+
+    def sql(self, site):
+        equals = {POSTGRES: "IS NOT DISTINCT FROM", MARIADB: "<=>", SQLITE: "IS"}[site.kind]
+        update = Update(self.table, [self.tag], {self.column: self.value}).sql(site)
+        return f"{update} AND NOT ({quoted(self.column)} {equals} {literal(self.value, site.kind)})"
+
+
+@dataclass
+class Add:
+    table: Table
+    tag: str
+    column: str
+    amount: int | Decimal
+
+    def sql(self, site):
+        total = f"{quoted(self.column)} + {self.amount}"
+        if site.kind == SQLITE and isinstance(self.amount, Decimal):  # SQLite adds them as floats
+            total = f"round({total}, {-self.amount.as_tuple().exponent})"
+        return f"UPDATE {quoted(self.table.name)} SET {quoted(self.column)} = {total} WHERE {_having([self.tag])}"
 
 
 @dataclass

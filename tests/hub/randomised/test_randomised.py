@@ -16,8 +16,8 @@ from tests.hub.servers.mysql import MariaDBServer
 from tests.lengths import long_share
 
 STEADY_FILE, CHANGING_FILE, MIGRATING = range(60), range(100, 130), range(200, 260)
-INTERLEAVED = range(300, 330)
-SEEDS = [*STEADY_FILE, *CHANGING_FILE, *MIGRATING, *INTERLEAVED]
+INTERLEAVED, CONTENDED = range(300, 330), range(10_000, 10_030)
+SEEDS = [*STEADY_FILE, *CHANGING_FILE, *MIGRATING, *INTERLEAVED, *CONTENDED]
 QUICK = (7, 33)
 HAVE_FAILED = (257, 329, 1002)  # and have no test of their own
 PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))

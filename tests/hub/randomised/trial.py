@@ -11,6 +11,7 @@ from tests.hub.randomised import catalogues, dialects, rows
 from tests.hub.randomised.application import Application
 from tests.hub.randomised.claims import Claim
 from tests.hub.randomised.column_types import AMOUNT, PRELUDES, TAG
+from tests.hub.randomised.contention import COUNTERS, Contention
 from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.ids import Ids
@@ -20,7 +21,8 @@ from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import MARIADB, SQLITE
 from tests.hub.randomised.sites import empty_site
 from tests.hub.randomised.statements import Insert, Update
-from tests.hub.whole_databases.databases import ERRORS, init
+from tests.hub.servers.relay import Relay
+from tests.hub.whole_databases.databases import ERRORS, Database, init
 
 LOG_LINES = 40
 BUG = re.compile(r"Traceback|\w+ at \S+\.py:\d+ in .*")
@@ -36,11 +38,14 @@ def trial_of(plan, folder, server_of, patience):
     """
     setup, offsets = plan.setup, itertools.count(1)
 
+    def shared_server(kind):
+        return server_of("mysql" if setup.uses_mysql and kind == MARIADB else kind)
+
     def server_of_site(kind):
-        return server_of(kind, next(offsets)) if setup.is_interleaved and kind == MARIADB else server_of(kind)
+        return server_of(kind, next(offsets)) if setup.is_interleaved and kind == MARIADB else shared_server(kind)
 
     with ExitStack() as stack:
-        oracle = stack.enter_context(empty_site("oracle", setup.source, folder, server_of))
+        oracle = stack.enter_context(empty_site("oracle", setup.source, folder, shared_server))
         sites = [
             stack.enter_context(empty_site(name, kind, folder, server_of_site))
             for name, kind in zip(("source", "copy", "third"), setup.kinds, strict=False)
@@ -48,6 +53,10 @@ def trial_of(plan, folder, server_of, patience):
         for site in sites:
             site.is_interleaved = setup.is_interleaved
         trial = Trial(plan, folder, oracle, sites, patience)
+        for line in trial.lines.values():
+            line.start()
+            stack.callback(line.kill)
+        stack.callback(trial.end_reports)
         stack.callback(trial.hub.kill)
         yield trial
 
@@ -71,6 +80,10 @@ class Trial:
         self.application = Application(oracle, self.journal)
         self.schema = self.application.schema
         self.plan, self.questions = plan, Questions(self)
+        self.contention = Contention(self)
+        # The hub reaches a server through its line, and the application directly.
+        self.lines = {site: Relay(site.server.port) for site in sites if site.server and plan.setup.is_contended}
+        self.reports = []  # the connections of long transactions, which end before an agreement
         self._folder, self._patience = folder, patience
         self._markers, self._agreed_at, self.migrated_at = 0, 0.0, 0.0
         self._is_finished = False
@@ -126,13 +139,28 @@ class Trial:
     def start_hub(self):
         """Start the hub unless it runs.  Before its first start, `hub init` writes its file."""
         if not self.hub.file.exists():
-            databases = (site.database for site in self.sites)
-            done = init(self._folder, *databases, options=["--two-way"] if self.setup.starts_two_way else [])
+            options = ["--two-way"] * self.setup.starts_two_way + ["--counters", COUNTERS] * ("accounts" in self.schema)
+            done = init(self._folder, *map(self._database_for_hub, self.sites), options=options)
             assert done.code == 0, f"`hub init` has failed:\n{done.out}{done.err}"
         self.hub.start()
 
+    def _database_for_hub(self, site):
+        if line := self.lines.get(site):
+            return Database(site.database.url.replace(f":{line.target}/", f":{line.port}/"))
+        return site.database
+
+    def mend_lines(self):
+        for line in self.lines.values():
+            line.start()
+
+    def end_reports(self):
+        while self.reports:
+            self.reports.pop().close()
+
     def agree(self):
         """Wait until all databases equal the oracle and the status is healthy.  Then any site may write anything."""
+        self.end_reports()
+        self.mend_lines()
         self.start_hub()
         if not self.has_agreed:
             self._await_nothing_wrong()
@@ -265,10 +293,13 @@ class Trial:
         if status["open_conflicts"]:
             yield from (f"conflict: {shortened(json.dumps(each))}" for each in self.hub.conflicts())
         if status.get("dead_letters"):
-            yield f"dead letters: {shortened(json.dumps(json.loads(self.hub.command('dlq', 'list').out)))}"
+            yield f"dead letters: {shortened(json.dumps(self.dead_letters()))}"
         yield from (f"status: {flow['name']} has a backlog" for flow in status["flows"] if flow["lag"])
         if passes == bool(complaints or status["open_conflicts"]):
             yield f"status: `--strict` {'passes' if passes else 'fails'}"
+
+    def dead_letters(self):
+        return json.loads(self.hub.command("dlq", "list").out)
 
     def _verify(self):
         """The databases are right, so the hub's own comparison must find nothing."""

@@ -1,5 +1,15 @@
 """The kinds of event.  Importing this package registers them in `registry.EVENTS`."""
 
-from tests.hub.randomised.events import drops, failures, file_changes, migrations, new_types, renames, rules, traffic
+from tests.hub.randomised.events import (
+    contention,
+    drops,
+    failures,
+    file_changes,
+    migrations,
+    new_types,
+    renames,
+    rules,
+    traffic,
+)
 
-__all__ = ["drops", "failures", "file_changes", "migrations", "new_types", "renames", "rules", "traffic"]
+__all__ = ["contention", "drops", "failures", "file_changes", "migrations", "new_types", "renames", "rules", "traffic"]
