@@ -19,6 +19,7 @@ from typing import Any, Protocol
 
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.defaults import Defaults
+from crdtsync.hub.kit.delivery_numbers import DeliveryNumbers
 from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
@@ -275,6 +276,9 @@ class CanTransact(Capability, Protocol):
         the transaction and tries again.  With `queues` it holds no lock yet, and may wait in line for a second or two.
         With `insists` it has given way many times, and may wait a little longer for any lock.
         """
+
+    def delivery_numbers(self) -> DeliveryNumbers:
+        """Return what commits a number with each two-way write.  It is the same object at each call."""
 
 
 class CanDescribe(Capability, Protocol):

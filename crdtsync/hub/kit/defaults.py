@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.delivery_numbers import DeliveryNumbers
 from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
@@ -140,6 +141,9 @@ class Defaults:
         raise NotImplementedError
 
     def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
+        raise NotImplementedError
+
+    def delivery_numbers(self) -> DeliveryNumbers:
         raise NotImplementedError
 
     # -- CanDescribe

@@ -44,6 +44,7 @@ DISPATCHED = ROOT + "dispatched/"  # + system: the serials of the last parcels t
 UNREAD = ROOT + "unread/"  # + flow: it has partitions, and the stream has gone on while it was not in the file
 NOTES = ROOT + "notes/"  # + system/digest of a name: what a connector remembers
 IDENTITIES = ROOT + "identities/"  # + system: who answers there; see `safety/identity/known.py`
+DELIVERIES = ROOT + "deliveries/"  # + system/: the numbers of its two-way deliveries; see `logs/delivery_numbers.py`
 BACKFILLS = ROOT + "backfills/"  # + flow
 PROGRESS = ROOT + "progress/"  # + system: how far its first copy is, until that has ended
 PAUSED = ROOT + "paused/"  # + flow

@@ -27,7 +27,7 @@ name = {{}}
 [[flows]]
 system = "site"
 entity = "stock"
-direction = "in"
+direction = "{direction}"
 resource = "stock"
 map = {{ amount = "quantity", name = "name" }}
 """
@@ -43,11 +43,12 @@ IDENTITY = "SELECT relreplident FROM pg_class WHERE relname = 'stock'"
 def stock(database, tmp_path):
     """`stock(kind)` returns a database with two rows, and its connector."""
 
-    def make(kind, start="shared"):
+    def make(kind, start="shared", direction="in"):
         site = database(kind)
         site.run("CREATE TABLE stock (id int PRIMARY KEY, name text, quantity int)")
         site.run("INSERT INTO stock VALUES (1, 'hat', 10), (2, 'cap', NULL)")
-        (tmp_path / "hub.toml").write_text(FILE.format(system=SYSTEMS[kind].format(site), start=start))
+        text = FILE.format(system=SYSTEMS[kind].format(site), start=start, direction=direction)
+        (tmp_path / "hub.toml").write_text(text)
         return site, stack.enter_context(closing(new_connector(crdtsync.hub.load(tmp_path / "hub.toml"), "site")))
 
     with ExitStack() as stack:

@@ -29,6 +29,7 @@
 | `services`                                         | where hosted services have the server's settings           |
 | `identity`                                         | who the database is, its epochs, and the hub's own mark    |
 | `fence`                                            | keeps out a node that has lost its role                    |
+| `delivery_numbers`                                 | commits and fences the numbers of deliveries               |
 | `removal`                                          | finds and undoes what the hub has put into the database    |
 | `requirements`, `checks`                           | what the hub needs, and `crdtsync hub check`               |
 """
@@ -57,6 +58,7 @@ from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
 from crdtsync.hub.connectors.mysql.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.mysql.deferring import DeferredChecks
+from crdtsync.hub.connectors.mysql.delivery_numbers import MySQLNumbers
 from crdtsync.hub.connectors.mysql.history import HistoryWriter
 from crdtsync.hub.connectors.mysql.ids import MySQLNumbering
 from crdtsync.hub.connectors.mysql.inserter import Inserter
@@ -76,6 +78,7 @@ from crdtsync.hub.connectors.sql.connector import SqlServer
 from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sql.own_tables import needed_tables
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
+from crdtsync.hub.kit.delivery_numbers import DeliveryNumbers
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.row_locks import RowLocks
@@ -96,6 +99,7 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         # For the tables without transactions, which MySQL does not let a transaction write to.
         self._apart = Schema(self._db.another(), flows, lambda flow: self.keeps_json_null(flow))
         self._marks, self._epochs = Marks(self._schema, self._mark), identity.Epochs(self._schema)
+        self._numbers = MySQLNumbers(self._db)
         self._deferred = DeferredChecks(self._schema)
 
     def check(self) -> list[Problem]:
@@ -133,6 +137,9 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         with unavailable_on_error():
             return self._snapshot(flow).read_range(after, until, known)
 
+    def delivery_numbers(self) -> DeliveryNumbers:
+        return self._numbers
+
     def identity(self) -> Identity:
         with unavailable_on_error():
             return identity.identify(self._db, self.system.name, self.flows, self.stream_position())
@@ -165,7 +172,7 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
     def transaction(self) -> Iterator[None]:
         with unavailable_on_error():
             self._marks.prepare()
-            with self._db.transaction():
+            with self._db.transaction(self._numbers.commit):
                 yield
 
     @contextmanager
@@ -197,6 +204,7 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
             writer.kept_columns = (self.stored_notes.get(KEPT_COLUMNS) or {}).get(flow.resource, ())
             if writer.db is self._apart.db:
                 writer.db.fence.require_term()  # at the commit it would be too late
+                self._numbers.sender.delegate()
                 self._marks.put_in_session(writer.db, flow.resource)
                 yield writer
                 return

@@ -16,7 +16,8 @@ from crdtsync.hub.connectors.mysql.horizon import LogStatus
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.snapshot import paging_key
 from crdtsync.hub.connectors.mysql.tables import Name, Relation, qualified
-from crdtsync.hub.connectors.sql import checks, fences
+from crdtsync.hub.connectors.sql import checks, fences, hub_marks
+from crdtsync.hub.connectors.sql.delivery_numbers import unnumbered, writes_counters
 from crdtsync.hub.connectors.sql.tables import MissingTable
 from crdtsync.hub.spec import Flow
 
@@ -104,6 +105,8 @@ class Checker:
         name = self._tables.name_of(marks.TABLE)
         if grant := self._grant_for_own_table(marks.TABLE, "writes"):
             yield Problem(f"The user cannot mark the hub's own writes in {marks.TABLE}. Run: {grant}", key="url")
+        if writes_counters(self._flows) and (grant := self._grant_for_own_table(hub_marks.TABLE, "counter")):
+            yield unnumbered(grant, "url")
         if self._status is not None and (obstacle := requirements.filter_obstacle(name[0], self._status)):
             yield Problem(obstacle, key="url")
 

@@ -7,7 +7,7 @@ import re
 import sqlite3
 import ssl
 import time
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -341,14 +341,17 @@ class Database(FencedConnection):
         return self._depth > 0
 
     @contextmanager
-    def transaction(self) -> Iterator[None]:
-        """Commits at its end, or rolls back after an exception.  Within another it is a savepoint."""
+    def transaction(self, commit: Callable[[], None] | None = None) -> Iterator[None]:
+        """Commits at its end, by `commit` if that is given, or rolls back.  Within another it is a savepoint."""
         savepoint = f"SAVEPOINT crdtsync{self._depth}" if self._depth else ""
         self.run([savepoint or "START TRANSACTION"])
         self._depth += 1
         try:
             yield
             self.fence.require_term()
+            if commit is not None and not savepoint:
+                commit()
+                return
         except BaseException:
             self._roll_back(f"ROLLBACK TO {savepoint}" if savepoint else "ROLLBACK")
             raise

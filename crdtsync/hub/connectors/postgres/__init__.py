@@ -5,6 +5,7 @@
 | `settings`    | the keys of the hub file                                  |
 | `database`    | connections, and what the catalog says about a table      |
 | `fence`       | keeps out a node that has lost its role                   |
+| `delivery_numbers` | commits and fences the numbers of deliveries         |
 | `poolers`     | refuses a pooler that shares sessions                     |
 | `identity`    | who the database is, its epochs, and the hub's mark       |
 | `catalogue`   | describes and creates tables, in shared terms             |
@@ -94,6 +95,7 @@ from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sql.own_tables import needed_tables
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sql.table_sources import columns_read_as_text, columns_with_json_null
+from crdtsync.hub.kit.delivery_numbers import DeliveryNumbers
 from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
@@ -173,6 +175,9 @@ class Postgres(
 
     def numbering(self) -> PostgresNumbering:
         return PostgresNumbering(self.db, self._offset_for)
+
+    def delivery_numbers(self) -> DeliveryNumbers:
+        return self.db.numbers
 
     def identity(self) -> Identity:
         with unavailable_on_error():

@@ -11,13 +11,15 @@ from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.postgres import old_rows
+from crdtsync.hub.connectors.postgres import identity, old_rows
 from crdtsync.hub.connectors.postgres.advice import Advisor, needing
 from crdtsync.hub.connectors.postgres.database import Database, Relation, table_name
+from crdtsync.hub.connectors.postgres.fence import grant_for_own_table
 from crdtsync.hub.connectors.postgres.ids import sequence_problems
 from crdtsync.hub.connectors.postgres.publication import Publication, identity_fix, identity_fixes, obstacles
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
-from crdtsync.hub.connectors.sql import checks, quote, quoted
+from crdtsync.hub.connectors.sql import checks, hub_marks, quote, quoted
+from crdtsync.hub.connectors.sql.delivery_numbers import unnumbered, writes_counters
 from crdtsync.hub.connectors.sql.tables import MissingTable, NotATable
 from crdtsync.hub.spec import Flow
 
@@ -64,6 +66,12 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
             if obstacle := publication.generated_obstacle(table):
                 yield Problem(needing(advisor.owner("publication", publication.name), obstacle), flow, "resource")
     yield from _publication(db, publication, list(published.values()), advisor, expects_more=expects_more)
+    yield from _delivery_numbers(db) if writes_counters(flows) else ()
+
+
+def _delivery_numbers(db: Database) -> Iterator[Problem]:
+    if fix := grant_for_own_table(db.connection.cursor(), hub_marks.TABLE, identity.CREATE):
+        yield unnumbered(fix, "dsn")
 
 
 def _missing(db: Database, flow: Flow, error: MissingTable, advisor: Advisor) -> Iterator[Problem]:

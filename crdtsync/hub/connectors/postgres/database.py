@@ -15,6 +15,7 @@ from psycopg2 import errors, extensions
 
 from crdtsync.hub.connector import Result, Unavailable
 from crdtsync.hub.connectors.postgres import guards, poolers, values
+from crdtsync.hub.connectors.postgres.delivery_numbers import PostgresNumbers, storing_sql
 from crdtsync.hub.connectors.postgres.fence import enter
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sql import hub_marks, quote, tables
@@ -236,6 +237,7 @@ class Database(FencedConnection):
     def __init__(self, settings: Settings, fence: Fence = UNFENCED) -> None:
         super().__init__(fence)
         self.settings = settings
+        self.numbers = PostgresNumbers(self.query, unavailable_on_error)
         # Chooses `Relation.json_nulls` among the JSON columns of a resource.
         self.json_nulls: Callable[[str, list[str]], Mapping[str, bool]] = lambda _resource, _names: {}
         self.own_ids: Callable[[Flow, str], range | None] = lambda _flow, _column: None  # see `WritesBesideSequences`
@@ -467,7 +469,9 @@ class Transaction:
         try:
             if kind is None:
                 self._db.fence.require_term()
-                self.query(self._commit)
+                with nullcontext(()) if self._db.is_joined else self._db.numbers.sender.committing() as numbers:
+                    self._unsent += map(storing_sql, numbers)
+                    self.query(self._commit)
                 is_committed = True
         finally:
             if self._has_begun and not is_committed and self._db.in_transaction:

@@ -42,9 +42,9 @@ SESSIONS = """
     WHERE locktype = 'advisory' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
     GROUP BY pid HAVING bool_or(objsubid = 2 AND classid = %s AND objid = %s)
 """
-ACCESS = f"""
-    SELECT current_user, to_regclass('{TABLE}') IS NOT NULL, has_schema_privilege(current_schema(), 'CREATE'),
-        (SELECT bool_and(has_table_privilege(to_regclass('{TABLE}'), each))
+ACCESS = """
+    SELECT current_user, to_regclass(%(table)s) IS NOT NULL, has_schema_privilege(current_schema(), 'CREATE'),
+        (SELECT bool_and(has_table_privilege(to_regclass(%(table)s), each))
             FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE']) each)
 """
 
@@ -112,6 +112,15 @@ def _terminate(cursor: Any, term: Term, pids: list[int]) -> None:
         ) from None
 
 
+def grant_for_own_table(cursor: Any, table: str, create: str) -> str:
+    """Return the SQL that lets the role keep a table of the hub's, or an empty string if it can."""
+    cursor.execute(ACCESS, {"table": table})
+    user, exists, may_create, may_use = cursor.fetchone()
+    if may_use if exists else may_create:
+        return ""
+    return f"{'' if exists else f'{create}; '}GRANT SELECT, INSERT, UPDATE ON {table} TO {quote(user)};"
+
+
 def problems(cursor: Any, fence: Fence) -> Iterator[Problem]:
     if is_pooled(cursor.connection):
         message = (
@@ -121,9 +130,6 @@ def problems(cursor: Any, fence: Fence) -> Iterator[Problem]:
         yield Problem(message, key="dsn", warning=True)
     if not fence.is_target:
         return
-    cursor.execute(ACCESS)
-    user, exists, may_create, may_use = cursor.fetchone()
-    if not (may_use if exists else may_create):
-        fix = f"{'' if exists else f'{CREATE}; '}GRANT SELECT, INSERT, UPDATE ON {TABLE} TO {quote(user)};"
-        who = f"the owner of {TABLE}" if exists else "a role that may create tables in the schema"
+    if fix := grant_for_own_table(cursor, TABLE, CREATE):
+        who = "a role that may create tables in the schema" if fix.startswith(CREATE) else f"the owner of {TABLE}"
         yield Problem(needing(who, f"The role cannot store the tokens of leases in {TABLE}. Run: {fix}"), key="dsn")

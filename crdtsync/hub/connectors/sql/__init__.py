@@ -10,6 +10,7 @@
 | `table_sources`, `share_filter`, `log_progress`   | read: rows as events, a partition's rows, the backlog   |
 | `row_owners`, `refusals`                          | write: whose row it is, and which rows are refused      |
 | `expectations`                                    | write: counters, and the edits that an update spares    |
+| `delivery_numbers`                                | write: the number that each two-way delivery commits    |
 | `multisets`, `row_names`                          | tables without a key                                    |
 | `fences`, `hub_marks`, `own_tables`               | who may write, the hub's marks, and its own tables      |
 """

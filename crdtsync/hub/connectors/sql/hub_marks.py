@@ -11,7 +11,8 @@ from crdtsync.hub.spec import Flow
 TABLE = "crdtsync_hubs"
 COLUMNS = "hub, system_name, counter"
 MARKS_MAX = 1000  # that are read.  Each hub whose directory was lost leaves one behind
-SELECT = f"SELECT {COLUMNS} FROM {TABLE} ORDER BY counter DESC LIMIT {MARKS_MAX}"
+# The other rows are those of `delivery_numbers.py`.
+SELECT = f"SELECT {COLUMNS} FROM {TABLE} WHERE counter >= 0 ORDER BY counter DESC LIMIT {MARKS_MAX}"
 
 
 def is_empty(system: str, flows: Sequence[Flow], marks: Sequence[Mark], has_rows: Callable[[str], bool]) -> bool:

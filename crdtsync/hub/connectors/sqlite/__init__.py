@@ -4,6 +4,7 @@
 |-------------------|---------------------------------------------------------------------|
 | `database.py`     | the file, and transactions on it                                    |
 | `fence.py`        | keeps out a node that has lost its role                             |
+| `delivery_numbers.py` | commits and fences the numbers of deliveries                    |
 | `identity.py`     | the hub's mark, by which it recognises the file                     |
 | `layout.py`       | what the catalogue says about a table                               |
 | `catalogue.py`    | describes and creates tables, in terms that all databases share     |
@@ -52,6 +53,7 @@ from crdtsync.hub.connectors.sqlite import checks, removal
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
+from crdtsync.hub.connectors.sqlite.delivery_numbers import SQLiteNumbers
 from crdtsync.hub.connectors.sqlite.follower import LOG_REMOVED, Follower
 from crdtsync.hub.connectors.sqlite.housekeeping import Housekeeping
 from crdtsync.hub.connectors.sqlite.identity import FileIdentity
@@ -63,6 +65,7 @@ from crdtsync.hub.connectors.sqlite.user_triggers import SQLiteTriggers
 from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
 from crdtsync.hub.connectors.sqlite.writer import Writer, attempt
+from crdtsync.hub.kit.delivery_numbers import DeliveryNumbers
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.json_null import EXACT_FORMS, JSON_NULL, parsed
@@ -91,6 +94,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
         self._database = Database(folder, self.settings.path, self.settings.timeout, fence, flows)
         self._database.around_write = lambda: self._housekeeping.activity.own_write()
         self._identity = FileIdentity(self._database, system.name, flows)
+        self._numbers = SQLiteNumbers(self._database, fence)
         self._inbound = [flow for flow in flows if flow.inbound]
         self._stamp = 0  # the last that was written
 
@@ -126,6 +130,9 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
 
     def numbering(self) -> SQLiteNumbering:
         return SQLiteNumbering(self._database, self.system.name)
+
+    def delivery_numbers(self) -> DeliveryNumbers:
+        return self._numbers
 
     def identity(self) -> Identity:
         return self._identity.identify()
@@ -209,7 +216,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
                         event.data[name] = parsed(value)
 
     def _attempt(self, flow: Flow, writes: Sequence[Write], batch: list[int]) -> Results:
-        with self._versioned(flow, partial(attempt, self._database)) as changes:
+        with self._versioned(flow, partial(attempt, self._database, self._numbers.commit)) as changes:
             chosen, owners = {index: writes[index] for index in batch}, RowOwners(self, flow)
             is_read = self._is_read(flow)
             if flow.is_keyless:
@@ -227,7 +234,7 @@ class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransac
     def transaction(self) -> Iterator[None]:
         before = self._stamp
         try:
-            with attempt(self._database) as self._database.joined:
+            with attempt(self._database, self._numbers.commit) as self._database.joined:
                 yield
         except Refused as error:
             raise error.of_transaction() from None

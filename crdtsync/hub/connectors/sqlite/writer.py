@@ -6,7 +6,7 @@ A key column can take different keys for equal, by its collation or its affinity
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from itertools import groupby
@@ -41,7 +41,7 @@ def rejection(error: Exception) -> Result:
 
 
 @contextmanager
-def attempt(database: Database) -> Iterator[Transaction]:
+def attempt(database: Database, commit: Callable[[Transaction], None] = Transaction.commit) -> Iterator[Transaction]:
     """Like `Database.writing`.  Raises Refused, or TransactionRefused if a trigger has ended the joined transaction."""
     joined = database.joined
     try:
@@ -50,7 +50,7 @@ def attempt(database: Database) -> Iterator[Transaction]:
                 with guards.announced(db):
                     yield db
                 if joined is None:
-                    db.commit()  # which checks the deferred constraints
+                    commit(db)  # which checks the deferred constraints
             except (sqlite3.IntegrityError, sqlite3.DataError) as error:
                 raise Refused(rejection(error)) from None
     except Refused as error:

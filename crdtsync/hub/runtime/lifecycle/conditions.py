@@ -159,6 +159,13 @@ LOG = _define(
     HOUR,
     Phase.CATCHING_UP,
 )
+FENCE = _define(
+    "fence",
+    "The hub has yet to learn whether {subject} has applied its last delivery.",
+    Awaited.SYSTEM,
+    15 * MINUTE,
+    Phase.CATCHING_UP,
+)
 RESTART = _define(
     "restart",
     "{subject} has restarted or failed over. Writes go on once its log has been read.",

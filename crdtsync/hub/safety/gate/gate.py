@@ -336,7 +336,7 @@ class Gate:
             self._obstructed.remove(key)
             return True
         self._obstructed.add(key)
-        self._pipeline.in_flight.note_unanswered(self._route.link_prefix, self._pipeline.clock.time())
+        self._pipeline.in_flight.awaited_log[self._route.link_prefix] = self._pipeline.clock.time()
         return False
 
     def _is_first_state(self, write: Write) -> bool:

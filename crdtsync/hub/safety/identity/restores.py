@@ -17,6 +17,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import TICK
 from crdtsync.hub.store.logs import queues, verifications
+from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.state import Rows
 
 log = logging.getLogger("crdtsync.hub")
@@ -103,6 +104,7 @@ def verify_at_once(
             )
         elif flow.inbound and kind != "restored" and store.rows.get(state.BACKFILLS + flow.name) is not None:
             queues.put(store, queues.inbox(flow.system), {"backfill": flow.name})
+        StoredNumbers(store, flow.system).forget()
 
 
 def _is_verified(pipeline: Pipeline, flow: Flow) -> bool:

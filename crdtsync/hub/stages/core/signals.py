@@ -16,14 +16,7 @@ class WritesInFlight:
 
     def __init__(self) -> None:
         self.items: dict[str, list[Item]] = {}
-        self._unanswered_at: dict[str, float] = {}
-
-    def note_unanswered(self, link_prefix: str, now: float) -> None:
-        self._unanswered_at[link_prefix] = now
-
-    def unanswered_at(self, link_prefix: str) -> float:
-        """When writes last failed to get a result, or 0."""
-        return self._unanswered_at.get(link_prefix, 0)
+        self.awaited_log: dict[str, float] = {}  # the time up to which the log has to be read before the next plan
 
     def follow_renames(self, moved_links: Iterable[tuple[str, str, str]]) -> None:
         """So that a result reaches the record under its new key.  It takes (prefix, old key, new key)."""

@@ -15,6 +15,7 @@ from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.stages.inbound.brakes import Brake
 from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.store.logs import heartbeats, verifications
+from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
@@ -70,6 +71,8 @@ class Gaps:
                 )
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)
+        if self._flows and (gap.is_replaced or not gap.resource):
+            StoredNumbers(self._store, self._flows[0].system).forget()
 
     def note_missing_position(self) -> None:
         """Without a position no connector reports a gap, although a failed node may have read and written."""

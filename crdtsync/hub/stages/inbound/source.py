@@ -105,7 +105,7 @@ class Source:
         flow = reader.flow
         if not self._ready:
             return conditions.READERS.about(flow.system)
-        if "stream" in self._pages.unstarted:
+        if not self.has_stream_started:
             return conditions.STREAM.about(flow.system)
         if unaccepted := self.gaps.unread.get(flow.name):
             return conditions.PREVIEW.about(unaccepted)
@@ -116,17 +116,35 @@ class Source:
 
         A write can overwrite an edit that the hub has not read yet.  That is harmless as long as the log brings the
         edit afterwards.  If the log has a gap, the row is the only trace of the edit, so verification comes first.
-        A flow with stamped fields waits for the log even without verification; `outbound/stamps.py` relies on that.
+        Even without verification, the log has to show the writes that lack results; see `outbound/numbers.py`.
         """
         reader = self._reader_of(flow)
-        if reason := self._lack_of_baseline(reader):
+        if (reason := self._lack_of_baseline(reader)) or not reader.exact:
             return reason
-        if not self._can_find_missed_edits(reader):
-            has_stamps = self._pipeline.routes[flow.name].mapper.stamped_fields
-            return self._risk_of_unseen_gap(reader) if reader.exact and has_stamps else None
-        if reason := self._risk_of_unseen_gap(reader):
-            return reason
-        return conditions.GAP.about(reader.flow.name) if self.gaps.holds_writes(reader) else None
+        if self._may_have_unseen_gap(reader, within=FAILING_SECONDS_MAX):
+            return conditions.FAILING_LOG.about(flow.system)
+        awaited = max(self._started, self._pipeline.in_flight.awaited_log.get(reader.link_prefix, 0))
+        if self._pages.reports_backlog and not self.has_read_until(awaited):
+            return conditions.LOG.about(flow.system)
+        has_gap = self._can_find_missed_edits(reader) and self.gaps.holds_writes(reader)
+        return conditions.GAP.about(reader.flow.name) if has_gap else None
+
+    @property
+    def has_stream_started(self) -> bool:
+        return "stream" not in self._pages.unstarted
+
+    def unread_moment(self) -> float:
+        """Return a time that the stream can reach only by a later look at the log, even if the clock was set back."""
+        return math.nextafter(max(self._clock.time(), self._pages.read_until), math.inf)
+
+    def await_log(self, flow: Flow) -> None:
+        """Make a two-way flow wait until the log has brought all that is committed now."""
+        self._pipeline.in_flight.awaited_log[self._reader_of(flow).link_prefix] = self.unread_moment()
+
+    def note_failed_write(self, flow: Flow) -> None:
+        """If the stream fails too, the system may be down.  It may come back without its log, however much later."""
+        if self._may_have_unseen_gap(self._reader_of(flow), within=math.inf):
+            self.await_log(flow)
 
     def require_no_unread_restart(self, flow: Flow) -> None:
         """Call it for a two-way write once that has its connection, which may be newer than the last check.
@@ -140,15 +158,11 @@ class Source:
     def _can_find_missed_edits(self, reader: Route) -> bool:
         return reader.exact and reader.flow.name in self.verified
 
-    def _risk_of_unseen_gap(self, reader: Route) -> Reason | None:
-        """A write that was applied before a crash or a failure is repeated, although somebody may have edited it."""
-        stream, system = self.workers.get("stream"), reader.flow.system
-        if stream and self._pages.is_failing(stream) and self._clock.time() < stream.succeeded_at + FAILING_SECONDS_MAX:
-            return conditions.FAILING_LOG.about(system)
-        interrupted = self._pipeline.in_flight.unanswered_at(reader.link_prefix)
-        if self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted)):
-            return conditions.LOG.about(system)
-        return None
+    def _may_have_unseen_gap(self, reader: Route, *, within: float) -> bool:
+        """Return whether the stream of a verified flow fails, and has done so for less than so many seconds."""
+        if (stream := self.workers.get("stream")) is None or not self._can_find_missed_edits(reader):
+            return False
+        return self._pages.is_failing(stream) and self._clock.time() < stream.succeeded_at + within
 
     def due_poll(self, flow: Flow) -> Reason | None:
         """The check of a two-way flow with a schedule: whether its run has yet to poll the system."""

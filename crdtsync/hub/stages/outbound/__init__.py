@@ -17,6 +17,7 @@
 | `missing_rows` | an update whose row is gone waits for the log, and inserts nothing      |
 | `ignored_values` | finds the values that a system has accepted and not stored            |
 | `resends`    | sends those once more to a target that is not verified                    |
+| `numbers`    | numbers two-way deliveries, and fences those that got no answer           |
 | `stamps`     | what only this system's triggers set in a written row becomes an edit     |
 | `items`      | builds a write in the system's shape                                      |
 | `moves`      | changes the keys of a system's rows in place, in an order that frees each |

@@ -27,6 +27,7 @@ from crdtsync.hub.stages.outbound.dues import Due, DueSource
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.first_copy import FirstCopy
 from crdtsync.hub.stages.outbound.moves import Mover
+from crdtsync.hub.stages.outbound.numbers import Numbers
 from crdtsync.hub.stages.outbound.old_files import OldFiles
 from crdtsync.hub.stages.outbound.one_way import OneWay, RowSource
 from crdtsync.hub.stages.outbound.replication import Replication
@@ -95,6 +96,7 @@ class FlowParts:
     is_ordered: bool  # it is written in transactions
     checks: list[Check]  # it writes nothing while one of these gives a reason
     chores: list[Callable[[], Steps[bool]]]  # they run before each of its turns, and return whether they have more
+    numbers: Numbers | None = None  # of a two-way flow into a system with an exact log
 
 
 class Delivery:
@@ -115,6 +117,7 @@ class Delivery:
         # Its plans read only the store, so that they can be made under the pipeline's lock.
         self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
         self._parts, self._pipeline, self.planner = parts, pipeline, parts.planner
+        self._numbers = parts.numbers
         gate = Gate(pipeline, self.worker.context.witnesses, route, lambda: self.first_copy.is_done)
         self.writer = Writer(route, gate, self.failures, self.worker, parts.source)
         self.replication = Replication(pipeline, route, self.worker)
@@ -146,6 +149,11 @@ class Delivery:
         self.worker.waits.note_progress()
         return self._surveyor.is_done
 
+    def settle(self) -> None:
+        """Find out what has become of earlier deliveries to its system.  A failure is that of all flows."""
+        if self._numbers is not None:
+            self._numbers.settle(self.worker)
+
     def reason_to_wait(self) -> Reason | None:
         """None if it may write now."""
         if not self._surveyor.is_done:
@@ -157,6 +165,8 @@ class Delivery:
         self.dues.open(self.news)
 
     def close(self) -> None:
+        if self._numbers is not None:
+            self._numbers.note_unanswered(self.flow)
         self._postponed = None
         self.worker.context.backpressure.note_idle([self.flow.name])
         self.dues.close()
@@ -177,6 +187,7 @@ class Delivery:
 
     def end_turn(self, due: Due, asked: float) -> None:
         """All of `due`, which was taken after the time `asked`, is delivered."""
+        self._note_confirmed()
         self.dues.commit()
         self.is_new = False
         if self._mover is not None and self._mover.freed:
@@ -234,12 +245,13 @@ class Delivery:
             self._mover.release_deletions()
         clock = self._pipeline.clock
         deadline = clock.monotonic() + MOVING_SECONDS
-        with self._blamed():
+        with self._sending():
             self._is_moving = yield from self._mover.advance(due.carried)
             while self._is_moving and clock.monotonic() < deadline:
                 if self.reason_to_wait() or self.worker.stopping:
                     break
                 self._is_moving = yield from self._mover.advance(due.carried)
+        self._note_confirmed()
         due.created = due.created - self._mover.inherited
         if self._mover.freed:
             due.keys = list(dict.fromkeys([*due.keys, *self._mover.freed]))
@@ -329,20 +341,34 @@ class Delivery:
 
     def send(self, items: list[Item]) -> list[Result]:
         """Raises FlowUnavailable and TransactionRefused."""
-        with self._blamed():
+        with self._sending():
             return self.writer.send(items)
 
     def send_new_rows(self, writes: Sequence[Write]) -> bool:
         """Unless it returns True, undo the transaction.  Raises like `send`."""
-        with self._blamed():
+        with self._sending():
             return self.writer.send_new_rows(writes)
 
     def unanswered(self, items: list[Item], *, is_undone: bool = False) -> None:
         """`is_undone`: the system is known not to have applied them."""
+        if self._numbers is not None:
+            self._numbers.note_unanswered(self.flow)
+            self._parts.source.note_failed_write(self.flow)
         sent = [item for item in items if not item.error]
         self.planner.unanswered(sent)
         if is_undone and isinstance(self.planner, TwoWay):
             self.planner.take_back_creations(sent)
+
+    @contextmanager
+    def _sending(self) -> Iterator[None]:
+        with self._blamed():
+            if self._numbers is not None:
+                self._numbers.note_sending(self.flow, self.worker)
+            yield
+
+    def _note_confirmed(self) -> None:
+        if self._numbers is not None:
+            self._numbers.note_confirmed(self.flow)
 
     @contextmanager
     def _blamed(self) -> Iterator[None]:
@@ -359,6 +385,7 @@ class Delivery:
         """(the keys to try again, seconds to wait before).  The `repeated` keys stand for no new change."""
         outcome = self._count_attempts(items, results, attempts)
         self.planner.confirm(items, results, attempts)
+        self._note_confirmed()
         if self._spans:
             self._spans.end([item.write for item in items], results)
         self._measure(items, results, repeated)

@@ -39,6 +39,7 @@ from crdtsync.hub.stages.outbound.dues import DueRecords, DueSource
 from crdtsync.hub.stages.outbound.first_copy import FirstCopy
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.stages.outbound.missing_rows import MissingRows
+from crdtsync.hub.stages.outbound.numbers import Numbers
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.ordered.grouping import Grouping
 from crdtsync.hub.stages.outbound.ordered.rounds import RoundLoop
@@ -78,6 +79,7 @@ class OutboundFlows:
         self._jobs: dict[str, Callable[[], Steps[None]]] = {}  # by flow
         self._lanes = Counter[str]()  # by tier, the loops so far
         self._have_run = flows_with_position(pipeline)
+        self._numbers = Numbers(pipeline, system, source)
         self._ordered: list[Delivery] = []
         self.deliveries: dict[str, Delivery] = {}
         self.workers: list[Worker] = []
@@ -96,6 +98,7 @@ class OutboundFlows:
             groups[flow.name if not is_ordered else JOINT if flow.name in joint else _pace(flow)].append(delivery)
         for pace, flows in groups.items():
             self._add_group(flows, is_joint=pace is JOINT)
+        self._numbers.use_lanes(self.workers)
 
     def _parts(self, route: Route, source: Source, *, is_ordered: bool) -> FlowParts:
         pipeline, flow = self._pipeline, route.flow
@@ -105,6 +108,7 @@ class OutboundFlows:
         planner: Planner
         dues: DueSource
         checks: list[Check]
+        numbers = self._numbers if self._numbers.covers(flow) else None
         dependents, has_run = Dependents.of(pipeline.state, route), flow.name in self._have_run
         if flow.deliver == "changes":
             arguments = route, worker, pipeline.change_log, pipeline.lock
@@ -121,12 +125,12 @@ class OutboundFlows:
             else:
                 dues = DueRecords(pipeline, route, takes_windows=is_ordered, has_run=has_run)
             checks = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
-            checks += [partial(source.reason_to_wait, flow)] if route.two_way else []
+            checks += [partial((numbers or source).reason_to_wait, flow)] if route.two_way else []
             checks += [missing.reason_to_wait] if missing else []
             checks += [partial(source.due_poll, flow)] if route.two_way and flow.schedule else []
         if flow.table_like or (source.tracker.is_used and route.two_way):
             checks.append(partial(source.tracker.reason_to_wait, flow))
-        return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, checks, chores=[])
+        return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, checks, [], numbers)
 
     def _add_group(self, flows: list[Delivery], *, is_joint: bool) -> None:
         first = flows[0]

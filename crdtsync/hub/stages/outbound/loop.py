@@ -118,6 +118,9 @@ class DeliveryLoop:
         # One read, so that flows which are paused together do not part.
         pauses = self._context.store.rows.packed(state.PAUSED, [each.flow.name for each in candidates])
         paused = {each for each, pause in zip(candidates, pauses, strict=True) if pause is not None}
+        for each in candidates:
+            if each not in paused:
+                each.settle()
         surveys = [each.survey() for each in candidates if each not in paused]
         own = {each: reason for each in candidates if (reason := each.reason_to_wait())}
         held = self._batches.reasons_to_wait(candidates, own, paused)

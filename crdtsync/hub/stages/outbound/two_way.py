@@ -262,7 +262,6 @@ class TwoWay:
 
     def unanswered(self, items: list[Item]) -> None:
         """The system may or may not have applied these."""
-        self._pipeline.in_flight.note_unanswered(self._route.link_prefix, self._pipeline.clock.time())
         with self._pipeline.work() as work:
             for record in work.records(self._flow.entity, [item.renamed_to or item.write.key for item in items]):
                 self._note_failed_attempt(record, work.link(record, self._route.link_prefix))

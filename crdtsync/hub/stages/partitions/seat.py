@@ -6,6 +6,7 @@ tells the outcome with `end`.  See `outbound/ordered/joint.py`.
 
 from __future__ import annotations
 
+import json
 import queue
 import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -15,6 +16,8 @@ from typing import Any, Literal, NamedTuple
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.row_locks import RowLocks
+
+from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, DeliveryNumbers
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.partitions.inlet import WAIT_SECONDS
@@ -27,8 +30,13 @@ class Request(NamedTuple):
     """
 
     kind: Literal["working", "planned", "write", "commit", "leave", "abort", "fail"]
-    flow: str = ""
+    flow: str = ""  # with `commit`, the `numbers` as JSON, since earlier releases take no further field
     writes: Sequence[Write] = ()
+
+    @property
+    def numbers(self) -> list[DeliveryNumber]:
+        """Those that the transaction has to commit for the partition."""
+        return [DeliveryNumber(*each) for each in json.loads(self.flow)] if self.kind == "commit" and self.flow else []
 
 
 class Outcome(NamedTuple):
@@ -92,6 +100,9 @@ class JointConnector(Connector):
     def catalogue(self) -> Catalogue:
         return self._own.catalogue()
 
+    def delivery_numbers(self) -> DeliveryNumbers:
+        return self._own.delivery_numbers()
+
     def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
         return self._own.look_up(flow, writes)
 
@@ -110,7 +121,8 @@ class JointConnector(Connector):
         self._is_joined = True
         try:
             yield
-            self._round.ask(Request("commit"))
+            numbers = self.delivery_numbers().sender.delegate() if self.can("delivery_numbers") else ()
+            self._round.ask(Request("commit", json.dumps(numbers) if numbers else ""))
         except Unavailable:
             self._round.leave("fail")
             raise

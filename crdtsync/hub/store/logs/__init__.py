@@ -5,6 +5,7 @@
 | `change_log`   | every change of a record, with old and new values                     |
 | `copies`       | in a cluster, the records' rows of the last seconds, for a failover   |
 | `cursors`      | how far each one-way flow has delivered the change log                |
+| `delivery_numbers` | the last numbers that two-way flows have committed in a database  |
 | `undo_log`     | who has asked for each undo, its steps, and what came of them         |
 | `event_log`    | the events that were received, and the ids by which repeats are known |
 | `dead_letters` | quarantined events and failed deliveries                              |

@@ -6,12 +6,13 @@ go on, while the writer sends the partitions' batches through its own connection
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 from crdtsync import errors
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable
+from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, Sender
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.outbound.batches import BeforeWrite
@@ -137,10 +138,12 @@ class JointWriter:
     ) -> bool:
         """Carry out requests until every partition has asked to commit, or has left."""
         pending, has_begun = {ask(seat, None): seat for seat in seats}, False
+        numbers: list[DeliveryNumber] = []
         with ExitStack() as transaction:
             while pending:
                 future = wait(pending, return_when=FIRST_COMPLETED).done.pop()
                 seat, request = pending.pop(future), future.result()
+                numbers += request.numbers
                 if request.kind == "abort":
                     raise TransactionRefused("Another partition has given up the transaction.")
                 if request.kind == "write":
@@ -148,10 +151,21 @@ class JointWriter:
                         resources = [flow.resource for flow in self._flows.values()]
                         if self._before_write is not None:
                             self._before_write(self.worker.connector, resources)
-                        transaction.enter_context(self.worker.connector.transaction())
+                        transaction.enter_context(self._transaction(numbers))
                         has_begun = True
                     pending[ask(seat, self.worker.connector.write(self._flows[request.flow], request.writes))] = seat
         return has_begun
+
+    @contextmanager
+    def _transaction(self, numbers: list[DeliveryNumber]) -> Iterator[None]:
+        """It commits the `numbers` that the partitions have added by then, so that each of them can fence it."""
+        connector = self.worker.connector
+        with ExitStack() as stack:
+            if connector.can("delivery_numbers"):
+                connector.delivery_numbers().sender = Sender(numbers)
+                stack.callback(numbers.clear)
+            with connector.transaction():
+                yield
 
 
 def _end(seat: Participant, round_id: str, outcome: Outcome) -> None:

@@ -1,0 +1,53 @@
+"""What the hub and a database exchange about numbered deliveries.  `stages/outbound/numbers.py` has the rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
+from typing import NamedTuple, Protocol
+
+FENCED = "The database has refused the number of a delivery, as after a takeover or a restore. The hub plans it again"
+
+
+class DeliveryNumber(NamedTuple):
+    """A transaction may commit only if the database has a number from `least` to below `value` for its writer."""
+
+    hub: str  # as in `Mark`
+    writer: int  # a thread of that hub
+    least: int
+    value: int
+
+
+class Fenced(NamedTuple):
+    """The database's numbers around a fence, by writer."""
+
+    before: dict[int, int]
+    after: dict[int, int]
+
+
+@dataclass
+class Sender:
+    """Gives the commits of a connection their numbers.  The hub's own subclass takes new ones each time."""
+
+    numbers: Sequence[DeliveryNumber] = ()
+
+    def committing(self) -> AbstractContextManager[Sequence[DeliveryNumber]]:
+        """Store the numbers and commit within it.  It has to end with an exception unless that has succeeded."""
+        return nullcontext(self.numbers)
+
+    def delegate(self) -> Sequence[DeliveryNumber]:
+        """Call it before a write whose commit is out of the connection's hands, and may not store the numbers."""
+        return self.numbers
+
+
+class DeliveryNumbers(Protocol):
+    """What `CanTransact.delivery_numbers` returns."""
+
+    sender: Sender  # the hub sets it before it writes
+
+    def fence(self, hub: str, writers: int, reserve: Callable[[int], int]) -> Fenced | None:
+        """Keep all earlier numbers of a hub from being committed.  Returns None if the database cannot store any.
+
+        `reserve` takes the highest number that the database has, and returns the one to replace all with.
+        """
