@@ -22,6 +22,7 @@ from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sqlite import SQLite, checks, database, fence, identity
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.connectors.sqlite.database import Transaction
+from crdtsync.hub.connectors.sqlite.delivery_numbers import SQLiteNumbers
 from crdtsync.hub.connectors.sqlite.ids import SQLiteNumbering
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.whole_rows import CascadedRows
@@ -74,6 +75,7 @@ class DatabaseConnector(MemoryConnector[Database], SQLite):
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
         self._database = Session(self)
+        self._numbers = SQLiteNumbers(self._database, Fence())  # without a term, it fences as a server does
         self._stamp = 0
 
     @property
@@ -90,8 +92,7 @@ class DatabaseConnector(MemoryConnector[Database], SQLite):
     def identity(self) -> Identity:
         server, lineage, name = self.server, self.server.lineage, self.system.name
         with self._database.reading() as db:
-            query = f"SELECT {hub_marks.COLUMNS} FROM {hub_marks.TABLE} ORDER BY counter DESC"
-            marks = [Mark(*row) for row in db.rows(query)] if db.has(hub_marks.TABLE) else []
+            marks = [Mark(*row) for row in db.rows(hub_marks.SELECT)] if db.has(hub_marks.TABLE) else []
             is_empty = hub_marks.is_empty(name, self.flows, marks, lambda table: _has_rows(db, table))
         position = Position(*stored) if (stored := self.stream_position()) else None
         histories = [f"{lineage.database_id}/{history}" for history in lineage.histories]

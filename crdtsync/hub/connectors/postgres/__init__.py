@@ -165,7 +165,7 @@ class Postgres(
             return snapshot.read_range(after, until, known)
 
     def catalogue(self) -> PostgresCatalogue:
-        return PostgresCatalogue(self.db)
+        return PostgresCatalogue(self.db, self.publication.tables_with_old_rows)
 
     def triggers(self) -> PostgresTriggers:
         return PostgresTriggers(self.db)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 from typing import Any
@@ -207,8 +207,8 @@ def _is_long(column: Column) -> bool:
 
 
 class PostgresCatalogue(Catalogue):
-    def __init__(self, db: Database) -> None:
-        self._db, self._schema = db, SchemaWriter(db)
+    def __init__(self, db: Database, own_identities: Callable[[], list[int]] = list) -> None:
+        self._db, self._schema, self._own_identities = db, SchemaWriter(db), own_identities
 
     def sequences(self) -> PostgresSequences:
         return PostgresSequences(self._db)
@@ -280,7 +280,7 @@ class PostgresCatalogue(Catalogue):
 
     def schema_objects(self) -> list[SchemaObject]:
         with unavailable_on_error():
-            return list(reading.read_objects(self._db))
+            return list(reading.read_objects(self._db, self._own_identities()))
 
     def create_object(self, wanted: SchemaObject) -> None:
         self._schema.create(wanted)

@@ -227,7 +227,7 @@ class Publication:
         parts = old_rows.lacking_parts(self.db, table, flow)
         if not parts or old_rows.obstacle(self.db, table, parts):
             return False
-        self._note_identities(flow, {part.oid: "FULL" for part in parts})
+        self._note_identities(flow, {part.oid: "FULL" for part in parts}, is_for_counters=True)
         try:
             self.db.query(f"{PATIENCE}; {old_rows.statements(parts)}")
         except errors.LockNotAvailable:
@@ -238,6 +238,11 @@ class Publication:
                 "uses the table."
             ) from None
         return True
+
+    def tables_with_old_rows(self) -> list[int]:
+        """Return the OIDs of the tables that would have the default replica identity, but for their counters."""
+        noted = (each.former for each in self.inventory().objects() if each.kind == IDENTITY and each.former)
+        return [each["oid"] for each in noted if each.get("is_for_counters") and each["was"] == "DEFAULT"]
 
     def _set_identity(self, table: Relation, flow: Flow) -> bool:
         """Whether it has changed anything.  While it waits for the table's lock, the table's users wait behind it."""
@@ -252,7 +257,7 @@ class Publication:
             return False
         return True
 
-    def _note_identities(self, flow: Flow, settings: dict[int, str]) -> None:
+    def _note_identities(self, flow: Flow, settings: dict[int, str], *, is_for_counters: bool = False) -> None:
         """Record the coming settings, by OID.  If the hub has set one before, the setting from before that counts."""
         inventory = self.inventory()
         earlier = {each.name: each.former for each in inventory.objects() if each.kind == IDENTITY and each.former}
@@ -260,7 +265,7 @@ class Publication:
             ((name, was),) = self.db.query(REPLICA_IDENTITY, oid)
             if name in earlier and earlier[name]["now"] == was:
                 was = earlier[name]["was"]
-            former = {"oid": oid, "was": was, "now": setting}
+            former = {"oid": oid, "was": was, "now": setting, "is_for_counters": is_for_counters}
             inventory.note(HubObject(IDENTITY, name, flow.resource, True, is_shared=True, former=former))
 
     def _note_entries(self, tables: dict[str, Relation]) -> None:

@@ -40,14 +40,19 @@ def version(db: Database) -> str:
     return found
 
 
-def read_objects(db: Database) -> list[PostgresObject]:
-    """The server has no definition for what somebody drops or replaces while it is being read."""
+def read_objects(db: Database, own_identities: Iterable[int] = ()) -> list[PostgresObject]:
+    """The server has no definition for what somebody drops or replaces while it is being read.
+
+    `own_identities` are the OIDs of the tables whose replica identity is the hub's, and so no part of the schema.
+    """
+    own = {f"replica identity/{oid}" for oid in own_identities}
     for _ in range(ATTEMPTS):
         entries, dependencies = _read(db)
         described = [entry for entry in entries if entry.create[:1] != [None]]
         if len(described) == len(entries):
             break
-    return Schema([entry for entry in described if not _is_foreign(entry)], dependencies).objects()
+    users = [entry for entry in described if not (_is_foreign(entry) or entry.address in own)]
+    return Schema(users, dependencies).objects()
 
 
 def _read(db: Database) -> tuple[list[Entry], list[tuple[str, str, bool]]]:
