@@ -146,7 +146,7 @@ class Engine:
                 name = f"{CHANGES}:{table}:{operation}"
                 statement = f"CREATE TRIGGER {quote(name)} {self._trigger(layout, operation)}"
                 if installed.get(name) != statement:
-                    ChangeTable(db, LOG).create(2 * len(layout.columns) + 3)
+                    ChangeTable(db, LOG).create(2 * len(layout.columns) + 4)
                     db.execute(f"DROP TRIGGER IF EXISTS {quote(name)}")
                     db.execute(statement)
 
@@ -155,6 +155,7 @@ class Engine:
         moment = "BEFORE" if self.parents_first and operation != "insert" else "AFTER"
         rows = ("OLD" if operation == "delete" else "NEW", "NEW" if operation == "insert" else "OLD")
         recorded = [f"{row}.{quote(name)}" for row in rows for name in layout.columns]
+        recorded.append("NULL")  # in place of the counters that `event_of` reads
         recorded += [*(f"{row}._rowid_" for row in rows), "crdtsync_cause()"]
         slots = ", ".join(f"v{index}" for index in range(len(recorded)))
         description = literal(json.dumps([layout.name, list(layout.columns), list(layout.columns), layout.kinds]))
@@ -200,5 +201,5 @@ def _recorded(change: tuple[Any, ...]) -> Recorded:
     table, columns, _, kinds = parsed_layout(layout)
     before = None if operation == "insert" else values.record(columns, slots[len(columns) :], kinds)
     after = None if operation == "delete" else values.record(columns, slots, kinds)
-    new_row_id, old_row_id, cause, *_ = slots[2 * len(columns) :]
+    new_row_id, old_row_id, cause, *_ = slots[2 * len(columns) + 1 :]
     return Recorded(table, before, after, version, bool(own), cause, (old_row_id, new_row_id))

@@ -15,9 +15,8 @@ from typing import Any, Literal, NamedTuple
 
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.kit.catalogue import Catalogue
-from crdtsync.hub.kit.row_locks import RowLocks
-
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, DeliveryNumbers
+from crdtsync.hub.kit.row_locks import RowLocks
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.partitions.inlet import WAIT_SECONDS
