@@ -609,6 +609,8 @@ class HubConfig:
     spelled_out: dict[str, Any] = field(default_factory=dict, repr=False)  # the entities and flows of its shorthands
     namings: list[Naming] = field(default_factory=list)  # which its flows have got
     sagas: dict[str, Saga] = field(default_factory=dict)  # its entities and flows include theirs
+    stated_policies: set[tuple[str, str]] = field(default_factory=set)  # (entity, field) for each `merge` in the file
+    widened_flows: set[str] = field(default_factory=set)  # that have got `all_columns` from `config/counters.py`
 
     def __repr__(self) -> str:
         return f"HubConfig({str(self.path)!r})"

@@ -42,7 +42,7 @@ def site(hub, systems):
 @pytest.mark.parametrize(
     ("old", "new", "reason"),
     [
-        ('"lww"', '"sum"', "from lww to sum"),
+        ('"max"', '"sum"', "from max to sum. Change it to lww first"),
         ('"union"', '"lww"', "from union"),
         ("{ pii = true }", '"lww"', "personal"),
     ],

@@ -9,6 +9,7 @@ from fnmatch import fnmatchcase
 import msgspec
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.config.counters import ANSWERS, with_counters
 from crdtsync.hub.config.file import read_again
 from crdtsync.hub.config.ids import counts_in_ranges, is_database, is_local
 from crdtsync.hub.config.renames import NAMINGS, TRACKED, Followed, namings_in, stored_namings, with_namings
@@ -32,10 +33,10 @@ def store_additions(store: State, system: str, additions: Sequence[Addition]) ->
 
 
 def revision(config: HubConfig, store: State) -> list[bytes | None]:
-    """Changes when the additions or the names do."""
+    """Changes when the additions, the names or the answers about counters do."""
     databases = [name for name, system in config.systems.items() if system.type in TRACKED]
     return store.rows.packed(
-        "", [*(ADDITIONS + name for name in config.followed), *(NAMINGS + name for name in databases)]
+        "", [ANSWERS, *(ADDITIONS + name for name in config.followed), *(NAMINGS + name for name in databases)]
     )
 
 
@@ -74,7 +75,8 @@ def with_additions(config: HubConfig, store: State) -> HubConfig:
     if config.file is not None:
         return config
     namings = [each for system in config.systems for each in stored_namings(store, system)]
-    return _with_kept_ranges(extended(config, _additions_to(config, store, namings), namings), store)
+    config = _with_kept_ranges(extended(config, _additions_to(config, store, namings), namings), store)
+    return with_counters(config, store)
 
 
 def followed_in(stores: Sequence[State], config: HubConfig) -> Followed:

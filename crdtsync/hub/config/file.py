@@ -302,6 +302,8 @@ class _Reader:
             field: self.convert({"merge": spec} if isinstance(spec, str) else spec, Field, (*keys, "fields", field))
             for field, spec in fields.items()
         }
+        stated = (field for field, spec in fields.items() if isinstance(spec, str) or "merge" in spec)
+        self.config.stated_policies |= {(name, field) for field in stated}
         for field, spec in list(entity.fields.items()):
             try:
                 entity.fields |= stock.location_fields(field, spec, entity.fields)

@@ -191,6 +191,6 @@ def _fingerprint(config: HubConfig, flow: Flow, traits: Traits, two_way: bool) -
     shape += [flow.restriction.digest] if flow.restriction else []
     shape += [flow.cleared] if flow.cleared else []
     fields = [] if flow.map or not flow.inbound else sorted(config.entities[flow.entity].fields)
-    fields = ["*"] if flow.all_columns else fields
+    fields = [] if flow.name in config.widened_flows else ["*"] if flow.all_columns else fields
     options = options_that_count(flow.options)
     return state.digest(flow.entity, flow.system, shape, fields, options, flow.pii, flow.dry_run, two_way)[:8]

@@ -15,7 +15,7 @@ from crdtsync.hub.operations.why import computed_from
 from crdtsync.hub.safety.gate.claims import Claims
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.stages.merge import counter_questions, flow_conflicts
 from crdtsync.hub.stages.outbound.old_files import mark_of_sources
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
@@ -122,7 +122,11 @@ def resolve(
     if (number := views.find_conflict(store, id).get("partition")) is not None:
         answer: Row = {"by": by, "reason": reason, "side": side, "wait": wait, "always": always}
         if value is NO_VALUE:
-            return in_partition(store, number, resolve, id, **answer) | {"partition": number}
+            outcome = in_partition(store, number, resolve, id, **answer)
+            if outcome["kind"] == counter_questions.KIND:  # the answer is about the whole column
+                for other in range(describe(store).partitions[outcome["entity"]]):
+                    in_partition(store, other, request_merge, _counter_answer(outcome, side, by, reason))
+            return outcome | {"partition": number}
         return resolve(partition_state(store, number), id, value=value, cipher=cipher, **answer) | {"partition": number}
     row = views.stored_conflict(store, id)
     if row["status"] != "open":
@@ -136,9 +140,8 @@ def resolve(
     if always:
         _check_always(row, side)
         request["always"] = True
-    queues.put(store, queues.MERGE, request)
+    request_merge(store, _counter_answer(row, side, by, reason) if row["kind"] == counter_questions.KIND else request)
     until = store.clock.unique_id()
-    store.node.sync()
 
     def answered() -> bool:
         taken = not backlog(store, queues.MERGE, until)[0]
@@ -150,6 +153,16 @@ def resolve(
         other = f"Conflict {id} was {outcome['status']} meanwhile: {outcome['reason']}"
         raise Rejected(outcome["reason"] if outcome["status"] == "open" else other)
     return outcome
+
+
+def request_merge(store: State, request: Row) -> None:
+    """Store a request to the node that merges."""
+    queues.put(store, queues.MERGE, request)
+    store.node.sync()
+
+
+def _counter_answer(row: Row, side: str, by: str, reason: str) -> Row:
+    return {"counter": row["field"], "entity": row["entity"], "side": side, "by": by[:200], "reason": reason[:2000]}
 
 
 def _check_flow_conflict(store: State, row: Row, side: str) -> None:

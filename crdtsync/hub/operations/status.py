@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from crdtsync import errors
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations import health, sagas, schedules, totals
+from crdtsync.hub.operations import contention, health, sagas, schedules, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
@@ -135,7 +135,7 @@ def status(store: State) -> Row:
         of_sagas += [row] if "saga" in row else []
         if row["kind"] == "report":
             reports[row["flow"]] = row
-    conflicts, disputed, undated, doubts = [], 0, 0, []
+    conflicts, disputed, undated, doubts, of_counters = [], 0, 0, [], []
     asked: dict[str, list[Row]] = defaultdict(list)  # by flow, the conflicts that its verification does not show
     of_starts = 0
     for _, row in store.rows.items(state.OPEN_CONFLICTS):
@@ -146,6 +146,7 @@ def status(store: State) -> Row:
         if row["kind"] in health.QUESTIONS:
             asked[row["flow"]].append(row)
         doubts += [row] if row["kind"] == "identity" else []
+        of_counters += [row] if row["kind"] in contention.KINDS else []
     lags = outbound_lags(store, hub.flows)
     systems, flows = [], []
     for name, system in hub.systems.items():
@@ -174,17 +175,18 @@ def status(store: State) -> Row:
         "open_conflicts": len(conflicts),
         "overdue_conflicts": sum(deadline < now for _, deadline in conflicts),
         "conflicts_by_entity": dict.fromkeys(hub.entities, 0) | Counter(entity for entity, _ in conflicts),
+        "concurrent_edits": contention.counts(store, hub),
         "dead_letters": letters.total(),
     }
     wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows)]
     wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles, reported), *health.alerts_of_flows(flows)]
-    wrong += sagas.awaiting_replay(of_sagas)
+    wrong += [*sagas.awaiting_replay(of_sagas), *contention.warnings(of_counters)]
     wrong += [*_outdated(store, hub), *(_setup(text) for text in hub.risks)]
     wrong += _undecided(disputed, undated, of_starts)
     early = _early_warnings(store, hub, beats)
     wrong += [each.alert for each in early if not each.is_note]
     notes = [text for _, text in _from_workers(beats, "notes")] + [each.alert.text for each in early if each.is_note]
-    found = {"alerts": [alert.as_row() for alert in wrong], "notes": notes, **found}
+    found = {"alerts": [alert.as_row() for alert in wrong], "notes": notes + contention.notes(store, hub), **found}
     if hub.partitions:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])
         _add_shared_streams(found, hub, beats, now)

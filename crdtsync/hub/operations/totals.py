@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations import schedules
+from crdtsync.hub.operations import contention, schedules
 from crdtsync.hub.operations.health import STATES
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.runtime.lifecycle import alerts, phases
@@ -38,6 +38,7 @@ def status(main: Row, partitions: Sequence[Row | str]) -> Row:
             flows[row["name"], row["direction"]].append(row)
     return total | {
         "conflicts_by_entity": dict(conflicts),
+        "concurrent_edits": contention.added_up([main, *known]),
         "systems": [row | {"dead_letters": row["dead_letters"] + letters[row["name"]]} for row in main["systems"]],
         "flows": [*main["flows"], *map(_flow, flows.values())],
         "first_copy": _first_copy([stage for each in (main, *known) for stage in each["first_copy"]]),

@@ -175,11 +175,13 @@ def conflicts_of_hub(
 
     A partition that cannot be reached is passed over, since the status reports it.
     """
+    listed = set()  # several partitions can ask whether one column is a counter
     for number in range(describe(store).partition_count) if status in ("", "open") and not key else ():
         with suppress(*OUT_OF_REACH):
             for row in in_partition(store, number, questions):
                 is_recent = row["time"] >= (instant(since) or "")
-                if is_recent and _involves(row, system) and _matches(row, entity=entity):
+                if is_recent and _involves(row, system) and _matches(row, entity=entity) and row["id"] not in listed:
+                    listed.add(row["id"])
                     yield row | {"partition": number}
     yield from conflict_log(store, status=status, entity=entity, key=key, system=system, since=since)
 

@@ -19,6 +19,7 @@ from crdtsync.hub.safety.privacy.lineage import closure
 from crdtsync.hub.spec import QUERY, STORE, Field, location_field
 from crdtsync.hub.stages.merge import starts
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
+from crdtsync.hub.stages.merge.lost_updates import is_number, lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS
@@ -54,7 +55,7 @@ def why(store: State, name: str) -> Row:
         Editor(link.system, link.name, work.link(record, prefix).edits) for prefix, link in links.items() if link.merged
     ]
     editors.append(Editor(STORE, STORE, merged.store_edits))
-    fields = []
+    fields, lost = [], lost_amounts(work, record)
     for field in dict.fromkeys([*hub.entities[entity].fields, *sorted(merged.values)]):
         if field in merged.values or merged.open_conflict(field):
             spec = hub.field(entity, field)
@@ -63,9 +64,12 @@ def why(store: State, name: str) -> Row:
                 row["others"] += _overruled(decided, spec)
                 row["note"] = f"Resolved by {decided['by']}: {decided['reason']}"
             else:
+                row["others"] += _former_loser(store, merged, field, spec, row["others"])
                 row["note"] = _note(store, f"{entity}:{key}", merged, field, spec)
             if spec.merge == "ledger":
                 row["note"] = " ".join(filter(None, [row["note"], *_account_notes(store, record, links, field)]))
+            if amount := lost.get(field):
+                row["note"] = f"{row['note']} If it is a counter, concurrent changes of {amount:+,} are lost.".strip()
             fields.append(row)
     source, time = _source(merged, EXISTS)
     derivation = {}
@@ -203,7 +207,7 @@ def _field(store: State, merged: Merged, name: str, spec: Field, candidates: lis
                 theirs = [f"{'+' if present else '-'}{element}" for element, (_, present) in theirs.items()]
         elif system == source and (one.time == time or spec.merge == "ledger"):
             continue
-        elif theirs == value:
+        elif theirs == value and not (is_number(value) and {(one.system, one.time), (source, time)} <= contested):
             outcome = "agrees"
         else:
             outcome = "waits" if one.system in waiting and not is_earlier else "lost"
@@ -216,6 +220,18 @@ def _field(store: State, merged: Merged, name: str, spec: Field, candidates: lis
         "policy": f"rank: {' > '.join(spec.order)}" if spec.order else spec.merge, "others": others,
         "conflict": merged.conflicts[name].id if merged.open_conflict(name) else "",
     }  # fmt: skip
+
+
+def _former_loser(store: State, merged: Merged, name: str, spec: Field, others: list[Row]) -> list[Row]:
+    """Return the edit that lost a field's last conflict, if its system has edited the field again since."""
+    mark = merged.conflicts.get(name)
+    conflict = store.rows.get(state.CLOSED_CONFLICTS + mark.id) if mark and spec.merge == "lww" else None
+    if conflict is None or (conflict["kind"], conflict["policy"]) != ("concurrent", "lww"):
+        return []
+    side = views.shown_conflict(conflict, personal=spec.pii)["sides"][-2]
+    if side["time"] is None or any((row["source"], row["time"]) == (side["system"], side["time"]) for row in others):
+        return []
+    return [{"source": side["system"], "value": side["value"], "time": side["time"], "outcome": "lost"}]
 
 
 def _resolution(store: State, merged: Merged, name: str) -> Row | None:

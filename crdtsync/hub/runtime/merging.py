@@ -6,6 +6,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -13,7 +14,7 @@ import msgspec
 from crdtsync.hub.config.derived import partitioned_sources
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.operations.reading import chunks, record_keys
-from crdtsync.hub.runtime import requests
+from crdtsync.hub.runtime import counters, requests
 from crdtsync.hub.runtime.concurrency import Concurrency
 from crdtsync.hub.runtime.tasks.feeds import idle_refresh_seconds, refresh_seconds
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
@@ -252,11 +253,11 @@ def _remerge(pipeline: Pipeline) -> Iterator[bool]:
 
 
 def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
-    remerging, arrived = _remerge(pipeline), Signal()
+    passes, arrived = chain(counters.catch_up(pipeline), _remerge(pipeline)), Signal()
     with closing(queues.Reader(pipeline.state, queues.MERGE, arrived)) as reader:
         while not worker.stopping:
             is_followed = not worker.context.progress.unfollowed
-            busy = is_followed and next(remerging, False)
+            busy = is_followed and next(passes, None)  # False: a pass has to wait
             arrived.clear()
             for key, request in (entries := reader.take()):
                 with pipeline.lock:
@@ -264,11 +265,13 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
                         return
                     requests.carry_out(pipeline, request)
                     reader.done([(key, request)])
+                if "counter" in request:
+                    passes = chain(passes, counters.catch_up(pipeline))
                 worker.succeeded()
                 yield 0
             if busy or entries:
                 yield 0
-            elif not is_followed:  # changed rules wait for that
+            elif busy is False:
                 yield Wait(arrived, WAKE)
             else:
                 yield from worker.rest(arrived)

@@ -14,7 +14,7 @@ from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations import actions, remembered, status, verify, views, why
 from crdtsync.hub.operations.partitions import answer, call_name, in_partition
 from crdtsync.hub.runtime.alerts import figures
-from crdtsync.hub.runtime.reconfiguration import has_values
+from crdtsync.hub.runtime.counters import obstacle_in_values
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, has_record
 from crdtsync.hub.spec import Flow, HubConfig
@@ -22,6 +22,7 @@ from crdtsync.hub.stages.partitions import layout
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import codec
 from crdtsync.hub.store.logs.stats import Totals
+from crdtsync.hub.store.records.stored import has_values
 from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
@@ -50,10 +51,12 @@ OPERATIONS: dict[str, Callable[..., object]] = {
         actions.backfill,
         actions.forget,
         actions.resolve,
+        actions.request_merge,
         views.conflict,
         views.questions,
         has_record,
         has_values,
+        obstacle_in_values,
     )
 }
 STRAYS_SECONDS = 1.0  # between two looks for them

@@ -13,7 +13,7 @@ from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
-from crdtsync.hub.runtime import continuity, merging
+from crdtsync.hub.runtime import continuity, counters, merging
 from crdtsync.hub.safety.privacy import dependents
 from crdtsync.hub.spec import Entity, Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -22,8 +22,7 @@ from crdtsync.hub.stages.sagas import changes as saga_changes
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.logs import change_starts, cursors, runs
-from crdtsync.hub.store.records.stored import read_published
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.records.stored import has_values
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -58,6 +57,7 @@ def check(pipeline: Pipeline) -> None:
         for field, refusal in forbidden_changes(config, name, old):
             if has_values(pipeline.state, name, field):
                 raise refusal
+    counters.check(pipeline, before["entities"])
     keys = {flow["name"]: flow.get("first_names", {}).get("key", flow["key"]) for flow in before["flows"]}
     for flow in (each.as_first_named() for each in config.flows):
         if keys.get(flow.name, flow.key) != flow.key and not flow.is_keyless:
@@ -100,25 +100,23 @@ def forbidden_changes(
     for field in {*before, *fields}:
         new = fields.get(field, Field())
         if change := _forbidden(*before.get(field, ("lww", False)), new.merge, new.pii):
-            text = f"`{field}` has data, so it cannot {change}. Add a field with a new name."
+            policies = {before.get(field, ("lww",))[0], new.merge}
+            has_detour = change.startswith("change") and policies.intersection(OWN_FORM) == {"sum"}
+            advice = "Change it to lww first." if has_detour else "Add a field with a new name."
+            text = f"`{field}` has data, so it cannot {change}. {advice}"
             yield field, ConfigError(f"{config.where('entities', entity, 'fields', field)}: {text}")
 
 
 def _forbidden(old: str, was_personal: bool, new: str, personal: bool) -> str:
     if was_personal and not personal:
         return "stop being personal data"
-    if old != new and (old in OWN_FORM or new in OWN_FORM):
+    if old != new and {old, new} != {"lww", "sum"} and (old in OWN_FORM or new in OWN_FORM):
         return f"change from {old} to {new}"
     return ""
 
 
 def _has_edited_records(pipeline: Pipeline, entity: str) -> bool:
     return bool(pipeline.layouts.links[entity]) or next(pipeline.state.bucket.keys(f"{entity}:"), None) is not None
-
-
-def has_values(store: State, entity: str, field: str) -> bool:
-    rows = store.bucket.items(state.merged_prefix(entity))
-    return any(field in read_published(row.value).values for row in rows)
 
 
 def publish(pipeline: Pipeline) -> None:
@@ -149,6 +147,7 @@ def publish(pipeline: Pipeline) -> None:
     published = {"entities": _published_entities(config), "systems": systems, "flows": flows}
     if config.partition is None and (risky := [message for _, message in risks(config.whole)]):
         published["risks"] = risky
+    counters.note_forms(pipeline)
     _note_unread_flows(pipeline)
     _note_unrestricted_flows(pipeline)
     rows.put(state.CONFIG, published | _publish_partitions(pipeline))

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from crdtsync.hub.runtime import undoing
+from crdtsync.hub.runtime import counters, undoing
 from crdtsync.hub.runtime.tracing.context import TraceMark
 from crdtsync.hub.runtime.upkeep import pieces
 from crdtsync.hub.safety.gate.claims import Claims
@@ -16,6 +16,7 @@ from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import overlaps
 from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts, starts
+from crdtsync.hub.stages.merge.lost_updates import set_lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.merge.publishing import publish
 from crdtsync.hub.store import state
@@ -37,6 +38,8 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
         resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"], always=always)
     elif "starts" in request:
         resolve_starts(pipeline, request["starts"], request["side"], request["by"], request["reason"])
+    elif "counter" in request:
+        counters.answer(pipeline, request)
     elif "pieces" in request:
         pieces.erase(pipeline, request["pieces"])
     elif request["entity"] in pipeline.mergers or _is_former(pipeline, request["entity"]):
@@ -118,6 +121,7 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
         winners = {EXISTS: Winner("forget", now)}
         record.merged = Merged(record.merged.version, erased=True, deleted_at=now, winners=winners)
         record.delete = True
+        set_lost_amounts(record, {})
         work.entity(entity).changes += publish(record, None)
         record.merged.traces = [TraceMark(record.merged.version, trace)] if trace else []
         for prefix in pipeline.layouts.links.get(entity) or pipeline.state.links(entity):

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from crdtsync.errors import ConfigError, ListenFailed, MembershipMisuse, StartingOver
 from crdtsync.hub.commerce.actions.starts import note_starts
 from crdtsync.hub.config import added, load
+from crdtsync.hub.config.counters import ANSWERS
 from crdtsync.hub.runtime import continuity, reconfiguration, upgrade
 from crdtsync.hub.runtime.alerts.gauges import DiskMeter
 from crdtsync.hub.runtime.coordination import coordination_for
@@ -135,7 +136,7 @@ class Hub:
         self._watching = ExitStack()
         try:
             self._watching.enter_context(closing(Changes(store, state.PAUSED, self.context.changed)))
-            for prefix in (added.ADDITIONS, reloads.REQUEST, retirement.RETIRED):
+            for prefix in (added.ADDITIONS, ANSWERS, reloads.REQUEST, retirement.RETIRED):
                 self._watching.enter_context(closing(Changes(store, prefix, self._reloader.due)))
             self._stop_confirming = offer_confirmations(self.pipeline.state)
             if self.pipeline.spans:
@@ -398,6 +399,7 @@ class Hub:
             "workers": {name: each for name, each in self.workers().items() if _is_reported(name, each)},
             "format": state.FORMAT_MAX,
             "id_blocks": True,  # it can read them; see schema/ids/blocks.py
+            "switches": True,  # it follows a field that becomes a counter; see stages/merge/switches.py
             "awaited": self._awaited,
             "retired": self._is_retired,
         }

@@ -103,6 +103,11 @@ METRICS = (
         "crdtsync_hub_conflicts_total", COUNTER, "Conflicts that arose.", _counted("conflicts"), ("entity", "kind")
     ),
     definitions.Metric(
+        "crdtsync_hub_concurrent_edits_total", COUNTER, "Merges that met concurrent edits of a field.",
+        lambda found: (((row["entity"], row["field"]), row["count"]) for row in found["concurrent_edits"]),
+        ("entity", "field"),
+    ),
+    definitions.Metric(
         "crdtsync_hub_healthy", GAUGE, "1 when every system has a node and no flow fails.",
         lambda found: [((), found["healthy"])],
     ),

@@ -63,7 +63,7 @@ def test_a_system_comes_and_goes_under_writes(from_file, systems):
     [
         (FILE + "[[flows", "hub.toml:23: Not valid TOML"),
         (FILE + 'name = "${NOT_SET_ANYWHERE}"', "hub.toml:23: The environment variable NOT_SET_ANYWHERE is"),
-        (FILE.replace('"lww"', '"sum"'), "hub.toml:2: `x` has data, so it cannot change from lww to sum"),
+        (FILE.replace('"lww"', '"union"'), "hub.toml:2: `x` has data, so it cannot change from lww to union"),
         ('hub.bucket = "other"\n' + FILE, "hub.toml:1: `bucket` cannot change while the hub runs"),
         (FILE + "[entities.big]\npartitions = 2\n", "hub.toml:24: `partitions` cannot grow to 2"),
         (None, "Cannot read"),
@@ -89,7 +89,7 @@ def test_a_file_with_an_error_changes_nothing(from_file, systems, caplog, text, 
 
 def test_a_change_that_becomes_forbidden_while_the_tasks_end_is_refused(from_file, systems):
     running = ready(from_file(FILE))
-    running.config.path.write_text(FILE.replace('"lww"', '"sum"'))
+    running.config.path.write_text(FILE.replace('"lww"', '"union"'))
     clock.stall("roles")
     reloads.request(running.pipeline.state)
     running._reloader.look()
@@ -182,7 +182,7 @@ def test_partitions_take_the_file_and_their_records_are_checked_first(from_file,
     for key in "ABCD":
         systems["erp"].put(key, x=1)
     until(lambda: len(systems["shop"].records) == 4)
-    assert "`x` has data" in reloaded(running, text.replace('"lww"', '"sum"'))["error"]
+    assert "`x` has data" in reloaded(running, text.replace('"lww"', '"union"'))["error"]
     assert reloaded(running, text + CACHE)["state"] == "applied"
     systems["erp"].put("E", x=2)
     until(lambda: len(systems["cache"].records) == len(systems["shop"].records) == 5)

@@ -225,6 +225,8 @@ def withdraw(store: State, output: str, flow: str, kind: str) -> None:
 def _outcome(row: Row) -> str:
     if row["status"] == "open":
         return "The resolution is queued, and no hub has applied it yet. See: crdtsync hub status"
+    if row["kind"] == "counter":
+        return safe(f"Resolved {row['id']} for {row['entity']}.{row['field']}: {row['value']}")
     if row["flow"]:
         return safe(
             f"Resolved {row['id']} for {row['flow']}: {row['value']} {row['always'] * row['is_always']}".strip()

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from crdtsync.hub.store.state import State
 
 SHORT_VIEW_ABOVE = 10  # flows, with each direction counted
+COLUMNS_SHOWN = 10  # those with the most concurrent edits
 FLOW_COLUMNS = ("flow", "direction", "state", "lag", "freshness", "backfill", "dead_letters")
 HEALTH_COLUMNS = ("flow", "direction", "verification", "last_verified", "agreed", "source_backlog")
 WAIT_COLUMNS = ("flow", "direction", "waiting_for", "age", "reason")
@@ -114,6 +115,8 @@ def _closing_lines(found: Row) -> Iterator[str]:
     yield from (f"Warning: {safe(text)}" for text in found["warnings"])
     yield from (f"Note: {safe(text)}" for text in found["notes"])
     yield from (f"Note: {safe(each['text'])}" for each in found["leftovers"] if not each["needs_removal"])
+    if columns := [f"{row['entity']}.{row['field']} {row['count']:,}" for row in found["concurrent_edits"]]:
+        yield safe(f"Concurrent edits: {', '.join(columns[:COLUMNS_SHOWN])}.")
     counts = f"{plural(found['open_conflicts'], 'open conflict')}, {plural(found['dead_letters'], 'dead letter')}"
     yield f"The hub is {found['state'] if found['healthy'] else 'not healthy'}: {counts}."
 

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
 from crdtsync.errors import ConfigError, CrdtsyncError
 from crdtsync.hub.config.file import UNSET_VARIABLE, Loaded, load_again, parse
+from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.operations.partitions import in_partition
-from crdtsync.hub.runtime import reconfiguration
+from crdtsync.hub.runtime import counters, reconfiguration
 from crdtsync.hub.runtime.coordination import coordination_for
 from crdtsync.hub.schema.ids.origins import check_origins
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.partitions import layout
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.records.counter_forms import sums_of
+from crdtsync.hub.store.records.stored import has_values
 from crdtsync.hub.store.state import State
 
 BY_THE_PROGRAM = "The program has to call Hub.reload(config), or start the hub again."
@@ -74,14 +80,27 @@ def check_state(store: State, running: HubConfig, file: HubConfig, partitions_ma
 def _check_partitions(store: State, running: HubConfig, file: HubConfig, entity: str) -> None:
     before = {name: (field.merge, field.pii) for name, field in running.entities[entity].fields.items()}
     for field, refusal in reconfiguration.forbidden_changes(file, entity, before):
-        for number in range(file.entities[entity].partitions):
-            try:
-                has_values = in_partition(store, number, reconfiguration.has_values, entity, field)
-            except CrdtsyncError as error:
-                text = f"{file.where('entities', entity, 'fields', field)}: Partition {number} cannot say whether"
-                raise ConfigError(f"{text} `{field}` has data. {error.message}") from None
-            if has_values:
-                raise refusal
+        if _ask_partitions(store, file, has_values, entity, field):
+            raise refusal
+    new, part = file.entities[entity], layout.part_of(file, 0)
+    for field in sorted(sums_of(running.entities[entity]) ^ sums_of(new)):
+        routes = compile_routes(part, Cipher.of(part))
+        reason = counters.obstacle_in_setup(part, routes, store, new, new.fields.get(field, Field()))
+        reason = reason or _ask_partitions(store, file, counters.obstacle_in_values, entity, field)
+        if reason and _ask_partitions(store, file, has_values, entity, field):
+            raise counters.refusal(file, new, field, reason)
+
+
+def _ask_partitions(store: State, file: HubConfig, question: Callable[..., Any], entity: str, field: str) -> Any:
+    """Return the first answer about a field's data that is true, or None.  Raises ConfigError."""
+    for number in range(file.entities[entity].partitions):
+        try:
+            if answer := in_partition(store, number, question, entity, field):
+                return answer
+        except CrdtsyncError as error:
+            text = f"{file.where('entities', entity, 'fields', field)}: Partition {number} cannot say whether"
+            raise ConfigError(f"{text} `{field}` has data. {error.message}") from None
+    return None
 
 
 def has_other_coordination(running: HubConfig, file: HubConfig) -> bool:

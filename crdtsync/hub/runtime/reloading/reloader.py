@@ -199,6 +199,7 @@ class Reloader:
         try:
             file = added.with_additions(reload.file, self._store)
             is_needed = reload.is_asked_for or (file.additions, file.namings) != (running.additions, running.namings)
+            is_needed |= file.entities != running.entities  # an answer has made a counter
             if is_needed:
                 self._hub.check(file)
         except ConfigError:  # after any other failure, the additions are tried again

@@ -53,6 +53,11 @@ class Arrival(Struct, gc=False):
     follows_move: bool = False  # the hub's change of another row's key has set it off; see `inbound/own_effects.py`
 
     @property
+    def is_logged_edit(self) -> bool:
+        """Return whether the system's log shows it as a change by the application."""
+        return self.origin.kind == "stream" and not self.event.own
+
+    @property
     def may_be_unknown_write(self) -> bool:
         """Whether it may show a write of the hub that no link knows of.
 

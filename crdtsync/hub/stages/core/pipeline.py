@@ -44,13 +44,14 @@ from crdtsync.hub.stages.core.signals import WritesInFlight
 from crdtsync.hub.stages.mapping.fields import Fields
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.merger import Merger
+from crdtsync.hub.stages.merge.switches import Switch
 from crdtsync.hub.store.logs.boundaries import Boundaries
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.copies import Head
 from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import EntityWork, Work, merged_links
+from crdtsync.hub.store.records.work import Conversion, EntityWork, Work, merged_links
 from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
@@ -84,6 +85,7 @@ class Pipeline:
         layouts.take_standing(replace(layouts.standing, alone=is_alone))
         self.layouts = layouts
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
+        self.switches = {entity: Switch(self.state, merger) for entity, merger in self.mergers.items()}
         self._forks = Forks(self.state, self.committer.copies, self.mergers)
         self.in_flight = WritesInFlight()
         self.applications = Applications(config.flows, self.clock)
@@ -93,7 +95,7 @@ class Pipeline:
         readers = [route for route in routes if route.flow.inbound and not (route.flow.movements or route.flow.dry_run)]
         readers.sort(key=lambda route: (route.traits.gives_way, systems.index(route.flow.system)))
         fields = Fields(self.config.entities[entity], self.cipher, self.state)
-        return Merger(fields, readers, links, Conflicts(self.state, self.stats))
+        return Merger(self.config, fields, readers, links, Conflicts(self.state, self.stats))
 
     @property
     def merging(self) -> bool:
@@ -123,9 +125,13 @@ class Pipeline:
     @contextmanager
     def _unit(self, heads: dict[str, Head] | None) -> Iterator[Work]:
         """`heads` are the other nodes' from before it has read anything, if rows are copied."""
-        work = Work(self.state, self.layouts, self.committer.is_untouched, partial(self._finish, heads))
+        finish = partial(self._finish, heads)
+        work = Work(self.state, self.layouts, self.committer.is_untouched, finish, self._conversion)
         yield work
         self._finish(heads, work)
+
+    def _conversion(self, work: Work, entity: str) -> Conversion | None:
+        return self.switches[entity].conversion(work, self.layouts[entity]) if entity in self.switches else None
 
     def _finish(self, heads: dict[str, Head] | None, work: Work) -> None:
         require_current_term()
@@ -150,6 +156,7 @@ class Pipeline:
             records.record(key)
 
     def _merge(self, work: Work, record: Record) -> None:
+        self.switches[record.entity].check_converted(work, record)
         if not self.merging:
             self._leave_unmerged(record)
         elif self.spans:

@@ -277,6 +277,7 @@ class RecordReader:
             self._log_dry_run(record, snapshot, edited or [])
         elif edited:
             record.touch(edited)
+            record.note_steps(self._flow.link, link.edits, edited, is_certain=arrival.is_logged_edit and not gap)
             record.caused_by(arrival, self._flow.system)
             link.correlation = arrival.correlation
             if EXISTS in edited and event.type == "insert" and not event.own:

@@ -11,6 +11,9 @@ One node at a time merges, so nodes never fight over a field.
 | `creations`       | conflicts about a key that two databases have both generated        |
 | `starts`          | conflicts about a counter that had different values at the start    |
 | `undated`         | conflicts about edits whose order the hub cannot tell               |
+| `lost_updates`    | counts concurrent edits, and keeps the amounts that a number lost   |
+| `counter_questions` | asks whether such a number is a counter                           |
+| `switches`        | converts a field that becomes a counter, or stops being one         |
 | `service_edits`   | finds the edits that services have made through the store's API     |
 | `ledgers`         | counts, movements and levels                                        |
 | `posts`           | writes a unit's movements to their ledgers, before the merge        |

@@ -12,7 +12,7 @@ from typing import Any
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import INITIAL
+from crdtsync.hub.store.links.edit import COPIED, INITIAL
 from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.store.records.merged import ConflictMark
 from crdtsync.hub.store.records.record import Record
@@ -25,6 +25,11 @@ def sides_of(candidates: list[Candidate]) -> list[dict[str, Any]]:
 
 def _id(record: Record, name: str, candidates: list[Candidate]) -> str:
     return state.digest(record.name, name, [(one.link, one.time) for one in candidates])[:12]
+
+
+def _are_concurrent(candidates: list[Candidate]) -> bool:
+    """A policy also decides between first values, and against an edit whose author had seen the winner."""
+    return len(candidates) > 1 and candidates[-2].time > max(COPIED, candidates[-1].after)
 
 
 def _is_later_answer(mark: ConflictMark, own: ConflictMark | None) -> bool:
@@ -130,6 +135,8 @@ class Conflicts:
         self, record: Record, name: str, field: Field, id: str, kind: str, candidates: list[Candidate]
     ) -> dict[str, Any]:
         self._stats.conflict(record.entity, kind)
+        if kind in ("concurrent", "manual") and _are_concurrent(candidates):
+            record.contested.append(name)
         return {
             "id": id, "entity": record.entity, "key": record.key, "field": name, "kind": kind, "policy": field.merge,
             "sides": sides_of(candidates), "value": None, "winner": "", "time": self.store.clock.time(),

@@ -34,7 +34,7 @@ log = logging.getLogger("crdtsync.hub")
 
 Kind = Literal[
     "deletions", "restore", "gap", "existing", "removals", "changed", "identity", "pairing", "rename",
-    "dropped", "lossy",
+    "dropped", "lossy", "counter",
 ]  # fmt: skip
 DROPPED: Kind = "dropped"  # nothing waits for its answer.  Its `flow` is the copy's system, and its entity may be gone
 LOSSY: Kind = "lossy"
@@ -58,19 +58,25 @@ def open_conflict(
     `effects` are what waits, and `why` is the policy's reason for that.  `always` says what the system's side allows
     from then on, if a person wants that.
     """
-    id, now = state.digest(store.clock.unique_id())[:12], store.clock.time()
     answers = {flow.system: follow, STORE if flow.system == "hub" else "hub": keep}
+    row = new_row(store, flow, kind, reason, answers)
+    row |= {"effects": msgspec.to_builtins(list(effects)), "why": why, "always": always}
+    store.rows.put(state.OPEN_CONFLICTS + row["id"], row)
+    log.warning("%s: %s Decide with: crdtsync hub conflicts show %s", flow.name, reason, row["id"])
+    return str(row["id"])
+
+
+def new_row(store: State, flow: Flow, kind: Kind, reason: str, answers: dict[str, str]) -> Row:
+    """Return an open conflict.  `answers` say by side what each will do."""
+    id, now = state.digest(store.clock.unique_id())[:12], store.clock.time()
     sides = [{"system": name, "value": text, "time": now} for name, text in answers.items() if text]
-    row = {
+    return {
         "id": id, "entity": flow.entity, "key": "", "field": "", "kind": kind, "policy": "manual", "sides": sides,
         "value": None, "winner": "", "time": now, "correlation": "", "level": 0, "status": "open", "closed": None,
         "priority": max([0, *(field.priority for field in flow.fields.values())]), "deadline": now + Field().deadline,
-        "by": "", "reason": reason, "flow": flow.name, "cause": reason, "effects": msgspec.to_builtins(list(effects)),
-        "why": why, "always": always, "is_always": False,
+        "by": "", "reason": reason, "flow": flow.name, "cause": reason, "effects": [], "why": "", "always": "",
+        "is_always": False,
     }  # fmt: skip
-    store.rows.put(state.OPEN_CONFLICTS + id, row)
-    log.warning("%s: %s Decide with: crdtsync hub conflicts show %s", flow.name, reason, id)
-    return id
 
 
 def open_about_gap(store: State, flow: Flow, reason: str) -> None:

@@ -6,7 +6,7 @@ import logging
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.spec import POLICIES, STORE
+from crdtsync.hub.spec import POLICIES, STORE, HubConfig
 from crdtsync.hub.stages.mapping.fields import Fields
 from crdtsync.hub.stages.mapping.validation import threshold
 from crdtsync.hub.stages.mapping.values import plain
@@ -14,6 +14,7 @@ from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winn
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.creations import Creations
 from crdtsync.hub.stages.merge.ledgers import Ledgers, LevelChange
+from crdtsync.hub.stages.merge.lost_updates import LostUpdates
 from crdtsync.hub.stages.merge.moved_rows import MovedRows
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain, replaces_rivals_null
 from crdtsync.hub.stages.merge.publishing import Earlier, publish, withdrawal
@@ -42,7 +43,9 @@ class _MergedLink(NamedTuple):
 class Merger:
     """Merges the records of one entity."""
 
-    def __init__(self, fields: Fields, routes: list[Route], links: dict[str, LinkInfo], conflicts: Conflicts) -> None:
+    def __init__(
+        self, config: HubConfig, fields: Fields, routes: list[Route], links: dict[str, LinkInfo], conflicts: Conflicts
+    ) -> None:
         """`routes` are those that read the entity's records, the one with the preferred initial values first.
 
         `links` are, by prefix, all whose edits are merged, including those of flows that were removed.
@@ -58,6 +61,7 @@ class Merger:
         self.moved_rows = MovedRows(fields, self._single_ledgers)
         self._creations, self._undated = Creations(routes, conflicts), UndatedEdits(routes, conflicts)
         self.starts = Starts(fields.entity, routes, conflicts)
+        self._lost_updates = LostUpdates(config, fields.entity.name, routes, conflicts)
         self._limits = {
             name: threshold(spec.review_above) for name, spec in specs.items() if spec.review_above is not None
         }
@@ -86,20 +90,13 @@ class Merger:
             return
         before, existed, winners = dict(merged.values), merged.exists, merged.winners
         levels: list[LevelChange] = []
-        editors = self._editors(work, record)
+        editors = self.editors(work, record)
         if self._service_edits.predates_deletion(record, stored):
             log.warning("%s was deleted after a write through the API, so the hub takes that write back", record.name)
         elif stored != before:
             stored = comparable(stored, before)
             self._service_edits.note(record, editors, stored)
-        has_remote_edits = self._note_remote_edits(record)
-        self.starts.review(work, record, editors, has_remote_edits=has_remote_edits)
-        if (survivor := self._creations.review(work, record, has_remote_edits=has_remote_edits)) is not None:
-            self._keep_row(work, record, survivor, 0)
-        if merged.open_conflict(WHOLE_RECORD):
-            self._hold(work, record, editors)
-        else:
-            self._merge_edits(record, editors)
+        self._merge_rows(work, record, editors, before)
         if merged.exists:
             levels = self._ledgers.merge(work, record, self._single_ledgers, editors, stored)
             for total in self._totals:
@@ -124,6 +121,19 @@ class Merger:
             merged.former = None
         if has_turned and merged.exists:
             records.changes.append(withdrawal(record))
+
+    def _merge_rows(self, work: Work, record: Record, editors: list[Editor], before: dict[str, Any]) -> None:
+        """Merge the edits, unless the systems' rows are different things under one key."""
+        has_remote_edits = self._note_remote_edits(record)
+        self.starts.review(work, record, editors, has_remote_edits=has_remote_edits)
+        survivor = self._creations.review(work, record, has_remote_edits=has_remote_edits)
+        if survivor is not None:
+            self._keep_row(work, record, survivor, 0)
+        if record.merged.open_conflict(WHOLE_RECORD):
+            self._hold(work, record, editors)
+        else:
+            self._merge_edits(record, editors)
+            self._lost_updates.note(work, record, editors, before, has_remote_edits=has_remote_edits)
 
     def _merge_movements(self, work: Work, record: Record) -> bool:
         """Merge a record that has only got movements, without its map and links.  Returns whether that was enough.
@@ -191,7 +201,7 @@ class Merger:
         own = {name for name, winner in winners.items() if winner.system == record.cause.system}
         return {name for name, policy in policies.items() if policy == "lww" or (policy == "rank" and name in own)}
 
-    def _editors(self, work: Work, record: Record) -> list[Editor]:
+    def editors(self, work: Work, record: Record) -> list[Editor]:
         editors = []
         for link in self._links:
             edits = work.link(record, link.prefix).edits
@@ -331,6 +341,13 @@ class Merger:
         record.cause.system = RESOLUTION
         self.conflicts.close(record, name, "resolved", value, by=by, reason=reason)
 
+    def add(self, record: Record, name: str, amount: Any) -> None:
+        """Add an amount to a counter, as an edit of the store.  Merge the record afterwards."""
+        merged, now = record.merged, record.clock.time()
+        merged.store_edits[name] = next_edit("sum", merged.store_edits.get(name), 0, amount, now, merged.time_of(name))
+        record.merged_changed = True
+        record.touch([name])
+
     def overrule(
         self, work: Work, record: Record, name: str, value: Any, at: float, *, is_dated: bool = False
     ) -> float:
@@ -340,7 +357,7 @@ class Merger:
         `is_dated`: it is about that moment, so it replaces no later edit.
         """
         merged, spec = record.merged, self._policies.field(name)
-        editors = self._editors(work, record)
+        editors = self.editors(work, record)
         candidates = [one for one in candidates_of(merged, editors, name) if one.time <= at or not is_dated]
         at = max([at, merged.deleted_at + TICK, *(one.time + TICK for one in candidates)])
         if spec.merge == "ledger":

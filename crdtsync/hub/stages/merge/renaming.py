@@ -15,6 +15,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.extension import extension_of
 from crdtsync.hub.runtime.lifecycle.copies import has_read_all_rows
 from crdtsync.hub.stages.core.pages import Arrival
+from crdtsync.hub.stages.merge.lost_updates import lost_amounts, set_lost_amounts
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules
@@ -60,6 +61,9 @@ class Renamer:
         self._move_merged(work, record, target, arrival)
         self._move_map(work, record, target)
         self._move_queued(work, record.key, target)
+        if amounts := lost_amounts(work, record):
+            set_lost_amounts(target, amounts)
+            set_lost_amounts(record, {})
         if is_parking_key(record.key):
             self._remove(work, record)
 
@@ -70,6 +74,7 @@ class Renamer:
                 self._make_room(work, route, parked, has_row=True)
         for mark in parked.merged.conflicts.values():
             parked.rows[state.OPEN_CONFLICTS + mark.id] = None
+        set_lost_amounts(parked, {})
         self._remove(work, parked)
 
     def _remove(self, work: Work, parked: Record) -> None:

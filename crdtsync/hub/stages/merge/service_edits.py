@@ -10,6 +10,7 @@ from typing import Any
 
 from crdtsync.hub.kit.deep_values import is_text_of
 from crdtsync.hub.kit.json_null import EXACT_FORMS, parsed
+from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.mapping.fields import Fields
 from crdtsync.hub.stages.mapping.values import plain
@@ -61,6 +62,7 @@ class ServiceEdits:
                 policy, seen = self._policies.field(name).merge, max(merged.time_of(name), merged.deleted_at)
                 merged.store_edits[name] = next_edit(policy, merged.store_edits.get(name), old, value, when, seen)
                 record.touch([name])
+                record.note_steps(STORE, merged.store_edits, [name], is_certain=True)
                 record.merged_changed, record.cause.time = True, max(record.cause.time, when)
 
     def predates_deletion(self, record: Record, stored: dict[str, Any]) -> bool:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.added import extended
 from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.config.counters import with_counters
 from crdtsync.hub.config.renames import stored_namings
 from crdtsync.hub.kit.shares import Share, partition_of
 from crdtsync.hub.spec import Flow, HubConfig
@@ -75,12 +76,11 @@ def part_of(config: HubConfig, number: int) -> HubConfig:
 
 
 def with_stored_namings(part: HubConfig, store: state.State) -> HubConfig:
-    """A partition's part with the namings in its own bucket; see `schema/migrations/partitions.py`."""
+    """A partition's part with the namings and counters in its own bucket; see `schema/migrations/partitions.py`."""
     file = part.whole
     namings = [each for system in file.systems for each in stored_namings(store, system)]
-    if part.partition is None or namings == file.namings:
-        return part
-    return part_of(extended(file, file.additions, namings), part.partition)
+    own = with_counters(file if namings == file.namings else extended(file, file.additions, namings), store)
+    return part if part.partition is None or own is file else part_of(own, part.partition)
 
 
 def part_in(config: HubConfig, bucket: str) -> HubConfig:

@@ -11,7 +11,7 @@ from msgspec.structs import astuple
 
 from crdtsync.hub.runtime.tracing.context import HISTORY_MAX
 from crdtsync.hub.stages.core.pages import Arrival
-from crdtsync.hub.store.links.edit import EchoedEdit, Rules
+from crdtsync.hub.store.links.edit import EchoedEdit, Edit, Rules
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.records.merged import Merged
 from crdtsync.support.clock import Clock
@@ -31,6 +31,15 @@ class EventEdits(Struct, gc=False):
 
     source: Source
     values: dict[str, Any]
+
+
+class Step(Struct, gc=False):
+    """One event has changed one field in a system."""
+
+    link: str  # its name
+    old: Any
+    new: Any
+    is_certain: bool  # the application has made it.  Otherwise a scan has found it, or the hub may have caused it
 
 
 class PostedMovement(Struct, gc=False):
@@ -65,6 +74,7 @@ class Cause(Struct):
     movements: list[PostedMovement] = []
     levels: dict[str, int] = {}  # of the ledgers that a person has just counted, before that
     counts: dict[str, Source] = {}  # by ledger, where a count is from that this unit of work posts
+    steps: dict[str, list[Step]] = {}  # by field, in order
 
     @property
     def source(self) -> Source:
@@ -92,6 +102,7 @@ class Record(Struct):
     cause: Cause = msgspec.field(default_factory=Cause)
     # Set by the merge stage.
     merged_changed: bool = False
+    contested: list[str] = []  # the fields in which it has just met concurrent edits
     updates: dict[str, Any] = {}  # for its map
     delete: bool = False  # its map
     is_renamed: bool = False  # it has come to its key, or has left it
@@ -115,6 +126,12 @@ class Record(Struct):
             links = [self.links[prefix].edits for prefix in self.dirty]
             values = {name: edits[name].value for edits in links for name in self.edited if name in edits}
             cause.events.append(EventEdits(cause.source, values))
+
+    def note_steps(self, link: str, edits: dict[str, Edit], names: list[str], *, is_certain: bool) -> None:
+        """Keep an event's edits for `merge/lost_updates.py`, since the link keeps only the last of each field."""
+        for name in names if self.merged.exists else ():
+            if (edit := edits.get(name)) is not None:
+                self.cause.steps.setdefault(name, []).append(Step(link, edit.old, edit.value, is_certain))
 
     def note_movement(self, field: str, amount: int, at: float, reverses: str = "") -> None:
         """Attribute a change of a ledger's level to the present cause."""

@@ -75,6 +75,11 @@ def load_published(store: State, entity: str, keys: Iterable[str]) -> list[Publi
     return list(map(read_published, store.rows.packed(merged_prefix(entity), keys)))
 
 
+def has_values(store: State, entity: str, field: str) -> bool:
+    rows = store.bucket.items(merged_prefix(entity))
+    return any(field in read_published(row.value).values for row in rows)
+
+
 def read_version(row: bytes | None) -> int:
     return 0 if row is None else _decode_version(row.removeprefix(settled.MARK)).version
 

@@ -20,6 +20,8 @@ from crdtsync.hub.store.state import LinkInfo, State
 if TYPE_CHECKING:
     from crdtsync.hub._native import CreatedBatch, SettledRows
 
+Conversion = Callable[[Record], None]
+
 
 class Layout(Struct, frozen=True):
     """How this node stores the records of one entity at present."""
@@ -56,8 +58,14 @@ class Post(Struct):
 class EntityWork:
     """The records of one entity in a unit of work."""
 
-    def __init__(self, store: State, entity: str, layout: Layout, *, untouched: bool = False) -> None:
-        """`untouched`: every write by a service to one of the entity's maps has been merged."""
+    def __init__(
+        self, store: State, entity: str, layout: Layout, *, untouched: bool = False, convert: Conversion | None = None
+    ) -> None:
+        """`untouched`: every write by a service to one of the entity's maps has been merged.
+
+        `convert` gets each record as it is loaded, and keeps the compiled shortcuts away; see `merge/switches.py`.
+        """
+        self._convert = convert
         self.entity, self.layout, self.prefix = entity, layout, state.merged_prefix(entity)
         self.clock = store.clock
         self.expanded: dict[str, Record] = {}
@@ -75,7 +83,7 @@ class EntityWork:
         self.assumed_maps: dict[str, dict[str, Any]] = {}  # by key, what the merge takes in place of a stored map
         self.shared_links = SharedLinks(store.rows, entity) if layout.links_ever > 1 else None
         self.settled: SettledRows | None = None  # the records that the compiled shortcuts change without expanding them
-        if layout.settles and compiled.AVAILABLE:
+        if layout.settles and compiled.AVAILABLE and convert is None:
             self.settled = compiled.native.SettledRows(
                 codec.COMPILED,
                 codec.unpack,
@@ -169,6 +177,8 @@ class EntityWork:
                 record.unwritten = dict(merged.values) if isinstance(updates, bytes) else updates
             if key in self.moved:
                 record.take_movements(self.moved.pop(key))
+            if self._convert is not None:
+                self._convert(record)
         return record
 
     def _outdated_links(self, record: Record) -> set[str]:
@@ -203,10 +213,11 @@ class Work:
         layouts: Mapping[str, Layout] | None = None,
         is_untouched: Callable[[str], bool] = lambda entity: False,
         finish: Callable[[Work], None] | None = None,
+        conversion: Callable[[Work, str], Conversion | None] = lambda work, entity: None,
     ) -> None:
         """`finish` merges and commits."""
         self.state, self._layouts, self._is_untouched = store, layouts or {}, is_untouched
-        self.clock, self._finish = store.clock, finish
+        self.clock, self._finish, self._conversion = store.clock, finish, conversion
         self.flushes = 0
         self._begin()
 
@@ -233,7 +244,8 @@ class Work:
         found = self.entities.get(name)
         if found is None:
             layout = self._layouts.get(name) or _layout_for_reading(self.state.links(name))
-            found = self.entities[name] = EntityWork(self.state, name, layout, untouched=self._is_untouched(name))
+            untouched, convert = self._is_untouched(name), self._conversion(self, name)
+            found = self.entities[name] = EntityWork(self.state, name, layout, untouched=untouched, convert=convert)
         return found
 
     def record(self, entity: str, key: str) -> Record:

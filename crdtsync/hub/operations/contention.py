@@ -1,0 +1,49 @@
+"""Gives the status its figures and warnings about the columns that several systems change at once."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from crdtsync.hub.operations.description import Description
+from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.runtime.lifecycle import alerts
+from crdtsync.hub.runtime.lifecycle.alerts import Alert
+from crdtsync.hub.stages.merge import counter_questions
+from crdtsync.hub.stages.merge.lost_updates import COUNTS
+from crdtsync.hub.store.records.counter_forms import FORMS, Forms
+from crdtsync.hub.store.state import State
+
+KINDS = (counter_questions.KIND,)  # of the conflicts that `warnings` takes
+
+
+def counts(store: State, hub: Description) -> list[Row]:
+    """Return the entity, field and count of each column that has had concurrent edits, the highest count first."""
+    stored = ((entity, row) for entity, row in store.rows.items(COUNTS) if entity in hub.entities)
+    return _rows(Counter({(entity, name): count for entity, row in stored for name, count in row.items()}))
+
+
+def added_up(statuses: list[Row]) -> list[Row]:
+    """Return the `counts` of several partitions together.  A node of an earlier release reports none."""
+    totals = Counter[tuple[str, str]]()
+    for row in (row for status in statuses for row in status.get("concurrent_edits", ())):
+        totals[row["entity"], row["field"]] += row["count"]
+    return _rows(totals)
+
+
+def _rows(totals: Counter[tuple[str, str]]) -> list[Row]:
+    return [{"entity": entity, "field": name, "count": count} for (entity, name), count in totals.most_common()]
+
+
+def warnings(conflicts: list[Row]) -> Iterator[Alert]:
+    for row in conflicts:
+        yield alerts.QUESTION.alert(f"{row['cause']} See: crdtsync hub conflicts show {row['id']}", subject=row["id"])
+
+
+def notes(store: State, hub: Description) -> list[str]:
+    return [
+        f"The records of {entity} are being converted to the new `merge` of {name}."
+        for entity, row in store.rows.items(FORMS)
+        if entity in hub.entities
+        for name in sorted(Forms(set(row["sums"]), set(row["mixed"])).differences(hub.entities[entity]))
+    ]

@@ -1,0 +1,119 @@
+"""Converts the edits of a field that has become a counter, or has stopped being one, while the flows go on.
+
+- A record is converted as a unit of work loads it, before anything is read into it.  Its value stays the same, so
+  converting it again does no harm.
+- The compiled routines leave the entity alone until a pass has loaded all records; see `runtime/counters.py`.
+- A conversion rewrites all links of a record, so it takes a node that merges and runs all systems of the entity.  Any
+  other node whose file differs from the stored forms stores no edit of such a field.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
+from crdtsync.hub.stages.merge.lost_updates import is_number
+from crdtsync.hub.stages.merge.merger import Merger
+from crdtsync.hub.store.links.edit import COPIED, INITIAL, Rules, total
+from crdtsync.hub.store.records.counter_forms import Forms, load_forms, store_forms, sums_of
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.settled import Settled
+from crdtsync.hub.store.records.stored import is_settled
+from crdtsync.hub.store.records.work import Layout, Work
+from crdtsync.hub.store.state import State
+
+AS_IT_IS = Rules({}, history=False)
+
+
+class Switch:
+    """It converts the records of one entity.  Use it under the pipeline's lock."""
+
+    def __init__(self, store: State, merger: Merger) -> None:
+        self._store, self._merger, self._entity = store, merger, merger.fields.entity
+        self._sums = sums_of(self._entity)
+        self._is_over = False  # only a hub that is alone can rely on that
+        self.fields: set[str] = set()  # that are being switched, as of the last call of `conversion`
+
+    def conversion(self, work: Work, layout: Layout) -> Callable[[Record], None] | None:
+        """Return what a unit of work has to do with each record that it loads, if anything."""
+        if self._is_over and layout.alone:
+            return None
+        forms = load_forms(self._store, self._entity)
+        self.fields = forms.differences(self._entity)
+        self._is_over = not self.fields
+        if self._is_over:
+            return None
+        if not layout.renames:
+            return lambda record: None
+        if forms.mixed != self.fields:
+            store_forms(self._store, self._entity, Forms(forms.sums, self.fields))
+        return partial(self._convert, work, forms.sums)
+
+    def check_converted(self, work: Work, record: Record) -> None:
+        """Raise Unavailable if a record has edits that this node would misread."""
+        if not self.fields or work.entity(record.entity).layout.renames:
+            return
+        edited = {name for editor in self._merger.editors(work, record) for name in editor.edits}
+        if names := self.fields & edited:
+            raise Unavailable(
+                f"The `merge` of {record.entity}.{min(names)} has changed, and its records wait until one node merges "
+                "and runs all their systems. Give every node the same file, and all systems the same `nodes`."
+            )
+
+    def may_concern(self, row: bytes) -> bool:
+        """Return False for a record's row in which each field has one edit with its value, as most rows do."""
+        if not is_settled(row):
+            return True
+        settled = Settled.unpack(row)
+        if any(link.created is not None or self.fields & link.differs.keys() for link in settled.links[1:]):
+            return True
+        return any(name in settled.winners or not is_number(settled.values.get(name, 0)) for name in self.fields)
+
+    def finish(self) -> None:
+        store_forms(self._store, self._entity, Forms(self._sums, set()))
+
+    def _convert(self, work: Work, former_sums: set[str], record: Record) -> None:
+        merged, editors = record.merged, self._merger.editors(work, record)
+        links = work.entity(record.entity).layout.links
+        before = {prefix: record.links[prefix].pack({}) for prefix in links}
+        store_edits = dict(merged.store_edits)
+        is_merged = all(record.links[key].unmerged in ("", merged.inputs.get(link.name)) for key, link in links.items())
+        if not is_merged or self.fields & merged.decisions.keys():
+            record.touch(None)
+        for name in self.fields:
+            value = merged.values.get(name)
+            if not is_merged and (values := [one.value for one in candidates_of(merged, editors, name)]):
+                value = total([each or 0 for each in values]) if name in former_sums else values[-1]
+            self._rewrite(record, editors, name, value)
+        record.dirty |= {prefix: AS_IT_IS for prefix in links if record.links[prefix].pack({}) != before[prefix]}
+        record.merged_changed |= merged.store_edits != store_edits
+
+    def _rewrite(self, record: Record, editors: list[Editor], name: str, value: Any) -> None:
+        """Give the latest edit the value.  The others agree with it, or add nothing to a sum.  All keep their times."""
+        merged, rest = record.merged, value
+        if (decision := merged.decisions.pop(name, None)) is not None:
+            merged.store_edits[name] = decision.edit
+        if name in self._sums:
+            value = self._as_number(name, value)
+            rest = None if value is None else 0
+            for link in record.links.values():
+                for values in (each for each in (link.known, link.pending) if name in each):
+                    values[name] = self._as_number(name, values[name])
+        latest = [one.link for one in candidates_of(merged, editors, name)[-1:]]
+        kept = [editor.edits[name] for editor in editors if editor.link in latest]
+        for edits in (*(link.edits for link in record.links.values()), merged.store_edits):
+            if (edit := edits.get(name)) is not None:
+                after = COPIED if edit.after == INITIAL else edit.after  # or `starts.py` would find an opening in it
+                edits[name] = replace(edit, value=value if kept and edit is kept[0] else rest, after=after)
+
+    def _as_number(self, name: str, value: Any) -> Any:
+        """A system may have a decimal as text.  What is no number at all counts as null."""
+        try:
+            return self._merger.fields.converters[name](value)
+        except ValueError:
+            return None
