@@ -7,13 +7,13 @@ cdef enum:
     PLAIN_DEPTH_MAX = 20  # below `json_null.DEPTH_MAX`
 
 cdef enum FieldType:
-    UNTYPED, AS_STRING, AS_INTEGER, AS_FLOAT, AS_DECIMAL, AS_BOOLEAN, AS_DATE, AS_OTHER
+    UNTYPED, AS_STRING, AS_INTEGER, AS_FLOAT, AS_DECIMAL, AS_BOOLEAN, AS_DATE, AS_NUMBER, AS_OTHER
 
 
 cdef frozenset SIMPLE = frozenset({type(None), bool, bytes, Datetime, _datetime.date, UUID})
 cdef dict FIELD_TYPES = {
     "string": AS_STRING, "integer": AS_INTEGER, "float": AS_FLOAT, "decimal": AS_DECIMAL, "boolean": AS_BOOLEAN,
-    "date": AS_DATE,
+    "date": AS_DATE, "sum": AS_NUMBER,
 }
 
 
@@ -209,6 +209,8 @@ cdef class ColumnReader:
             return (type == UNTYPED or type == AS_STRING) and not may_be_reference(text_in(value))
         if type == UNTYPED:
             return self.take_plain(&value, 0)
+        if type == AS_NUMBER:
+            return self.is_final(value, AS_INTEGER) or self.is_final(value, AS_DECIMAL) or self.is_final(value, AS_FLOAT)
         if type == AS_DECIMAL or type == AS_DATE:
             if not find_extension(value, &code, &text):
                 return False

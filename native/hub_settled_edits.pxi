@@ -1,8 +1,8 @@
 # Finds and merges the edits of a settled record without expanding it. The reference is `edits.records.RecordReader`
 # with `merge.merger.Merger`, and tests/hub/test_settled.py compares the two.
 #
-# It takes complete snapshots that arrive in order: a new record, an echo of the hub's write, and edits that win without
-# a conflict. For anything else it returns None and has changed nothing.
+# It takes complete snapshots that arrive in order: a new record, an echo of the hub's write, changes of counters, and
+# edits that win without a conflict. For anything else it returns None and has changed nothing.
 
 
 cdef enum:
@@ -31,9 +31,9 @@ cdef class SettledReader:
 
     cdef SettledRows records
     cdef Row row
-    cdef object flow, finding_type, change_type, creation_type, seal, is_valid, prefix, system
+    cdef object flow, finding_type, change_type, creation_type, seal, is_valid, prefix, system, moved
     cdef bytes link_name, store_name
-    cdef frozenset special, ranked
+    cdef frozenset special, ranked, counters
     cdef bint is_two_way
     cdef dict maps  # by key; None if no service has written to any
     cdef list changes
@@ -50,6 +50,7 @@ cdef class SettledReader:
         self.finding_type, self.change_type, self.seal = flow.finding_type, flow.change_type, flow.seal
         self.creation_type, self.is_two_way = flow.creation_type, flow.is_two_way
         self.prefix, self.system, self.special, self.ranked = flow.entity + ":", flow.system, flow.special, flow.ranked
+        self.counters, self.moved = flow.counters, flow.moved
         self.link_name, self.store_name = self.row.codec.pack(flow.link), self.row.codec.pack("store")
 
     def __dealloc__(self):
@@ -115,9 +116,11 @@ cdef class SettledReader:
             return None
         is_newer = snapshot.version != version
         if snapshot.own and self.has_written(link):
-            if not (is_newer and self.take_echo(link) and self.note(&row.links[link], snapshot)):
+            if not (is_newer and self.take_echo(link, snapshot.version) and self.note(&row.links[link], snapshot)):
                 return None
             return UNCHANGED if self.records.store_link(snapshot.key, link, self.shared_version(snapshot), None) else None
+        if self.counters and (snapshot.own or snapshot.baseline):  # only an unmarked change in the log simply counts
+            return None
         if self.is_valid is not None and (self.row.has_part(link, LACKS) or not self.validates(snapshot)):
             return None
         return self.take_edits(snapshot, link, is_newer)
@@ -154,14 +157,14 @@ cdef class SettledReader:
             self.echoed_transaction, self.first_echo = snapshot.transaction, self.row.codec.pack(snapshot.version)
         return span_of(self.first_echo)
 
-    cdef bint take_echo(self, int link) except -1:
+    cdef bint take_echo(self, int link, version) except -1:
         cdef Row row = self.row
         cdef Creation creation = row.links[link].creation
         cdef Py_ssize_t index
         if creation == ECHOED:
             return False
         for index in range(row.field_count):
-            if not self.take_echoed_field(&row.fields[index], link):
+            if not self.take_echoed_field(&row.fields[index], link, version):
                 return False
         if creation == SENT:
             row.links[link].creation = ECHOED
@@ -169,9 +172,12 @@ cdef class SettledReader:
             row.finish_creation(link)
         return True
 
-    cdef bint take_echoed_field(self, Field* field, int link) except -1:
+    cdef bint take_echoed_field(self, Field* field, int link, version) except -1:
         cdef Row row = self.row
         cdef Cell* cell = &field.cells[link]
+        if cell.parts & PENDING and not is_nil(cell.pending_version) and version < row.decoded(cell.pending_version):
+            row.set_known(field, link, field.given)  # it is the echo of an earlier write
+            return True
         if not self.is_changed(field, link):
             return not cell.parts & PENDING
         if not (cell.parts & SEEN or (row.links[link].creation == DONE and field.winner == ORIGINAL)):
@@ -227,10 +233,10 @@ cdef class SettledReader:
         return True
 
     cdef bint merge_edit(self, Field* field, int link, Time time, dict new) except -1:
-        """Make the snapshot's value the link's edit and the record's value. Returns false if that takes a decision."""
+        """Make the snapshot's value the link's edit, and merge that. Returns false if that takes a decision."""
         cdef Row row = self.row
         cdef Cell* cell = &field.cells[link]
-        cdef Span before = field.value
+        cdef Span before = field.value, value = field.given
         cdef Edit edit
         cdef int other
         name = row.name_of(field - row.fields)
@@ -238,20 +244,37 @@ cdef class SettledReader:
             return False
         row.make_explicit(field)
         edit = next_edit(cell, row.known(field, link), time)
-        if not self.wins_uncontested(field, link, edit.after, name in self.ranked):
+        if is_nil(field.cells[field.winner].edit.value):  # only the winning edit is stored without its value
+            field.cells[field.winner].edit.value = before
+        if name in self.counters:
+            if not self.count(field, link, &edit, &value):
+                return False
+        elif cell.parts & DIFFERS or not self.wins_uncontested(field, link, edit.after, name in self.ranked):
             return False
-        field.cells[field.winner].edit.value = before  # only the winning edit is stored without its value
         field.winner, cell.edit = link, edit
-        cell.parts = (cell.parts | EDIT) & ~DIFFERS
-        if row.same(before, field.given):
-            return True
-        field.value, field.replaced, new[name] = field.given, before, row.decoded(field.given)
+        cell.parts |= EDIT
+        field.value, field.replaced, new[name] = value, before, row.decoded(value)
         row.all_values.size = 0
+        row.set_known(field, link, field.given)
         for other in range(row.link_count):
             cell = &field.cells[other]
             is_store = equal_bytes(row.links[other].name, span_of(self.store_name))
             if other != link and not cell.parts & LACKS and not is_store:
                 row.set_known(field, other, cell.differs if cell.parts & DIFFERS else before)
+        return True
+
+    cdef bint count(self, Field* field, int link, Edit* edit, Span* total) except -1:
+        """Add a counter's change to the link's edit and to the record's `total`. See also `Counters.date_edits`."""
+        cdef Row row = self.row
+        cdef Cell* cell = &field.cells[link]
+        cdef Time latest = row.time_of(field)
+        if is_nil(field.given) or is_nil(edit.old) or edit.time.seconds <= INITIAL.seconds:
+            return False
+        old, new = row.decoded(edit.old), row.decoded(field.given)
+        edit.value = row.packed(self.moved(row.decoded(cell.edit.value) if cell.parts & EDIT else 0, old, new))
+        total[0] = row.packed(self.moved(row.decoded(field.value), old, new))
+        if edit.time.seconds <= latest.seconds:
+            edit.time = Time(latest.seconds + TICK, False)
         return True
 
     cdef bint wins_uncontested(self, Field* field, int link, Time after, bint ranked) noexcept:

@@ -48,6 +48,7 @@ cdef struct Cell:
     Span differs
     Span pending
     Time pending_time
+    Span pending_version  # nil if the answer had none
 
 
 cdef struct Field:
@@ -237,6 +238,10 @@ cdef class Row:
     cdef Span known(self, Field* field, int link) noexcept:
         """What a system has in a field that it does not lack."""
         return field.cells[link].differs if field.cells[link].parts & DIFFERS else field.value
+
+    cdef Span present(self, Field* field, int link) noexcept:
+        """`Link.present`, for a field that the system does not lack."""
+        return field.cells[link].pending if field.cells[link].parts & PENDING else self.known(field, link)
 
     cdef int set_known(self, Field* field, int link, Span value) except -1:
         cdef Cell* cell = &field.cells[link]
@@ -518,7 +523,12 @@ cdef bint take_part(Span* rest, Cell* cell, Part part) noexcept:
     if part == DIFFERS:
         return take_value(rest, &cell.differs)
     if part == PENDING:
-        return take_struct(rest, 2) and take_value(rest, &cell.pending) and take_time(rest, &cell.pending_time)
+        return (
+            take_struct(rest, 3)
+            and take_value(rest, &cell.pending)
+            and take_time(rest, &cell.pending_time)
+            and take_value(rest, &cell.pending_version)
+        )
     return True
 
 
@@ -534,7 +544,8 @@ cdef int put_part(Buffer* out, Cell* cell, Part part) except -1:
     elif part == DIFFERS:
         put_span(out, cell.differs)
     elif part == PENDING:
-        put_container(out, ARRAY, 2)
+        put_container(out, ARRAY, 3)
         put_span(out, cell.pending)
         put_time(out, cell.pending_time)
+        put_span(out, cell.pending_version)
     return 0

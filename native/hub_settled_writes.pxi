@@ -15,11 +15,12 @@ cdef class SettledWriter:
     cdef object creations, batch_id, planned_rows, digest  # for the plan under way
     cdef ItemBuilder builder  # None unless the flow's key and fields are plain columns
     cdef bytes link_name
+    cdef frozenset counters
     cdef list sent_names  # the first fields of the last record, as far as the flow sends them
 
     def __cinit__(self, SettledRows records not None, flow, ItemBuilder builder):
         self.records, self.row, self.flow, self.builder = records, records.row, flow, builder
-        self.link, self.intent_type = flow.link, flow.intent_type
+        self.link, self.intent_type, self.counters = flow.link, flow.intent_type, flow.counters
         self.link_name, self.sent_names = self.row.codec.pack(flow.link), []
 
     # -- plan
@@ -97,7 +98,7 @@ cdef class SettledWriter:
             if field.winner == ORIGINAL or cell.parts & LACKS:
                 return False
             values[name], times[name] = row.decoded(field.value), time_object(row.time_of(field))
-            known[name] = row.decoded(row.known(field, link))
+            known[name] = row.decoded(row.present(field, link))
             if not cell.parts & SEEN:  # mark the field as the hub's, since its echo can come before the response
                 cell.seen, first_write = NEVER, True
                 cell.parts |= SEEN
@@ -218,15 +219,16 @@ cdef class SettledWriter:
         return True
 
     cdef bint confirm_update(self, int link, intent, version) except -1:
-        """`version` is that of the response, if it has one."""
+        """`Link.answered`. `version` is that of the response, if it has one."""
         cdef Row row = self.row
         cdef Py_ssize_t index
         cdef Field* field
         cdef Cell* cell
         cdef Time time
-        cdef bint echoed
         reached = row.decoded(row.links[link].version)
-        cdef bint is_unchanged = reached == intent.since, is_before = version is not None and reached < version
+        cdef bint is_echoed = version is not None and reached >= version and reached > intent.since
+        if version is None and reached != intent.since:
+            return False
         if under_way(&row.links[link]) or not row.give(row.codec.pack(intent.values), None):
             return False
         for index in range(row.field_count):
@@ -236,16 +238,20 @@ cdef class SettledWriter:
                 continue
             if field.winner == ORIGINAL or cell.parts & LACKS or not cell.parts & SEEN:
                 return False
-            echoed = row.same(row.known(field, link), field.given)
-            if (is_unchanged or cell.parts & PENDING) if echoed else not (is_unchanged or is_before):
+            name = row.name_of(index)
+            if not as_time(intent.times[name], &time):
                 return False
-            if not as_time(intent.times[row.name_of(index)], &time):
-                return False
-            if echoed:
+            if is_echoed:
+                if cell.parts & PENDING:
+                    return False
                 cell.seen = time
-            else:
-                cell.pending, cell.pending_time = field.given, time
-                cell.parts |= PENDING
+                continue
+            if row.same(row.known(field, link), field.given):
+                return False
+            if name in self.counters and row.decoded(row.present(field, link)) != intent.known.get(name):
+                return False  # an edit has been read since the increment was planned
+            cell.pending, cell.pending_time, cell.pending_version = field.given, time, row.packed(version)
+            cell.parts |= PENDING
         return True
 
 

@@ -1,7 +1,7 @@
 """Settled records give the same results as expanded ones.
 
-Each random schedule runs twice, once with state of format 1, which has no settled records.  After every step, the two
-runs must agree on the records, their sync state, the conflicts, the change log and the writes.
+Each random schedule runs twice, once without settled records.  After every step, the two runs must agree on the
+records, their sync state, the conflicts, the change log and the writes.
 """
 
 import random
@@ -22,7 +22,7 @@ from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.runtime.merging import service_writes
 from crdtsync.hub.runtime.tasks.steps import Signal
 from crdtsync.hub.stages.commit.followers import MapFollower
-from crdtsync.hub.stages.core.layouts import Standing
+from crdtsync.hub.stages.core.layouts import Layouts, Standing
 from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.express import Express
@@ -32,7 +32,6 @@ from crdtsync.hub.stages.outbound.backlog import Backlog
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import compiled, state
 from crdtsync.hub.store.records import shared_links
-from crdtsync.hub.store.records.merged import Merged
 from crdtsync.hub.store.records.settling import essentials
 from crdtsync.hub.store.records.work import Work
 from crdtsync.node import consumers
@@ -45,10 +44,12 @@ COMPILED = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled 
 
 KEYS = "12"  # whole numbers, whose creations need no events in their responses
 VALUES = [None, 1, 2, 3, Decimal("4.50"), "five", {"n": 6}]
+NUMBERS = [None, 0, 1, 2, 3, -4, Decimal("4.50")]
 BOTH = ("both", "")
 FILES = {  # the entity's keys, and each system's flow
     "one source": ("", {"a": ("in", "")}),
     "two-way": ("", {"a": BOTH, "b": BOTH}),
+    "counter": ("fields = { x = 'sum', y = 'lww', z = 'lww' }", {"a": BOTH, "b": BOTH, "c": BOTH}),
     "three systems": ("", {"a": BOTH, "b": BOTH, "c": ("in", "")}),
     "rank": ("fields = { x = { merge = 'rank', order = ['b', 'a'] }, y = 'lww', z = 'lww' }", {"a": BOTH, "b": BOTH}),
     "manual": ("fields = { x = 'lww', y = 'manual', z = 'lww' }", {"a": BOTH, "b": BOTH}),
@@ -94,13 +95,14 @@ def comparable(link):
 
 
 class Run:
-    def __init__(self, node, clock, seed, name, format):
-        self.node, self.clock, self.random, self.format = node, clock, random.Random(seed), format
+    def __init__(self, node, clock, seed, name):
+        self.node, self.clock, self.random = node, clock, random.Random(seed)
+        self.values = NUMBERS if name == "counter" else VALUES
         self.hazards = {hazard for hazard in HAZARDS if self.random.random() < 0.2}
         entity, flows = FILES[name]
         text = f"[entities.item]\n{entity}\n" + "".join(system(each) + flow(each, *flows[each]) for each in flows)
         self.pipeline = Pipeline(node, parse(text))
-        self.pipeline.layouts.take_standing(Standing(format))
+        self.pipeline.layouts.take_standing(Standing(state.FORMAT_MAX))
         self.intakes = {each: Intake(self.pipeline, each) for each in flows}
         routes = self.pipeline.routes.values()
         self.writers = {route.flow.system: TwoWay(self.pipeline, route) for route in routes if route.two_way}
@@ -113,7 +115,7 @@ class Run:
         for number in range(120):
             name, roll = self.random.choice(list(self.databases)), self.random.random()
             if number == 80 and "moves" in self.hazards:  # a second hub has joined
-                self.pipeline.layouts.take_standing(Standing(self.format, alone=False))
+                self.pipeline.layouts.take_standing(Standing(state.FORMAT_MAX, alone=False))
             if roll < 0.15:
                 self.edit(self.databases[name], self.random.choice(KEYS))
             elif roll < 0.18 and "api" in self.hazards:
@@ -136,12 +138,12 @@ class Run:
             database.change(key, None)
         elif key in database.rows or database is self.databases["a"] or self.random.random() < 0.1:
             names = self.random.sample("xyz", self.random.choice([1, 1, 2]))
-            database.change(key, {name: self.random.choice(VALUES) for name in names})
+            database.change(key, {name: self.random.choice(self.values) for name in names})
             if "partial" in self.hazards and self.random.random() < 0.2:
                 del database.log[-1].data[self.random.choice("xyz")]
 
     def edit_through_the_api(self, key):
-        self.node.map(f"item:{key}")[self.random.choice("xy")] = self.random.choice(VALUES[1:6])
+        self.node.map(f"item:{key}")[self.random.choice("xy")] = self.random.choice(self.values[1:6])
         with self.pipeline.work() as work:
             work.record("item", key).cause.stored_at = self.clock.tick()
             work.record("item", key).touch(())
@@ -165,6 +167,7 @@ class Run:
             self.writes.append(
                 (name, write.key, write.data, write.changed, write.known, write.deleted, write.wants_event)
             )
+            self.writes.append((write.expected, write.increments))
         if not items:
             return
         yield
@@ -179,6 +182,8 @@ class Run:
         if "failures" in self.hazards and self.random.random() < 0.15:
             return Result(self.random.choice(["retry", "rejected"]), "no")
         values = None if write.deleted else dict(write.changed if write.key in database.rows else write.data)
+        if write.increments and (row := database.rows.get(write.key)):
+            values |= {name: (row[name] or 0) + amount for name, amount in write.increments.items()}
         if values and "triggers" in self.hazards and self.random.random() < 0.3:
             values.setdefault("z", self.random.choice(VALUES))
         if values and "normalises" in self.hazards:
@@ -204,16 +209,16 @@ class Run:
 
 @pytest.fixture
 def play(monkeypatch):
-    # Format 1 cannot note the fields that a record had before it was deleted, so only format 2 would clear them.
-    monkeypatch.setattr(Merged, "dropped_fields", [])
+    fits = Layouts._fits_settled_form
 
-    def play(seed, name, format):
+    def play(seed, name, *, settles):
         clock = Clock()
+        monkeypatch.setattr(Layouts, "_fits_settled_form", lambda *arguments: settles and fits(*arguments))
         monkeypatch.setattr(SYSTEM_CLOCK, "time", clock.time)
         monkeypatch.setattr(shared_links, "RECORDS_MIN", 1 if seed % 4 else 3)
         monkeypatch.setattr(shared_links, "STATES_MAX", 60 if seed % 3 else 2)
         with crdtsync.open(None) as node:
-            for observed in Run(node, clock, seed, name, format).steps():
+            for observed in Run(node, clock, seed, name).steps():
                 for key in KEYS:  # the id of an open conflict is random
                     for mark in observed[key][1].conflicts.values():
                         mark.id = ""
@@ -243,12 +248,12 @@ def shortcuts(monkeypatch):
     return counts
 
 
-@pytest.mark.parametrize("name", first_few(FILES, 3))
+@pytest.mark.parametrize("name", first_few(FILES, 4))
 @pytest.mark.parametrize("first", [0, *long_seeds(range(SEEDS, 300, SEEDS))])
 def test_both_forms_agree(play, shortcuts, name, first):
     for seed in range(first, first + cases(SEEDS)):
-        expected = list(play(seed, name, 1))
-        for step, (found, wanted) in enumerate(zip(play(seed, name, 2), expected, strict=True)):
+        expected = list(play(seed, name, settles=False))
+        for step, (found, wanted) in enumerate(zip(play(seed, name, settles=True), expected, strict=True)):
             assert found == wanted, f"seed {seed}, step {step}"
     if compiled.AVAILABLE:
         assert shortcuts["take", "applied"]

@@ -380,10 +380,12 @@ class Hub:
         format = max(stored, self.pipeline.layouts.standing.format)
         if stored < format:  # an old hub has started from an earlier copy of the state, and written its own format
             store.rows.put(state.FORMAT_KEY, format)
-        self._awaited = self._other_hubs.awaited() if format < state.FORMAT else []
-        if merging and format < state.FORMAT and not self._awaited:
-            upgrade.raise_format(self.pipeline)
-            return state.FORMAT
+        wanted = state.FORMAT if format < state.FORMAT else self.pipeline.layouts.wanted_format
+        awaited = self._other_hubs.awaited(wanted) if format < wanted else []
+        self._awaited = awaited if format < state.FORMAT else []  # without a later format, the hub is only slower
+        if merging and format < wanted and not awaited:
+            upgrade.raise_format(self.pipeline, wanted)
+            return wanted
         return format
 
     def _write_heartbeat(self) -> None:

@@ -7,6 +7,8 @@ Format 2 adds settled records and the change log's cursors.  Every row of format
 2. Each one-way flow finishes its backlog of rows, and goes on with the change log; see `stages/outbound/backlog.py`.
 3. The node that merges settles the records of each entity, a slice at a time, with a checkpoint in the same batch.
    That changes no version and adds nothing to the change log, so nothing is delivered again.
+
+Format 4, which settles records with counters, is reached by steps 1 and 3, and only if the file has such records.
 """
 
 from __future__ import annotations
@@ -50,8 +52,8 @@ class OtherHubs:
         self._store = store
         self._in_reach_since: dict[str, float] = {}
 
-    def awaited(self) -> list[str]:
-        """Those that may run an old hub.  Call it with every heartbeat.
+    def awaited(self, format: int = state.FORMAT) -> list[str]:
+        """Return those whose hub may be too old for a format.  Call it with every heartbeat.
 
         One that is out of reach may come back with the old version, and its own copy of the state would let that start.
         """
@@ -61,25 +63,25 @@ class OtherHubs:
         names = [name for name in beats if name in members and members[name]["state"] == "member"]
         in_reach = [name for name in names if members[name]["absent"] is None]
         self._in_reach_since = {name: self._in_reach_since.get(name, now) for name in in_reach}
-        return [name for name in names if name not in in_reach or self._may_run_old_hub(name, beats[name], now)]
+        old = {name for name in in_reach if beats[name].get("format", 1) < format}
+        return [name for name in names if name not in in_reach or (name in old and self._may_run(name, beats[name]))]
 
-    def _may_run_old_hub(self, name: str, beat: dict[str, Any], now: float) -> bool:
-        if beat.get("format", 1) >= state.FORMAT:
-            return False
+    def _may_run(self, name: str, beat: dict[str, Any]) -> bool:
         is_recent: bool = self._store.clock.time() - beat["time"] < RETIRED_AFTER
-        return is_recent or now - self._in_reach_since[name] < STARTING_SECONDS
+        return is_recent or self._store.clock.monotonic() - self._in_reach_since[name] < STARTING_SECONDS
 
 
-def raise_format(pipeline: Pipeline) -> None:
+def raise_format(pipeline: Pipeline, format: int = state.FORMAT) -> None:
     """Call it on the node that merges, once no node is awaited."""
     store = pipeline.state
     with pipeline.lock:
-        if not cursors.load_all(store):  # hubs of format 1 have left gaps in the change log
-            store.rows.delete_all(store.bucket.keys(state.CHANGES))
-        pipeline.change_log.start_from_now(pipeline.config.entities)
-        reconfiguration.note_starts(pipeline)
-        store.rows.put(state.FORMAT_KEY, state.FORMAT)
-    log.info("The hub's state has format %d now. Earlier versions of crdtsync cannot run this hub.", state.FORMAT)
+        if format == state.FORMAT:
+            if not cursors.load_all(store):  # hubs of format 1 have left gaps in the change log
+                store.rows.delete_all(store.bucket.keys(state.CHANGES))
+            pipeline.change_log.start_from_now(pipeline.config.entities)
+            reconfiguration.note_starts(pipeline)
+        store.rows.put(state.FORMAT_KEY, format)
+    log.info("The hub's state has format %d now. Earlier versions of crdtsync cannot run this hub.", format)
 
 
 def skip_empty_entities(pipeline: Pipeline) -> None:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 FORMAT = 2  # of a new state.  A cluster stays at format 1 until all its hubs can read this; see `runtime/upgrade.py`
-FORMAT_MAX = 3  # the highest that this version reads; see `records/shared_links.py`
+FORMAT_MAX = 4  # the highest that this version reads; see `records/shared_links.py` and `records/settled.py`
 KEY_BYTES_MAX = 180  # of a record's key, which leaves room for the longest prefix below
 ROW_BYTES_MAX = 900_000  # below the store's default limit for one value
 

@@ -154,7 +154,7 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
     if not record.inherited.keys() <= layout.links.keys():  # from another node's version of the hub file
         return None
     links = {info.name: records.link(record, prefix) for prefix, info in layout.links.items()}
-    settled = settle(record.merged, {name: link for name, link in links.items() if link != NO_LINK})
+    settled = settle(record.merged, {name: link for name, link in links.items() if link != NO_LINK}, layout.counters)
     if settled is None or len(packed := settled.pack()) > SETTLED_BYTES_MAX:
         return None
     if pieces.MARK in packed:  # the compiled routines would take a reference for the value

@@ -11,7 +11,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import ACCUMULATING
+from crdtsync.hub.store.records.settled import COUNTERS_FORMAT
 from crdtsync.hub.store.records.work import Layout, merged_links
 from crdtsync.hub.store.state import LinkInfo, State
 
@@ -56,6 +56,12 @@ class Layouts(dict[str, Layout]):
         self.update({entity: replace(each, settles=False, renames=False) for entity, each in self.items()})
         self.standing = replace(self.standing, merging=False)
 
+    @property
+    def wanted_format(self) -> int:
+        """The format of the state in which all records can be settled that fit that form."""
+        with_counters = ((entity, layout.links) for entity, layout in self.items() if layout.counters)
+        return COUNTERS_FORMAT if any(self._fits_settled_form(*each) for each in with_counters) else state.FORMAT
+
     def _refresh(self) -> None:
         self.update({entity: self._layout_of(entity) for entity in self._config.entities})
         self.has_copies = any(layout.copies for layout in self.values())
@@ -73,7 +79,9 @@ class Layouts(dict[str, Layout]):
         standing, links = self.standing, merged_links(self.links[entity])
         writers = [route.flow for route in self._routes[entity] if route.two_way and route.flow.outbound]
         merged = {link.name for link in links.values()}
-        may_settle = standing.format >= 2 and standing.merging and self._fits_settled_form(entity, links)
+        counters = frozenset(name for name, each in self._config.entities[entity].fields.items() if each.merge == "sum")
+        has_format = standing.format >= (COUNTERS_FORMAT if counters else 2)
+        may_settle = has_format and standing.merging and self._fits_settled_form(entity, links)
         return Layout(
             links,
             settles=may_settle and self._writes_all(links),
@@ -84,6 +92,7 @@ class Layouts(dict[str, Layout]):
             format=standing.format,
             links_ever=len(self.links[entity]),
             creators=frozenset(flow.link for flow in writers if flow.creates and not flow.dry_run) & merged,
+            counters=counters,
         )
 
     def _runs_all(self, entity: str) -> bool:
@@ -101,11 +110,9 @@ class Layouts(dict[str, Layout]):
         return systems <= self.standing.systems and not (self.is_apart and len(links) > 1)
 
     def _fits_settled_form(self, entity: str, links: dict[str, LinkInfo]) -> bool:
-        """Whether all its systems have exact logs, and each of its values is that of one edit."""
+        """Whether all its systems have exact logs, and each of its values is a counter or that of one edit."""
         if entity in self._expanded or any(route.plain_rules for route in self._routes[entity]):
             return False
         if any(route.rules.history for route in self._routes[entity] if route.link_prefix in links):
             return False
-        return all(
-            field.merge not in ("ledger", *ACCUMULATING) for field in self._config.entities[entity].fields.values()
-        )
+        return all(field.merge not in ("ledger", "union") for field in self._config.entities[entity].fields.values())

@@ -8,6 +8,8 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `keys`           | finds a reading's records, and whether the key of one has changed |
 | `key_changes`    | renames a record, or notes that only its row has moved            |
 | `records`        | shows a reading's snapshot to the links of its records            |
+| `counters`       | keeps the hub's increments and deleted rows out of a counter      |
+| `reinsertions`   | reads a row that is saved by deleting and inserting it            |
 | `filters`        | notes that a row has left the flow's `where`, or is back          |
 | `overlaps`       | tells apart the rows of a system that have one key for a while    |
 | `reused_keys`    | recognises a new row under a deleted record's key in a backfill   |

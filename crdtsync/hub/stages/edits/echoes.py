@@ -4,8 +4,9 @@ An echo shows the whole row, and so also what has happened in the gap.  A missed
 written would pass for the hub's own, and be undone.  A value that a restore has reverted would pass for a trigger's
 edit, and reach every system although the decision waits for a person.  Both are left for verification to find.
 
-The gap may also have swallowed an echo.  The next event then shows the hub's value, which must not pass for an edit: it
-would be dated now, and win against the edits that have followed it.
+A log that has lost writes may also have lost an echo.  The next event then shows the hub's value, which must not pass
+for an edit: it would be dated now, and win against the edits that have followed it.  A cascade, a migration or a held
+deletion loses no write, so an unmarked change in such a gap is an edit, whatever its values are.
 
 A stock level must not even pass for a count, which would supersede the sales that are still on their way.  Where the
 hub cannot tell whether it has written a level, the edit is marked, and `merge/doubted_counts.py` asks a person.
@@ -18,6 +19,7 @@ before that, since a row can have a later value that was never delivered.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import chain
 from typing import Any
 
@@ -75,8 +77,9 @@ def note_echoed_edits(record: Record, prefix: str, before: dict[str, Edit]) -> N
             record.echoed[prefix, name] = EchoedEdit(prefix, name, edit.time, replaced)
 
 
-def certain_part(echo: Snapshot, link: Link, record: Record, gap: OpenGap) -> Snapshot:
+def certain_part(work: Work, route: Route, record: Record, echo: Snapshot, gap: OpenGap) -> Snapshot:
     """The fields of an echo whose values cannot come from the gap, or are edits in any case."""
+    link = work.link(record, route.link_prefix)
 
     def is_certain(name: str) -> bool:
         written = link.written.get(name)
@@ -85,9 +88,26 @@ def certain_part(echo: Snapshot, link: Link, record: Record, gap: OpenGap) -> Sn
         if 0 < gap.state_time < link.doubted.get(name, NEVER):  # the log has shown the level since the gap
             return True
         expected = [values.get(name, UNKNOWN) for values in (link.known, link.pending, record.merged.values)]
-        return echo[name] in expected or (written is not None and echo[name] == written.stored)
+        if echo[name] in expected or (written is not None and echo[name] == written.stored):
+            return True
+        if gap.has_unknown_writes or written is None:
+            return False
+        # The log has every write, so the value is the hub's unless a cascade, a load or a migration has set it.
+        if route.rules.policies.get(name) == "sum":
+            return not gap.may_have_gone_back
+        return any(each.get(name, UNKNOWN) == echo[name] for each in _values_from_elsewhere(work, route, record, gap))
 
     return {name: value for name, value in echo.items() if is_certain(name)}
+
+
+@contextmanager
+def still_awaiting(link: Link, certain: Snapshot) -> Iterator[None]:
+    """Keep the fields pending that an echo has left uncertain, so that they are not written before verification."""
+    values = {name: value for name, value in link.pending.items() if name not in certain}
+    versions = {name: version for name, version in link.pending_versions.items() if name in values}
+    yield
+    link.pending |= values
+    link.pending_versions |= versions
 
 
 def forgotten_writes(route: Route, echo: Snapshot, link: Link) -> Snapshot:

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.safety.privacy.screen import Screen
 from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Origin, Outcome, Reading
 from crdtsync.hub.stages.edits import echoes, missed_edits, reused_keys, slow_reads
+from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.filters import Filter
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.keys import KeyReader
 from crdtsync.hub.stages.edits.openings import Openings
 from crdtsync.hub.stages.edits.overlaps import Overlaps
+from crdtsync.hub.stages.edits.reinsertions import Reinsertions
 from crdtsync.hub.stages.edits.restores import Restores
 from crdtsync.hub.stages.edits.settled import SettledEdits
 from crdtsync.hub.stages.mapping.sameness import same
@@ -58,6 +61,7 @@ class RecordReader:
         self._other_links = sorted({each.link_prefix for each in self._readers} - {route.link_prefix})
         self._writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
         self._defaults = Defaults(route, routes, self._writer)
+        self._counters, self._reinsertions = Counters(route, self._readers), Reinsertions(route, self._other_links)
         self._merges_each_event = any(each.flow.deliver == "changes" or each.flow.starts_sagas for each in routes)
 
     def take(self, work: Work, reading: Reading) -> Finding:
@@ -89,7 +93,7 @@ class RecordReader:
     def _follows_unmerged_edit(self, work: Work, reading: Reading) -> bool:
         """One merge for both would log nothing of a value that changes back, or of a record that comes and goes.
 
-        A transaction that deletes a row and inserts it again still only updates the record; see `_link`.
+        A transaction that deletes a row and inserts it again still only updates the record; see `reinsertions.py`.
         """
         record = work.entity(self._flow.entity).expanded.get(reading.key or "")
         if record is None or not record.to_merge:
@@ -216,22 +220,22 @@ class RecordReader:
     def _observe(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
         """Returns whether the snapshot has edits."""
         route, event = self._route, arrival.event
-        link = self._link(work, record, snapshot, own=event.own)
+        is_reinserted = self._reinsertions.take_back_deletion(work, record, snapshot, arrival)
+        link = work.link(record, route.link_prefix)
         if arrival.origin.replaced and (replaced := arrival.origin.replaced.get(route.link_prefix + record.key)):
             if (rest := slow_reads.after_writes(snapshot, replaced, link.known)) is None:
                 return False
             snapshot = rest
-        gap, awaited, echoed = None if route.rules.history else echoes.open_gap(work, route), {}, False
+        gap, echoed = None if route.rules.history else echoes.open_gap(work, route), False
+        snapshot = self._counters.prepare(work, record, snapshot, arrival, gap)
         if event.own and self._written_amounts:
             echoes.claim_amounts(snapshot, link, record, self._written_amounts)
         is_forgotten = gap and gap.state_time and event.own and arrival.version >= link.version
         forgotten = echoes.forgotten_writes(route, snapshot, link) if is_forgotten else {}
         remembered = echoes.remembered_writes(snapshot, link) if is_forgotten else {}
         if gap and event.own:
-            snapshot = echoes.certain_part(snapshot, link, record, gap)
-            # Until verification has judged the other fields, the hub must not write its values to them again.
-            awaited = {name: value for name, value in link.pending.items() if name not in snapshot}
-        elif gap and arrival.version >= link.version:
+            snapshot = echoes.certain_part(work, route, record, snapshot, gap)
+        elif gap and gap.has_unknown_writes and arrival.version >= link.version:
             echoed = echoes.take_lost_echoes(work, route, record, snapshot, gap, event.type)
         baseline = self._is_baseline(record, link, arrival)
         has_returned = baseline and link.exists and NEVER < record.merged.deleted_at < link.created_at
@@ -239,14 +243,17 @@ class RecordReader:
             self._assume_before_baseline(work, record, link, snapshot, arrival)
         self._openings.take(work, record, link, snapshot, arrival)
         if event.own:
-            echoed = self._observe_echo(record, link, snapshot, arrival)
-            link.pending |= awaited
+            with echoes.still_awaiting(link, snapshot) if gap else nullcontext():
+                echoed = self._observe_echo(record, link, snapshot, arrival)
         time = arrival.time
         if arrival.may_be_unknown_write and (record.merged.exists or not self._written_counts):
             time = COPIED  # it looks like a trigger's edit, so it counts, but as early as it can have been
         rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
         before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
+        if edited:
+            self._counters.date_edits(record, link, edited)
+            self._reinsertions.keep_totals(work, record, snapshot)
         if edited and before is not None:
             echoes.note_echoed_edits(record, route.link_prefix, before)
         if edited:
@@ -262,6 +269,9 @@ class RecordReader:
             edited = list({*(edited or ()), *noted})
         if edited:
             self._backdate_creation(record, link, arrival, edited, gap)
+        is_new_row = EXISTS in (edited or ()) and event.type == "insert" and not event.own
+        if is_reinserted and not (gap and gap.may_have_gone_back):
+            edited = self._reinsertions.repeat_edits(link, rules, snapshot, edited or [], time)
         if edited is None and not echoed:
             return False
         record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
@@ -273,18 +283,23 @@ class RecordReader:
             link.forgotten, link.only_copied = {}, {}
         if event.ref is not None and arrival.version >= link.version:
             link.ref = event.ref
+        self._hand_to_merge(record, snapshot, arrival, edited or [], is_new_row=is_new_row)
+        return bool(edited)
+
+    def _hand_to_merge(
+        self, record: Record, snapshot: Snapshot, arrival: Arrival, edited: list[str], *, is_new_row: bool
+    ) -> None:
         if self._flow.dry_run:
-            self._log_dry_run(record, snapshot, edited or [])
+            self._log_dry_run(record, snapshot, edited)
         elif edited:
             record.touch(edited)
             record.note_steps(self._flow.link, link.edits, edited, is_certain=arrival.is_logged_edit and not gap)
             record.caused_by(arrival, self._flow.system)
-            link.correlation = arrival.correlation
-            if EXISTS in edited and event.type == "insert" and not event.own:
+            record.links[self._route.link_prefix].correlation = arrival.correlation
+            if is_new_row:
                 record.inserted.add(self._flow.link)
         elif not self._fields.ledgers <= record.merged.values.keys():
             record.touch(())  # the snapshot may have a ledger's opening level
-        return bool(edited)
 
     def _date_after_restore(
         self, work: Work, record: Record, arrival: Arrival, edited: list[str], gap: OpenGap, *, is_baseline: bool
@@ -342,21 +357,6 @@ class RecordReader:
         screen = Screen.of(work.state, self._writer)
         is_withheld = screen is not None and merged.exists and screen.verdict(record.key, merged.values).level
         return route.rules if is_withheld else route.plain_rules
-
-    def _link(self, work: Work, record: Record, snapshot: Snapshot, *, own: bool) -> Link:
-        """A record that is deleted and inserted again within a page, as by a reload, is only updated."""
-        prefix, rules = self._route.link_prefix, self._route.rules
-        link = work.link(record, prefix)
-        if not snapshot[EXISTS]:
-            if link.exists and not (rules.history or own):
-                work.before_deletion[prefix + record.key] = link.pack(rules.policies)
-            return link
-        earlier = work.before_deletion.pop(prefix + record.key, None)
-        if earlier is None or own:  # the hub's upsert of a row that was just deleted must not undo the deletion
-            return link
-        restored = record.links[prefix] = Link.unpack(earlier)
-        restored.version = link.version
-        return restored
 
     def _is_baseline(self, record: Record, link: Link, arrival: Arrival) -> bool:
         """Whether a field that is new to the link may be an old value of the system, as until a backfill is through."""

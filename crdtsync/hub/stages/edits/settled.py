@@ -16,7 +16,7 @@ from crdtsync.hub.stages.edits import echoes, missed_edits, restores
 from crdtsync.hub.stages.mapping.validation import Validator
 from crdtsync.hub.stages.merge.policies import is_plain
 from crdtsync.hub.store import compiled
-from crdtsync.hub.store.links.edit import IGNORED
+from crdtsync.hub.store.links.edit import IGNORED, moved
 from crdtsync.hub.store.logs.change_log import PackedChange, PackedCreation
 from crdtsync.hub.store.records.merged import next_version
 from crdtsync.hub.store.records.places import Places
@@ -31,16 +31,18 @@ class SettledEdits:
     """What the routine needs to know of a flow."""
 
     finding_type, change_type, creation_type = Finding, PackedChange, PackedCreation
+    moved = staticmethod(moved)
 
     def __init__(self, route: Route, validator: Validator) -> None:
         flow, fields = route.flow, route.mapper.fields
         self.entity, self.system, self.link = flow.entity, flow.system, flow.link
         self.seal = fields.seal if fields.personal else None
         self.ranked = frozenset(name for name, field in flow.fields.items() if field.merge == "rank")
-        # The fields whose change takes more than noting an edit and publishing its value.
-        self.special = frozenset(name for name, field in flow.fields.items() if not is_plain(field)) | frozenset(
-            name for name, policy in route.rules.policies.items() if policy == IGNORED
-        )
+        unreviewed = {name: field for name, field in flow.fields.items() if field.review_above is None}
+        self.counters = frozenset(name for name, field in unreviewed.items() if field.merge == "sum")
+        # The fields whose change takes more than noting an edit and publishing its value or the total.
+        self.special = frozenset(name for name, field in flow.fields.items() if not is_plain(field)) - self.counters
+        self.special |= {name for name, policy in route.rules.policies.items() if policy == IGNORED}
         self._route, self._validator = route, validator
         self.is_two_way = self._has_rivals = route.two_way
 

@@ -21,7 +21,8 @@ class FlowMapping:
         self.flow, self._mapper = mapper.flow, mapper
         self.columns: ColumnReader | None = None  # compiled, if the flow reads plain columns
         if compiled.AVAILABLE and (columns := mapper.reading_columns()) is not None:
-            types: dict[str, str] = {name: mapper.fields.entity.fields[name].type for name in mapper.fields.typed}
+            fields = mapper.fields.entity.fields
+            types: dict[str, str] = {name: fields[name].type or fields[name].merge for name in mapper.fields.typed}
             self.columns = compiled.native.ColumnReader(
                 codec.COMPILED, codec.unpack, self, columns.key, columns.fields, types, RECORD_BYTES_MAX, Reading
             )

@@ -25,7 +25,16 @@ from crdtsync.hub.stages.mapping.sameness import same
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import ACCUMULATING, COPIED, EXISTS, INITIAL, NEVER, Edit, fields_of
+from crdtsync.hub.store.links.edit import (
+    ACCUMULATING,
+    COPIED,
+    EXISTS,
+    INITIAL,
+    NEVER,
+    Edit,
+    fields_of,
+    without_reinsertions,
+)
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.pii import masked
@@ -113,7 +122,8 @@ class Creations:
         """The earliest first."""
         routes = (route for route in self._routes if _may_choose_keys(work, route))
         links = [(route, work.link(record, route.link_prefix)) for route in routes]
-        found = [Creator(route, link, link.edits[EXISTS]) for route, link in links if EXISTS in link.edits]
+        edits = ((route, link, without_reinsertions(link.edits.get(EXISTS))) for route, link in links)
+        found = [Creator(route, link, edit) for route, link, edit in edits if edit is not None]
         return sorted(found, key=lambda each: each.edit.time)
 
     def _has_its_own_row(self, record: Record, creator: Creator) -> bool:

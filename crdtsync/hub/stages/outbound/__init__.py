@@ -14,6 +14,7 @@
 | `two_way`    | plans and confirms for a system that is also read: the fields that differ |
 | `settled`    | a compiled shortcut for settled records                                   |
 | `stored_forms` | whether a database has to return the rows that it gets                  |
+| `updates`      | an update adds to counters, and overwrites no unread edit               |
 | `missing_rows` | an update whose row is gone waits for the log, and inserts nothing      |
 | `ignored_values` | finds the values that a system has accepted and not stored            |
 | `resends`    | sends those once more to a target that is not verified                    |

@@ -130,7 +130,10 @@ class OutboundFlows:
             checks += [partial(source.due_poll, flow)] if route.two_way and flow.schedule else []
         if flow.table_like or (source.tracker.is_used and route.two_way):
             checks.append(partial(source.tracker.reason_to_wait, flow))
-        return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, checks, [], numbers)
+        parts = FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, checks, [], numbers)
+        if isinstance(planner, TwoWay) and route.exact:
+            parts.chores.append(planner.updates.release_unexplained)
+        return parts
 
     def _add_group(self, flows: list[Delivery], *, is_joint: bool) -> None:
         first = flows[0]

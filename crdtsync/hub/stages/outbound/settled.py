@@ -36,6 +36,7 @@ class SettledWrites:
     def __init__(self, route: Route) -> None:
         flow, reader = route.flow, route.reading.flow
         self.link, self.creates = flow.link, flow.creates
+        self.counters = frozenset(name for name, policy in route.rules.policies.items() if policy == "sum")
         self.sends = route.mapper.sends
         self._route, self._is_dry_run = route, flow.dry_run or reader.dry_run
         # What is written and what is read have the same shape.

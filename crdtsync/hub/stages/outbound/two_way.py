@@ -23,6 +23,7 @@ from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.settled import SettledWrites, own_intent
 from crdtsync.hub.stages.outbound.stamps import expect_stamps, take_stamps, take_unanswered_stamps
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
+from crdtsync.hub.stages.outbound.updates import Updates
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.intent import Creations, Intent
 from crdtsync.hub.store.links.link import Link
@@ -53,6 +54,7 @@ class TwoWay:
         self._ledgers = route.mapper.fields.ledgers
         self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
         self._forms, self._missing = StoredForms(pipeline.config, route), missing
+        self.updates = Updates(pipeline.state, route, has_read_until)
         self.pages = PageCreations(pipeline, route, self._settled, self._forms)
         self._dependents = Dependents.of(pipeline.state, route)
         self.levels = extension_of(route).level_planner(route)
@@ -90,6 +92,8 @@ class TwoWay:
                     plan.items.append(item)
             self._prepare_creations(work, [item.write for item in plan.items if _creates(item)])
             self._spell(work, plan.items)
+            if records.layout.format >= 2:  # a link of format 1 cannot note an update's place in the log
+                plan.items = self.updates.guard(plan.items)
             if self._missing is not None:
                 self._missing.guard(plan.items)
             self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
@@ -154,7 +158,7 @@ class TwoWay:
         if wants_events and not self._flow.dry_run:
             spellings.creating(keys)
         # The system may have generated the same key for a row whose event is still on its way.
-        may_clash = self._mapper.fields.entity.key_clash == "conflict"
+        may_clash = self._mapper.fields.entity.key_clash == "conflict" or self.updates.guards_creations
         is_guarded = route.exact and (may_clash or guards_creations(work.state, route.reading.flow))
         for write in writes:
             write.only_new, write.is_new, write.wants_event = is_guarded, True, wants_events
@@ -193,7 +197,7 @@ class TwoWay:
         if not values:
             return None
         times = {name: merged.time_of(name) for name in values}
-        known = {name: link.known[name] for name in values if name != EXISTS and name in link.known}
+        known = {name: had for name in values if name != EXISTS and (had := link.present(name)) is not UNKNOWN}
         return Intent(self._pipeline.clock.unique_id(), values, times, known, link.version)
 
     def _differences(self, merged: Merged, link: Link, levels: Levels) -> Snapshot:
@@ -330,17 +334,20 @@ class TwoWay:
             self._store_link(record, link.unanswered(route.rules))
             return None
         after = self._snapshot(record.key, event, link.known | item.values)
+        if result.left_alone:
+            planned_intent, after = self.updates.applied_part(item, planned_intent, result, after, now)
+            result = Result(event=event)
         link.refused = self._refused(record, link, planned_intent, result, after or {})
         when = now if event is None or event.time is None else min(event.time, now)
         version = None if event is None else event.time if event.version is None else event.version
         intent, applied = link.intent or planned_intent, result.status == "ok"
         if applied and after and after[EXISTS] and route.rules.history:
             after = _emptied(link, intent) | after
-        if applied and after and any(after.get(name, value) != value for name, value in intent.values.items()):
+        if applied and after and self._has_own_form(intent, after):
             self._forms.note_own_form()
         if applied and version is None and route.rules.history:
             self._slow_reads.note_write(route.link_prefix + record.key, intent)
-        if applied and after and (stamped := self._mapper.stamped_fields):
+        if applied and after and intent.values and (stamped := self._mapper.stamped_fields):
             planned = self._planned_row(record, link, item)
             self._store_link(record, take_stamps(link, route.rules, intent, planned, after, stamped))
         ignored = ignored_values.ignored_in(route, intent, after) if applied and after else {}
@@ -361,6 +368,11 @@ class TwoWay:
         if record.merged.erased:
             record.links[route.link_prefix] = link.erased()
         return refusal
+
+    def _has_own_form(self, intent: Intent, after: Snapshot) -> bool:
+        """Return whether the system has stored a value in another form.  A counter differs after any unread edit."""
+        differing = (name for name, value in intent.values.items() if after.get(name, value) != value)
+        return any(not intent.adds_to(self._route.rules, name) for name in differing)
 
     def _take_generated(self, record: Record, link: Link, created: Snapshot) -> None:
         """What a system fills in at a creation is no edit, except in a field that only it fills, such as a number."""
@@ -392,6 +404,10 @@ class TwoWay:
         if result.status != "rejected":
             return refused
         suspects = {name: value for name, value in sent.items() if name not in self._ledgers}
+        if self._route.exact and (counters := [name for name in sent if intent.adds_to(self._route.rules, name)]):
+            suspects = {name: sent[name] for name in counters}  # the other fields are then sent by themselves
+        elif self._route.exact:  # a counter that was refused together with these fields gets an attempt by itself
+            refused = {name: value for name, value in refused.items() if self._route.rules.policies.get(name) != "sum"}
         return sent if EXISTS in sent else refused | (suspects or sent)
 
     def _snapshot(self, key: str, event: Event | None, held: Snapshot) -> Snapshot | None:

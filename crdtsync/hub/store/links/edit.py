@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from decimal import Decimal
+from decimal import MAX_PREC, Context, Decimal
 from enum import Enum
+from functools import reduce
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec import Struct
@@ -21,6 +22,7 @@ Snapshot = dict[str, Any]  # a record's fields in one system, with EXISTS
 EXISTS: Final = ""  # the pseudo-field whose edits create and delete a record.  No real field has an empty name
 UNKNOWN: Final[Any] = object()  # in place of the value of a field that a system has not reported
 TICK: Final = 1e-6  # s; dates an edit just after another
+EXACT: Final = Context(prec=MAX_PREC)  # the default context would round a sum to 28 digits
 
 
 class Undated(float, Enum):
@@ -81,6 +83,21 @@ def time_of(edit: Edit | None) -> Time:
     return NEVER if edit is None else edit.time
 
 
+def is_reinsertion(existence: Edit | None) -> bool:
+    """Return whether an edit of EXISTS has deleted a row and inserted it again.
+
+    Its `after` is then the time at which the system first created the row, or NEVER if the hub did.
+    """
+    return existence is not None and existence.value is True and existence.old is True
+
+
+def without_reinsertions(existence: Edit | None) -> Edit | None:
+    """Return the system's own creation or deletion of a row, given its last edit of EXISTS."""
+    if existence is None or not is_reinsertion(existence):
+        return existence
+    return Edit(existence.after, True, None, NEVER) if existence.after > NEVER else None
+
+
 def first_time(value: Any, time: Time, *, baseline: bool) -> Time:
     """The time of the first value that a system reports for a field.  `baseline`: a backfill found it."""
     if value is None:
@@ -109,8 +126,7 @@ def next_edit(policy: str | None, previous: Edit | None, old: Any, new: Any, tim
     if policy == "fww" and previous is not None and previous.value is not None:
         return previous
     if policy == "sum":
-        so_far = previous.value if previous else 0
-        return Edit(time, total([so_far, new or 0, -(old or 0)]), old, after)
+        return Edit(time, moved(previous.value if previous else None, old, new), old, after)
     if policy == "union":
         before, now = set(old or ()), set(new or ())
         changes = {element: [time, element in now] for element in before ^ now}
@@ -135,11 +151,24 @@ def after_deletion(edits: dict[str, Edit], deleted_at: Time | None, policies: Ma
 
 
 def total(numbers: list[Any]) -> Any:
-    """The sum; floats are added as the decimals that they print as, so that a sum that is written back stays put."""
+    """Return the exact sum of the numbers that are not None, or None if there is none.
+
+    Floats are added as the decimals that they print as, so that a sum that is written back stays put.
+    """
+    numbers = [number for number in numbers if number is not None]
     if all(type(number) is int for number in numbers):
-        return sum(numbers)
-    exact = sum(Decimal(str(number)) for number in numbers)
+        return sum(numbers) if numbers else None
+    exact = reduce(EXACT.add, [Decimal(str(number)) for number in numbers])
     return exact if any(isinstance(number, Decimal) for number in numbers) else float(exact)
+
+
+def moved(number: Any, old: Any, new: Any) -> Any:
+    """Return `number + (new - old)`, by the rules of `total`."""
+    if type(number) is int and type(old) is int and type(new) is int:
+        return number + new - old
+    if old is None:
+        return total([number, new])
+    return total([number, new, EXACT.minus(old) if isinstance(old, Decimal) else -old])
 
 
 def ordered(elements: Iterable[Any]) -> list[Any]:

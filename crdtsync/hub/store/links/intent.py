@@ -38,6 +38,11 @@ class Intent(Struct, array_like=True):
         """The last version in which a field can have been written.  A creation writes all if the record is gone."""
         return {} if self.creates else self.yielded
 
+    def adds_to(self, rules: Rules, name: str) -> bool:
+        """Return whether a database gets this field as an increment, which is its value less the known one."""
+        is_counter = rules.policies.get(name) == "sum" and self.values.get(name) is not None
+        return is_counter and name in self.known and EXISTS not in self.values
+
     def sent(self, values: Snapshot) -> Snapshot:
         """Those of the values whose fields the next attempt changes in a record that exists."""
         return {name: value for name, value in values.items() if name not in self.yielded} if self.yielded else values

@@ -2,6 +2,9 @@
 
 A system with an exact log reports every change in order, and marks the hub's own.  Its link needs only the last state,
 and an edit is a difference from that.  The link of any other system keeps a `History` of snapshots.
+
+The answer to an update has a version, which is its place in such a log.  An event with a lower version has not seen the
+update, and the first marked one from there on is its echo, whatever their values are.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ from crdtsync.hub.store.links.edit import (
     counts,
     fields_of,
     first_time,
+    moved,
     next_edit,
     time_of,
 )
@@ -35,7 +39,7 @@ from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
-OPTIONAL_FIELDS = 5  # the last ones of a `Link`, which its row has only if they are used
+OPTIONAL_FIELDS = 6  # the last ones of a `Link`, which its row has only if they are used
 
 
 class Written(Struct, array_like=True, gc=False):
@@ -58,7 +62,9 @@ class Link(Struct, array_like=True):
     correlation: str = ""  # of the event that brought the last edit
     versions: dict[str, Version] = {}  # of the fields that the newest event did not send
     written: dict[str, Written] = {}
-    pending: Snapshot = {}  # written, and the echo has not arrived
+    # Written and answered, but not echoed yet.  For a counter it is `known` plus the increments that have had no echo,
+    # so the record's total less this is what the system has yet to get.
+    pending: Snapshot = {}
     refused: Snapshot = {}  # values in a dead letter, which are not sent again
     intent: Intent | None = None
     history: History | None = None
@@ -69,6 +75,7 @@ class Link(Struct, array_like=True):
     forgotten: dict[str, Time] = {}  # by field, the time of an edit that is a write which a restored hub has forgotten
     stamped_write: StampedWrite | None = None
     only_copied: dict[str, Time] = {}  # the part of `forgotten` whose values cannot be edits that a gap has hidden
+    pending_versions: dict[str, Version] = {}  # for the fields that an update has made `pending`, its place in the log
 
     # -- what the system has
 
@@ -108,9 +115,17 @@ class Link(Struct, array_like=True):
         written = self.written.get(EXISTS)
         return written is not None and written.value is False
 
+    def present(self, name: str) -> Any:
+        """Return the value that the system has unless it has made an unread edit, or UNKNOWN."""
+        return self.pending.get(name, self.known.get(name, UNKNOWN))
+
+    def is_written_after(self, name: str, version: Version) -> bool:
+        """Return whether the log has a pending update of the field after this version."""
+        return name in self.pending and version < self.pending_versions.get(name, -math.inf)
+
     def has(self, name: str, value: Any) -> bool:
         """Whether the system has this value, or its own form of it."""
-        present = self.pending.get(name, self.known.get(name, UNKNOWN))
+        present = self.present(name)
         written = self.written.get(name)
         if written is not None and written.value == value and present in (UNKNOWN, written.stored):
             return True
@@ -163,15 +178,15 @@ class Link(Struct, array_like=True):
         if version < self.version:
             late = {name: value for name, value in snapshot.items() if self._missed(name, version)}
             self.versions |= dict.fromkeys(late, version)
-            return self._compare(rules, late, time, baseline, own) if late else None
+            return self._compare(rules, late, version, time, baseline, own) if late else None
         if not snapshot[EXISTS]:
-            self._forget_fields(rules, own)
+            self._forget_fields(rules, version, own)
         if self.versions or not self.known.keys() <= snapshot.keys():
             self.versions = {name: self.versions.get(name, self.version) for name in self.known if name not in snapshot}
         if version == self.version and not self.pending and snapshot.items() <= self.known.items():
             return None
         self.version = version
-        return self._compare(rules, snapshot, time, baseline, own)
+        return self._compare(rules, snapshot, version, time, baseline, own)
 
     def _missed(self, name: str, version: Version) -> bool:
         """Whether a late event has the newest value of a field, because later events did not send the field."""
@@ -180,14 +195,18 @@ class Link(Struct, array_like=True):
             return False  # the event may be from before a deletion
         return name != EXISTS and (name not in self.known or self.versions.get(name, math.inf) < version)
 
-    def _forget_fields(self, rules: Rules, own: bool) -> None:
+    def _forget_fields(self, rules: Rules, version: Version, own: bool) -> None:
         """The record was deleted in the system."""
+        for name in () if own else self.known.keys() & self.pending_versions.keys():
+            self._note_foreign_change(rules, name, self.known[name], None, version)
         self.known = {name: value for name, value in self.known.items() if name == EXISTS}
         written = self.written.get(EXISTS)
         deleted_by_hub_at = written.time if own and written is not None and written.value is False else None
         self.edits = after_deletion(self.edits, deleted_by_hub_at, rules.policies)
 
-    def _compare(self, rules: Rules, snapshot: Snapshot, time: Time, baseline: bool, own: bool) -> list[str]:
+    def _compare(
+        self, rules: Rules, snapshot: Snapshot, version: Version, time: Time, baseline: bool, own: bool
+    ) -> list[str]:
         """Take over the values that differ from the known ones.  Returns the fields in which that is an edit."""
         edited = []
         revived = self.known.get(EXISTS) is False
@@ -197,28 +216,49 @@ class Link(Struct, array_like=True):
             if old == value:
                 continue
             self.known[name] = value
-            expected = self.pending.pop(name, UNKNOWN) == value
-            # A scan does not mark the hub's writes.
-            if own or (baseline and (expected or (old is not UNKNOWN and self._is_unechoed_write(name, value)))):
+            if own and self.is_written_after(name, version):  # it is the echo of an earlier write
+                continue
+            if own or (baseline and self._is_scanned_write(name, old, value)):
+                self._end_pending(name, is_echoed=own)
                 self._note_echo(name, value)
-            elif counts(policy := rules.policies.get(name), value):
+                continue
+            self._note_foreign_change(rules, name, None if old is UNKNOWN else old, value, version)
+            if counts(policy := rules.policies.get(name), value):
                 is_first = old is UNKNOWN and not revived
                 edited_at = first_time(value, self._after_return(time), baseline=baseline) if is_first else time
                 seen = max(deleted_at, self._seen(name))
                 old = None if old is UNKNOWN else old
                 self.edits[name] = next_edit(policy, self.edits.get(name), old, value, edited_at, seen)
                 edited.append(name)
-        if own:
-            self.pending = {}
+        for name in list(self.pending) if own else ():
+            if not self.is_written_after(name, version):
+                self._end_pending(name, is_echoed=name in snapshot)
         return edited
 
-    def _is_unechoed_write(self, name: str, value: Any) -> bool:
-        """Return whether the hub has written this value after the system's last edit, and no echo has shown it.
+    def _end_pending(self, name: str, *, is_echoed: bool) -> None:
+        self.pending.pop(name, None)
+        if self.pending_versions.pop(name, None) is not None and is_echoed and name in self.written:
+            self.written[name].seen = self.written[name].time
 
-        That happens if the file leaves the column out by the time that the echo is read.
+    def _note_foreign_change(self, rules: Rules, name: str, old: Any, new: Any, version: Version) -> None:
+        """Correct what the hub expects of a field that the application has changed."""
+        is_counter = rules.policies.get(name) == "sum"
+        if is_counter and name in self.written:  # this change, and no rounding, explains what the answer has shown
+            self.written[name].stored = self.written[name].value
+        if is_counter and self.is_written_after(name, version):
+            self.pending[name] = moved(self.pending[name], old, new)
+        else:
+            self._end_pending(name, is_echoed=False)
+
+    def _is_scanned_write(self, name: str, old: Any, value: Any) -> bool:
+        """Return whether a scan, which has no marks, shows a write of the hub that no echo has shown.
+
+        Such a write is no longer pending if the file left the column out at the time that the echo was read.
         """
+        if self.pending.get(name, UNKNOWN) == value:
+            return True
         written = self.written.get(name)
-        if name == EXISTS or written is None or written.stored != value:
+        if name == EXISTS or old is UNKNOWN or written is None or written.stored != value:
             return False
         return written.time > max(written.seen, time_of(self.edits.get(name)))
 
@@ -231,7 +271,7 @@ class Link(Struct, array_like=True):
         """The system has a value from the hub, although no echo has said so."""
         self.known[name] = value
         if self.pending.get(name, UNKNOWN) == value:
-            del self.pending[name]
+            self._end_pending(name, is_echoed=True)
         self._note_echo(name, value)
 
     def _note_echo(self, name: str, value: Any) -> None:
@@ -270,10 +310,18 @@ class Link(Struct, array_like=True):
         totals = {name: value for name, value in self.known.items() if rules.policies.get(name) in ACCUMULATING}
         self.known, self.pending, self.versions, self.intent = totals | snapshot, {}, {}, None
         self.doubted.pop(EXISTS, None)
-        self.stamped_write = None
+        self.stamped_write, self.pending_versions = None, {}
         if rules.history:
             values = {name: [value] for name, value in self.known.items()}
             self.history = History(Summary(self.version, values, dict(self.edits)))
+
+    def repeat_edit(self, rules: Rules, name: str, time: Time) -> None:
+        """Take a field's present value as an edit, because the application has entered it again."""
+        value, written = self.known[name], self.written.get(name)
+        if written is not None and written.stored == value:  # the system's form must not replace the original
+            value = written.value
+        previous = self.edits.get(name)
+        self.edits[name] = next_edit(rules.policies.get(name), previous, value, value, time, self._seen(name))
 
     def assume(self, name: str, value: Any) -> None:
         """Take it that the system had this value before its first snapshot, so that the value is no edit."""
@@ -352,7 +400,7 @@ class Link(Struct, array_like=True):
         if EXISTS in stored:
             self.written = {}
         for name, value in stored.items():
-            echoed = self.known.get(name, UNKNOWN) == value
+            echoed = self.known.get(name, UNKNOWN) == value and name not in self.pending_versions
             seen = intent.times[name] if echoed else self._seen(name)
             self.written[name] = Written(intent.values[name], value, intent.times[name], seen)
         self.intent, self.stamped_write, self.synced = None, None, time
@@ -360,11 +408,28 @@ class Link(Struct, array_like=True):
             times = {name: intent.times[name] for name in (intent.values if overtaken else stored)}
             self._add_write_to_history(intent, stored, times, state, version, time)
             return self._recompute(rules)
-        if self.version == intent.since:  # otherwise the echo, and an edit after it, may be here already
+        if version is not None and EXISTS not in intent.values:
+            for name in stored:
+                self._place_update(rules, intent, name, version)
+        elif self.version == intent.since:  # otherwise the echo, and an edit after it, may be here already
             self.pending |= stored
-        elif version is not None and self.version < version and EXISTS not in intent.values:  # only earlier events are
-            self.pending |= {name: value for name, value in stored.items() if self.known.get(name, UNKNOWN) != value}
+            self.pending_versions = {name: each for name, each in self.pending_versions.items() if name not in stored}
         return []
+
+    def _place_update(self, rules: Rules, intent: Intent, name: str, version: Version) -> None:
+        """Note the place in the log of an update that has just been answered."""
+        written, is_increment = self.written[name], intent.adds_to(rules, name)
+        if is_increment and self.version != intent.since:  # the answer may include edits that have been read since
+            written.stored = written.value
+        reached = self.versions.get(name, self.version)
+        if reached >= version and reached > intent.since:  # the echo has overtaken the answer
+            written.seen = written.time
+        elif is_increment:
+            present = self.pending.get(name, self.known.get(name))
+            self.pending[name] = moved(present, intent.known[name], written.value)
+            self.pending_versions[name] = version
+        elif self.present(name) != written.stored or name in self.pending:
+            self.pending[name], self.pending_versions[name] = written.stored, version
 
     def _add_write_to_history(
         self,
@@ -416,6 +481,9 @@ class Link(Struct, array_like=True):
     def _packed(self, format: int) -> bytes:
         """A hub of format 1 refuses a row with an optional field, or with the last of `Intent` or `OwnWrite`."""
         stored = self if format >= 2 else self._in_format_1()
+        if not stored.pending_versions.keys() <= stored.pending.keys():
+            versions = {name: each for name, each in stored.pending_versions.items() if name in stored.pending}
+            stored = replace(stored, pending_versions=versions)
         fields = list(astuple(stored))
         for _ in range(OPTIONAL_FIELDS):
             if fields[-1] not in (None, {}):
@@ -430,6 +498,7 @@ class Link(Struct, array_like=True):
             forgotten={},
             stamped_write=None,
             only_copied={},
+            pending_versions={},
             intent=intent and astuple(intent)[:-1],
             history=history and replace(history, writes=[astuple(write)[:-1] for write in history.writes]),
         )

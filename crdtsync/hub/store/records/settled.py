@@ -4,6 +4,9 @@ A field is *original* until it is edited, and then needs no state.  Its value is
 the record.  A link whose system created the record has an edit of that value, and one whose system got the record from
 the hub has seen it.  Before a field changes, this is spelled out in each link.
 
+The value of a counter is the total of its edits, and its winner is the last of them.  Hubs below `COUNTERS_FORMAT`
+would take the total for the value of that edit.
+
 The structs are stored as lists of their fields.  native/hub_settled_row.pxi reads and writes the same row, and only it
 stores the states of a write in flight.  A row may lack a link that it shares with others; see `shared_links.py`.
 """
@@ -25,6 +28,7 @@ from crdtsync.hub.store.state import ROW_BYTES_MAX
 # The row is the MessagePack map {2: Settled}.  Every row of format 1 is a list, so no reader of that can misread it.
 MARK = b"\x81\x02"
 SETTLED_BYTES_MAX = ROW_BYTES_MAX // 2  # a larger record is expanded.  `Merged.last_settled` has to hold the row
+COUNTERS_FORMAT = 4  # of the hub's state, from which on records with counters are settled
 NO_VERSION = -math.inf  # of a link whose system has not reported the record
 
 
@@ -43,6 +47,7 @@ class Pending(Struct, array_like=True, gc=False):
 
     value: Any
     time: Time  # of the edit that it comes from
+    version: Version = None  # see `Link.pending_versions`
 
 
 class SettledLink(Struct, array_like=True, gc=False):
@@ -54,7 +59,7 @@ class SettledLink(Struct, array_like=True, gc=False):
     ref: Any = None
     created: Time | None = None  # when the system created the record, if it did
     creation: Creation = Creation.NONE  # by the hub
-    edits: dict[str, Edit] = {}  # a winning edit is stored without its value, which is the record's
+    edits: dict[str, Edit] = {}  # a winning edit is stored without its value if that is the record's
     seen: dict[str, Time] = {}  # `Written.seen` of the fields that the hub has written
     differs: dict[str, Any] = {}  # the values in which the system differs from the record
     lacks: list[str] = []  # the record's fields that the system has not reported

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any
 
 from msgspec.structs import replace
@@ -47,7 +47,8 @@ def _expanded_link(settled: Settled, index: int) -> Link:
         link.edits = {name: _first_edit(values[name], short.created) for name in original}
         link.edits[EXISTS] = _first_edit(True, short.created)
     for name, edit in short.edits.items():
-        link.edits[name] = replace(edit, value=values[name] if settled.winners.get(name) == index else edit.value)
+        has_records_value = settled.winners.get(name) == index and edit.value is None
+        link.edits[name] = replace(edit, value=values[name] if has_records_value else edit.value)
     if short.creation is not Creation.NONE:
         _expand_creation(settled, short.creation, original, link)
     for name, seen in short.seen.items():
@@ -55,6 +56,8 @@ def _expanded_link(settled: Settled, index: int) -> Link:
     for name, pending in short.pending.items():
         link.written[name] = Written(pending.value, pending.value, pending.time, link.written[name].seen)
         link.pending[name] = pending.value
+        if pending.version is not None:
+            link.pending_versions[name] = pending.version
     return link
 
 
@@ -83,7 +86,7 @@ def _arrived(known: Any, time: Time) -> Written:
 # -- settling
 
 
-def settle(merged: Merged, links: Mapping[str, Link]) -> Settled | None:
+def settle(merged: Merged, links: Mapping[str, Link], counters: Container[str] = ()) -> Settled | None:
     """The settled form of a record, or None if it has none.  `links` are all that it has, by name."""
     if not merged.exists or merged.deleted_at != NEVER or merged.decisions or EXISTS not in merged.winners:
         return None
@@ -95,7 +98,7 @@ def settle(merged: Merged, links: Mapping[str, Link]) -> Settled | None:
     editors = dict(wanted)
     if merged.store_edits:
         editors[STORE] = Link(known={**merged.values, EXISTS: True}, edits=merged.store_edits)
-    settled = _compress(merged, editors)
+    settled = _compress(merged, editors, counters)
     if settled is None:
         return None
     plain = replace(merged, inputs={}, traces=settled.traces, mirrored=None, last_settled=None)
@@ -118,7 +121,7 @@ def essentials(link: Link) -> Link:
     return replace(link, written=written, correlation="", unmerged="", traces=[])
 
 
-def _compress(merged: Merged, links: dict[str, Link]) -> Settled | None:
+def _compress(merged: Merged, links: dict[str, Link], counters: Container[str]) -> Settled | None:
     creator = _winning_link(merged, links, EXISTS)
     if creator is None:
         return None
@@ -127,7 +130,7 @@ def _compress(merged: Merged, links: dict[str, Link]) -> Settled | None:
     settled.links = [_short_link(name, links[name], merged.values) for name in names]
     settled.conflicts, settled.traces = merged.conflicts, merged.current_traces()
     for field in merged.values:
-        winner = _winning_link(merged, links, field)
+        winner = _winning_link(merged, links, field, is_counter=field in counters)
         if winner is None:
             return None
         if winner == creator and _is_original(settled, field):
@@ -137,15 +140,18 @@ def _compress(merged: Merged, links: dict[str, Link]) -> Settled | None:
         else:
             settled.winners[field] = index = names.index(winner)
             edits = settled.links[index].edits
-            edits[field] = replace(edits[field], value=None)
+            if edits[field].value == merged.values[field]:
+                edits[field] = replace(edits[field], value=None)
     return settled
 
 
-def _winning_link(merged: Merged, links: dict[str, Link], field: str) -> str | None:
+def _winning_link(merged: Merged, links: dict[str, Link], field: str, *, is_counter: bool = False) -> str | None:
     value = True if field == EXISTS else merged.values[field]
     for name, link in links.items():
         edit = link.edits.get(field)
-        if edit is not None and edit.value == value and Winner(system_of(name), edit.time) == merged.winners.get(field):
+        if edit is None or not (is_counter or edit.value == value):
+            continue
+        if Winner(system_of(name), edit.time) == merged.winners.get(field):
             return name
     return None
 

@@ -35,6 +35,7 @@ class Layout(Struct, frozen=True):
     format: int = 1  # that all hubs can read
     links_ever: int = 0  # how many links the entity has ever had, merged or not
     creators: frozenset[str] = frozenset()  # those of the `writers` whose flows create records in their systems
+    counters: frozenset[str] = frozenset()  # the fields that merge by `sum`
 
     @property
     def withdraws(self) -> bool:

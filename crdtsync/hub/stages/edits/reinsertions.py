@@ -1,0 +1,84 @@
+"""Reads a row that is deleted and inserted again within a page, as by a reload or by an application that saves so.
+
+The record is only updated, so that no other system loses its row or the rows that refer to it, and a counter moves by
+the difference.  But the application has entered the whole row, so each value is an edit even if it is unchanged.  It
+wins against another system's earlier edit or deletion.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.stages.core.pages import Arrival
+from crdtsync.hub.store.links.edit import (
+    ACCUMULATING,
+    EXISTS,
+    NO_DELETES,
+    Rules,
+    Snapshot,
+    Time,
+    counts,
+    is_reinsertion,
+    time_of,
+    without_reinsertions,
+)
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.records.record import Record
+from crdtsync.hub.store.records.work import Work
+
+ONLY_CHANGES_COUNT = (*ACCUMULATING, "ledger")
+
+
+class Reinsertions:
+    """Finds those of one flow.  `other_links` are the prefixes of the entity's other links."""
+
+    def __init__(self, route: Route, other_links: Sequence[str]) -> None:
+        self._prefix, self._rules, self._other_links = route.link_prefix, route.rules, other_links
+        # A table that is only read never gets the others' edits, so each reload would undo them.
+        passes_deletions_on = route.rules.policies.get(EXISTS) != NO_DELETES
+        self._competes = route.exact and route.two_way and bool(other_links) and passes_deletions_on
+
+    def take_back_deletion(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
+        """Call it before the link takes a snapshot.  Returns whether `repeat_edits` has to follow."""
+        link, row_key, is_own = work.link(record, self._prefix), self._prefix + record.key, arrival.event.own
+        if not snapshot[EXISTS]:
+            if link.exists and not (self._rules.history or is_own):
+                work.before_deletion[row_key] = link.pack(self._rules.policies)
+            return False
+        earlier = work.before_deletion.pop(row_key, None)
+        if earlier is None or is_own:  # the hub's upsert of a row that was just deleted must not undo the deletion
+            return False
+        competes = self._competes and arrival.origin.kind == "stream" and not link.known.get(EXISTS)
+        if competes and record.merged.version and not record.merged.exists:
+            return False  # another system has deleted the record, so this row creates it again
+        restored = record.links[self._prefix] = Link.unpack(earlier)
+        restored.version = link.version
+        return competes
+
+    def repeat_edits(self, link: Link, rules: Rules, snapshot: Snapshot, changed: list[str], time: Time) -> list[str]:
+        """Make edits of the values that the insertion has not `changed`.  Returns all edited fields."""
+        created_at = time_of(without_reinsertions(link.edits.get(EXISTS)))
+        repeated = [
+            name
+            for name, value in snapshot.items()
+            if name in link.known and name not in changed
+            if (policy := rules.policies.get(name)) not in ONLY_CHANGES_COUNT and counts(policy, value)
+        ]
+        for name in repeated:
+            link.repeat_edit(rules, name, time)
+        if EXISTS in repeated:
+            link.edits[EXISTS].after = created_at
+        return changed + repeated
+
+    def keep_totals(self, work: Work, record: Record, snapshot: Snapshot) -> None:
+        """If a deletion loses to another system's reinsertion, the record's totals still need this system's share."""
+        if snapshot[EXISTS] or (packed := work.before_deletion.get(self._prefix + record.key)) is None:
+            return
+        link = work.link(record, self._prefix)
+        rivals = (work.link(record, prefix).edits.get(EXISTS) for prefix in self._other_links)
+        if any(is_reinsertion(each) and time_of(each) > time_of(link.edits.get(EXISTS)) for each in rivals):
+            earlier = Link.unpack(packed)
+            names = [name for name, policy in self._rules.policies.items() if policy in ACCUMULATING]
+            link.known |= {name: earlier.known[name] for name in names if name in earlier.known}
+            link.edits |= {name: earlier.edits[name] for name in names if name in earlier.edits}
