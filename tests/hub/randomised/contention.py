@@ -24,7 +24,7 @@ IS_COUNTER = {"visits": True, "priority": False}  # the file states no policy fo
 MONEY = decimals(14, 2, "numeric(14, 2)", "decimal(14, 2)", "DECIMAL(14, 2)")
 RECURRING = {"state": ("packed", "cancelled", "sent", None), "priority": (1, 2, 3)}
 HOT_ROWS = ["hot1", "hot2", "hot3", "hot4"]  # the tags in each table that all sites write
-# Orders and sessions have more rows, so that a field's last edit is often its only one in that site since an outage.
+# Repairs and sessions have more rows, so that a field's last edit is often its only one in that site since an outage.
 EDITED_ROWS = [*HOT_ROWS, *(f"warm{number}" for number in range(20))]
 ENDING_SESSIONS, LASTING_SESSIONS = EDITED_ROWS[::2], EDITED_ROWS[1::2]
 LEAVING_CUSTOMERS = 12
@@ -54,7 +54,7 @@ def _tables(dice):
         _table("tills", {"balance": MONEY}, has_generated_key=dice.chance(0.5)),
         _table("branches", {"balance": BIG_ID}, has_generated_key=dice.chance(0.5)),
         _table("transfers", {"amount": MONEY}, has_generated_key=True),
-        _table("orders", edited, has_generated_key=dice.chance(0.5), parent="customers"),
+        _table("repairs", edited, has_generated_key=dice.chance(0.5), parent="customers"),
         _table("sessions", {"state": TAG, "page": TAG}, has_generated_key=False),
         _table("errands", {}, has_generated_key=True),
     ]
@@ -85,7 +85,7 @@ class Contention:
         schema.update((table.name, table) for table in tables)
         trial.migrate([dialects.create_table(table, schema, trial.source.kind, dice) for table in tables])
         for table in (each for each in tables if each.name not in ("transfers", "errands")):
-            tags = EDITED_ROWS if table.name in ("customers", "orders", "sessions") else HOT_ROWS
+            tags = EDITED_ROWS if table.name in ("customers", "repairs", "sessions") else HOT_ROWS
             tags = tags + self._leaving * (table.name == "customers" or bool(table.references))
             self._run(trial.source, *(_new_row(table, tag, dice, customer=tag) for tag in tags))
         optional = {
@@ -98,7 +98,7 @@ class Contention:
             self.remove_customer: 0.2,
             self._queue_errands: 3,
         }
-        self._weights = {self._transfer: 5, self._sell: 3, self._award_points: 2, self._edit_orders: 5}
+        self._weights = {self._transfer: 5, self._sell: 3, self._award_points: 2, self._edit_repairs: 5}
         self._weights |= {kind: weight for kind, weight in optional.items() if dice.chance(0.6)}
         self._worker = dice.choice(trial.writers)
 
@@ -158,8 +158,8 @@ class Contention:
         site, tags = self._turn(dice, tags)
         self._run(site, *(Edit(self._schema[table], tag, column, dice.choice(RECURRING[column])) for tag in tags))
 
-    def _edit_orders(self, dice):
-        self._edit(dice, "orders", EDITED_ROWS, dice.choice(("state", "priority")))
+    def _edit_repairs(self, dice):
+        self._edit(dice, "repairs", EDITED_ROWS, dice.choice(("state", "priority")))
 
     def _edit_accounts(self, dice):
         self._edit(dice, "accounts", HOT_ROWS, "state")
@@ -179,7 +179,7 @@ class Contention:
     # -- deletions
 
     def remove_customer(self, dice, site=None):
-        """The customer's order and account go in a cascade, which MySQL does not log."""
+        """The customer's repair and account go in a cascade, which MySQL does not log."""
         if self._leaving:
             site = site or dice.choice(self._trial.writers)
             self._run(site, Delete(self._schema["customers"], [self._leaving.pop()]))
