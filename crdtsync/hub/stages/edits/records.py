@@ -283,6 +283,7 @@ class RecordReader:
             link.forgotten, link.only_copied = {}, {}
         if event.ref is not None and arrival.version >= link.version:
             link.ref = event.ref
+        record.note_steps(self._flow.link, link.edits, edited or [], is_certain=arrival.is_logged_edit and not gap)
         self._hand_to_merge(record, snapshot, arrival, edited or [], is_new_row=is_new_row)
         return bool(edited)
 
@@ -293,7 +294,6 @@ class RecordReader:
             self._log_dry_run(record, snapshot, edited)
         elif edited:
             record.touch(edited)
-            record.note_steps(self._flow.link, link.edits, edited, is_certain=arrival.is_logged_edit and not gap)
             record.caused_by(arrival, self._flow.system)
             record.links[self._route.link_prefix].correlation = arrival.correlation
             if is_new_row:
