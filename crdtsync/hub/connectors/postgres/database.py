@@ -50,11 +50,9 @@ UNCHECKED_ENCODINGS = {"SQL_ASCII": "utf-8", **{f"WIN{page}": f"cp{page}" for pa
 AS_STORED = "SELECT set_config('client_encoding', current_setting('server_encoding'), {local})"  # converts no text
 OPEN_TRANSACTION = (extensions.TRANSACTION_STATUS_INTRANS, extensions.TRANSACTION_STATUS_INERROR)
 # Begin, commit and roll back.  What a write has told the planner must not last for the next table's.
-SAVEPOINT = (
-    "SAVEPOINT crdtsync",
-    "SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_nestloop TO DEFAULT; RELEASE crdtsync",
-    "ROLLBACK TO crdtsync; RELEASE crdtsync",
-)
+USUAL_PLANS = "SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_nestloop TO DEFAULT"
+SAVEPOINT = ("SAVEPOINT crdtsync", f"{USUAL_PLANS}; RELEASE crdtsync", "ROLLBACK TO crdtsync; RELEASE crdtsync")
+UNRELEASED_MAX = 16  # savepoints of one transaction.  Each takes a place in the server's table of locks
 # In ms.  The application's statements queue behind one that waits for a lock.  It is below `deadlock_timeout`, so that
 # the hub gives way to a migration and never the other way round.
 PATIENCE = "SET LOCAL lock_timeout = 200"
@@ -251,6 +249,7 @@ class Database(FencedConnection):
         self._prepared: set[str] | None = set()  # the statements that the session has; None: it does not keep any
         self.is_joined = False  # within `joined`
         self.deferred: list[str] = []  # the statements that go before the next of a `Transaction`; see `defer`
+        self.depth = self.unreleased = 0  # the `Transaction`s that are open, and those that have left their savepoints
         self._answers: dict[object, Any] | None = None  # within `remembering`
         self.process: tuple[int, str] | None = None  # once it is set, a new connection must find this `PROCESS`
 
@@ -307,9 +306,11 @@ class Database(FencedConnection):
         """
         with Transaction(self) as transaction:
             transaction.query(f"SET CONSTRAINTS ALL {'DEFERRED' if defers else 'IMMEDIATE'}")
-            self.is_joined = True
+            self.is_joined, self.unreleased = True, 0
             try:
                 yield
+                for statement in self.deferred:
+                    transaction.add(statement)
             finally:
                 self.is_joined, self.deferred = False, []
             transaction.add("SELECT")  # fails if an error has aborted the transaction, which COMMIT would hide
@@ -453,7 +454,8 @@ class Database(FencedConnection):
 class Transaction:
     """A context that commits at its end, or rolls back.  Statements without a result share a later round trip.
 
-    Within `Database.joined` it is a savepoint.
+    Within `Database.joined` it is a savepoint.  Rows stay locked during each round trip, so an outermost savepoint that
+    has nothing more to send takes none for its release, and is left to the commit.
     """
 
     def __init__(self, db: Database) -> None:
@@ -462,9 +464,15 @@ class Transaction:
         self._has_begun = False
 
     def __enter__(self) -> Transaction:
+        self._db.depth += 1
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._db.depth -= 1
+        if kind is None and self._may_stay_unreleased():
+            self._db.unreleased += 1
+            self._db.defer(USUAL_PLANS)
+            return
         is_committed = False
         try:
             if kind is None:
@@ -477,6 +485,17 @@ class Transaction:
             if self._has_begun and not is_committed and self._db.in_transaction:
                 self._db.answers.clear()  # the locks go too
                 self._db.query(self._rollback)
+
+    def _may_stay_unreleased(self) -> bool:
+        db = self._db
+        return db.is_joined and db.depth == 1 and not self._unsent and db.unreleased < UNRELEASED_MAX
+
+    def add_harmless(self, statement: str) -> None:
+        """Like `add`, for a statement that no row can fail, and that may as well run after the savepoint."""
+        if self._db.is_joined and not self._unsent:
+            self._db.defer(statement)
+        else:
+            self.add(statement)
 
     def add(self, statement: str) -> None:
         """Run a statement before the next query, which raises its error."""

@@ -8,6 +8,8 @@ from crdtsync.hub.connectors.postgres.database import Transaction
 from crdtsync.hub.connectors.postgres.ids import advance_sequences
 from crdtsync.hub.connectors.postgres.whole_rows import PostgresRows
 from crdtsync.hub.connectors.postgres.writer import Writer
+from crdtsync.hub.connectors.sql import quoted
+from crdtsync.hub.connectors.sql.dialect import Row
 from crdtsync.hub.connectors.sql.multisets import Data, Multiset
 from crdtsync.hub.connectors.sql.refusals import Results
 
@@ -21,8 +23,12 @@ class MultisetWriter(Writer):
         multiset = Multiset(PostgresRows(self.db, [self.flow]), self.flow, self.owners.notes)
         return multiset.write(writes, partial(self._insert_copies, transaction))
 
-    def _insert_copies(self, transaction: Transaction, new: list[tuple[int, Data]]) -> None:
+    def _insert_copies(self, transaction: Transaction, new: list[tuple[int, Data]]) -> list[Row] | None:
         indexes = [index for index, _ in new]
         advance_sequences(self.db, self.flow, [self.writes[i] for i in indexes], is_two_way=self.reads_back)
+        are_final = not (self.table.reactive or self.db.unchecked_codec)
+        returning = f" RETURNING {quoted(self.table.columns)}" if are_final else ""
+        stored = []
         for rows in self._row_sets(indexes, [row for _, row in new]):
-            transaction.query(self._insertion(rows.columns, rows.relation))
+            stored += transaction.query(self._insertion(rows.columns, rows.relation) + returning, as_text=True)
+        return stored if are_final else None

@@ -49,6 +49,8 @@ from crdtsync.hub.store import compiled
 BY_INDEX = "SET LOCAL enable_seqscan = off; SET LOCAL enable_nestloop = off; SET LOCAL jit = off"
 LOOKUP_MIN = 8  # writes; fewer are halved
 COPY_MIN = 8  # new rows; for fewer, a round trip costs more than COPY saves
+LOG_END = "pg_current_wal_insert_lsn() - '0/0'"
+PLACED_ROWS_MAX = 200  # that each return the `LOG_END`; for more, a round trip of its own is cheaper
 NO_COLUMNS: dict[str, Any] = {}
 NO_ROWS = "[0, [], []]"  # the mark that ends another
 
@@ -82,6 +84,7 @@ class Writer:
         self.similar_keys = SimilarKeys(self.table, self.keys, owners, is_read=self.reads_back)
         self.all_columns = ", ".join(f"t.{quote(name)}" for name in self.table.columns)
         self._compares_in_sql = not self.table.has_rules
+        self._places: dict[int, int] = {}  # by write, the `LOG_END` just after its update
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
         self.writes = self._with_stand_ins(writes) if self.flow.name in self.db.needs_stand_ins else writes
@@ -269,6 +272,7 @@ class Writer:
         if live and self.by_index:
             transaction.add(BY_INDEX)
         stored: Stored = {}
+        self._places = {}
         guarded = [index for index in live if writes[index].only_new]
         new = set(self._absent(transaction, self._maybe_new(live)))
         stale = {index: Result("stale", ROW_EXISTS) for index in guarded if index not in new}
@@ -297,10 +301,10 @@ class Writer:
             self._mark(transaction, batch)
         yield
         if are_alone:  # what a deferred trigger of another table does to this one is not the hub's
-            self._emit_mark(transaction, NO_ROWS)
+            transaction.add_harmless(self._emission(NO_ROWS))
 
     def _mark_all_rows(self, transaction: Transaction) -> None:
-        self._emit_mark(transaction, mark_of_all_rows(self.table.oid))
+        transaction.add(self._emission(mark_of_all_rows(self.table.oid)))
 
     def _mark(self, transaction: Transaction, batch: list[int]) -> None:
         transaction.add(self.marking(batch))
@@ -312,9 +316,6 @@ class Writer:
         writes = [self.writes[index] for index in batch]
         columns = [list(map(str, column_values(writes, name))) for name in self.keys]
         return self._emission(values.dumps([self.table.oid, self.keys, list(zip(*columns, strict=True))]).decode())
-
-    def _emit_mark(self, transaction: Transaction, mark: str) -> None:
-        transaction.add(self._emission(mark))
 
     def _emission(self, mark: str) -> str:
         prefix, content = self.db.literal(f"{MARK}:{self.slot}"), self.db.literal(mark)
@@ -368,13 +369,21 @@ class Writer:
             update = f"UPDATE {self.table.rows} t SET {', '.join(assignments)} FROM {rows.relation}"
             update += f" WHERE {' AND '.join([self._joined(rows), *updates.guards(rows)])}"
             if returns_rows:
-                stored |= _by_index(transaction.query(f"{update} RETURNING v.n, {self.all_columns}", as_text=True))
+                stored |= self._returned_by(transaction, update, with_places=len(batch) <= PLACED_ROWS_MAX)
                 present.update(stored)
             elif self.table.has_rules:  # the insert that follows passes over the rows that are present
                 transaction.add(update)
             else:
                 present.update([index for (index,) in transaction.query(f"{update} RETURNING v.n")])
         return present
+
+    def _returned_by(self, transaction: Transaction, update: str, *, with_places: bool) -> Stored:
+        returning = f"{update} RETURNING v.n, {self.all_columns}"
+        if not with_places:
+            return _by_index(transaction.query(returning, as_text=True))
+        rows = transaction.query(f"{returning}, {LOG_END}", as_text=True)
+        self._places |= {int(row[0]): int(row[-1]) for row in rows}
+        return _by_index([row[:-1] for row in rows])
 
     def _is_assigned(self, transaction: Transaction, rows: RowSet, name: str) -> bool:
         """An identity that is GENERATED ALWAYS is named only if it differs, so that the server refuses that row."""
@@ -399,7 +408,8 @@ class Writer:
         """The rows are locked, so the log's position is after every earlier change to them and before this commit."""
         unread = [index for index in batch if index not in stored]
         stored |= _by_index(self._look_up(transaction, unread, [self.all_columns], "FOR SHARE OF t"))
-        ((lsn,),) = transaction.query("SELECT pg_current_wal_insert_lsn() - '0/0'")
+        are_placed = bool(stored) and self._places.keys() >= stored.keys()
+        lsn = max(self._places.values()) if are_placed else transaction.query(f"SELECT {LOG_END}")[0][0]
         events = self.source.read(stored.values(), version_at(int(lsn), self.offset), own=True)
         if compiled.AVAILABLE:
             return compiled.native.ok_results(stored, events, Result)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
@@ -23,6 +24,8 @@ from crdtsync.hub.spec import Flow
 
 RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
 COUNTED_MAX = 500_000  # rows, for an estimate where the database has none
+SMALL_PAGE_EVENTS = 200
+GATHERING_FACTOR, GATHERING_MAX = 4, 0.1  # times as long as counting has taken, up to so many s
 BATCH_SIZE = 5000  # rows.  Each statement has a cost of its own, and the hub bounds the bytes of a batch
 
 
@@ -112,17 +115,27 @@ class SqlConnector(Connector, CanLookUp):
         return multiset.scanned(rows(None))
 
     def _counted(self, pages: Iterator[Page], await_commits: Callable[[list[Event]], None]) -> Iterator[Page]:
-        """`stream`, from the pages of the log.  `await_commits` returns once queries see some changes."""
+        """`stream`, from the pages of the log.  `await_commits` returns once queries see some changes.
+
+        Counting may scan a table, however few rows have changed.  After a small page, the next changes gather for a
+        while, so that the database does not scan all the time.
+        """
         flows = {flow.resource: flow for flow in self.flows if flow.inbound and flow.is_keyless}
         for page in pages:
+            pause = 0.0
             if flows and (changes := [event for event in page.events if event.resource in flows]):
                 await_commits(changes)
+                began = self.clock.monotonic()
                 events: dict[int, list[Event]] = {}
                 for resource in {change.resource for change in changes}:
                     own = [change for change in changes if change.resource == resource]
                     events.update(zip(map(id, own), self._count(flows[resource], own, page), strict=True))
                 page.events = [each for event in page.events for each in events.get(id(event), [event])]
+                if len(page.events) < SMALL_PAGE_EVENTS and not page.unfinished:
+                    pause = min(GATHERING_FACTOR * (self.clock.monotonic() - began), GATHERING_MAX)
             yield page
+            if pause:
+                time.sleep(pause)
 
     def _count(self, flow: Flow, changes: list[Event], page: Page) -> list[list[Event]]:
         """A table that has gone meanwhile is a gap, so that it does not hold up the others."""

@@ -43,6 +43,7 @@ REFERENCE_CHARACTERS = 30  # that a record's key keeps free for each local id
 
 Data = dict[str, Any]
 Key = tuple[str | None, ...]  # the row's local ids, and then its name
+Insert = Callable[[list[tuple[int, Data]]], list[Row] | None]
 
 
 def row_name(values: Mapping[str, Any], references: int, personal: Collection[str] = ()) -> str:
@@ -92,12 +93,17 @@ class Multiset:
         found: dict[Key, list[Row]] = {key: [] for key in keys}
         select = f"SELECT {db.selections(table, table.columns)} FROM {table.rows} WHERE "
         for some in chunks(list(found), KEYS_AT_ONCE):
-            wanted = set(some)
-            for row in db.read(table, select + self._narrowing(some)):
-                data = self.named(db.logged_data(table, self._flow.resource, row), 1)
-                if (key := self.key_of(data)) in wanted:
-                    found[key].append(row)
-                    self._found.setdefault(key, data)
+            found |= self._among(db.read(table, select + self._narrowing(some)), some)
+        return found
+
+    def _among(self, rows: Iterable[Row], keys: Iterable[Key]) -> dict[Key, list[Row]]:
+        """Return those of the rows that have each key."""
+        found: dict[Key, list[Row]] = {key: [] for key in keys}
+        for row in rows:
+            data = self.named(self._db.logged_data(self._table, self._flow.resource, row), 1)
+            if (key := self.key_of(data)) in found:
+                found[key].append(row)
+                self._found.setdefault(key, data)
         return found
 
     def _narrowing(self, keys: Collection[Key]) -> str:
@@ -206,12 +212,10 @@ class Multiset:
 
     # -- writing
 
-    def write(
-        self, writes: Mapping[int, Write], insert: Callable[[list[tuple[int, Data]]], None], *, can_undo: bool = True
-    ) -> Results:
+    def write(self, writes: Mapping[int, Write], insert: Insert, *, can_undo: bool = True) -> Results:
         """Delete and insert copies until the table has as many as each write says.  Raises Refused if it `can_undo`.
 
-        `insert` gets each new row with the index of its write.
+        `insert` gets each new row with the index of its write.  It may return the stored rows, which saves a scan.
         """
         keys = {index: self.key_of(write.key_data) for index, write in writes.items()}
         present, results = self.rows_with(keys.values()), Results()
@@ -235,12 +239,12 @@ class Multiset:
                 surplus |= {keys[index]: had - wanted} if had > wanted else {}
                 new += [(index, self._row_of(write))] * (wanted - had) if wanted > had else []
         self._db.run(chain(self._deletions(surplus, present), *updates.values()))
-        if new:
-            insert(new)
+        inserted = insert(new) if new else None
         if stored := [*updates, *(index for index, _ in new)]:
             for index in updates:
                 del self._found[keys[index]]
-            present |= self.rows_with(keys[index] for index in stored)
+            written = [keys[index] for index in stored]
+            present |= self.rows_with(written) if updates or inserted is None else self._among(inserted, written)
             changed = {index: self._stored_differently() for index in stored if not present[keys[index]]}
             if changed and can_undo:
                 raise Refused(self._stored_differently(), at_fault=changed)
