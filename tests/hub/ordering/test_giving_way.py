@@ -12,6 +12,7 @@ import pytest
 from crdtsync.hub import Event
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.applications import Applications
+from crdtsync.hub.stages.outbound.ordered import grouping
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.support.clock import Clock
 from tests.hub.helpers import until
@@ -71,6 +72,23 @@ def test_the_order_of_tables_is_that_of_most_transactions():
     assert applications.in_order("abcd") == list("abcd") and not applications.is_active("erp")
     note("cbc", "ba", "ab", "ba")
     assert applications.in_order("abcd") == list("cbad") and applications.is_active("erp")
+
+
+@pytest.mark.parametrize("sites", ["sqlite"], indirect=True)
+def test_a_file_in_which_the_application_writes_gets_smaller_transactions(sites, monkeypatch):
+    (office, branch, _), sizes = sites, []
+
+    def note_written(_, batch):
+        sizes.append(sum(len(part.items) for part in batch.parts.values()))
+
+    monkeypatch.setattr(grouping, "BUSY_FILE_RECORDS", 60)
+    monkeypatch.setattr(grouping.Grouping, "note_written", note_written)
+    for number in 1, 2:
+        office.run(f"UPDATE a SET theirs = {number}; UPDATE b SET theirs = {number}")
+        await_equal(office, branch, TABLES)
+        branch.run(f"UPDATE a SET ours = {number} WHERE id = 1")
+        await_equal(branch, office, TABLES)
+    assert [size for size in sizes if size > 1] == [100, 50, 50]
 
 
 @pytest.mark.long

@@ -227,7 +227,7 @@ class DeliveryLoop:
     def _attempt(self, dues: Dues, piece: Piece, attempts: dict[str, Counter[str]]) -> Steps[tuple[Piece, float]]:
         """Plan, write and confirm.  Returns what to try again, and the seconds to wait before."""
         if piece.batch is None:
-            yield 0
+            yield max(self._rested_at - self._clock.monotonic(), 0)
             self._go_on(dues)
             piece.batch = self._batches.batch(dues, attempts)
         batch = piece.batch

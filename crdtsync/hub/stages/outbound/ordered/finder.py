@@ -139,17 +139,17 @@ class Finder:
         return self._pipeline.clock.monotonic() < self._was_whole_at + OPEN_SECONDS
 
 
-def pieces_of(rows: Rows, dues: Dues) -> list[Piece]:
-    """One for each transaction.  That is one in all, unless the records are too large or the flow has a rate."""
+def pieces_of(rows: Rows, dues: Dues, two_way_max: int = sys.maxsize) -> list[Piece]:
+    """One for each transaction.  That is one in all, unless the records are too large or too many, or have a rate."""
     pieces: list[Piece] = []
-    total = 0
+    total = records = 0
     for delivery, due in dues.items():
         for keys, is_forced in batches_of(delivery, due):
-            size = weight(rows, delivery.flow.entity, keys)
-            if not pieces or delivery.flow.rate or total + size > BYTES_MAX:
+            size, count = weight(rows, delivery.flow.entity, keys), len(keys) if delivery.route.two_way else 0
+            if not pieces or delivery.flow.rate or total + size > BYTES_MAX or records + count > two_way_max:
                 pieces.append(Piece())
-                total = 0
+                total = records = 0
             by_flow = pieces[-1].forced if is_forced else pieces[-1].keys
             by_flow.setdefault(delivery.flow.name, []).extend(keys)
-            total += size
+            total, records = total + size, records + count
     return pieces

@@ -21,6 +21,7 @@ from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transact
 from crdtsync.hub.stages.outbound.retries import Retries
 from crdtsync.hub.store import state
 
+BUSY_FILE_RECORDS = 5_000  # in one transaction.  SQLite has one lock, for which most applications wait only 5 s
 CATALOGUE_SECONDS = 60.0  # after which a write has the catalogue read again
 DOUBTED_SECONDS = 2.0  # the same for a write that is refused
 
@@ -118,6 +119,9 @@ class Grouping(Batches):
         return iter([piece] if piece.keys else [])
 
     def pieces(self, dues: Dues) -> Iterator[Piece]:
+        system = self._worker.system
+        if self._pipeline.config.systems[system].type == "sqlite" and self._pipeline.applications.is_active(system):
+            return iter(pieces_of(self._rows, dues, BUSY_FILE_RECORDS))
         return iter(pieces_of(self._rows, dues))
 
     def batch(self, dues: Dues, attempts: Attempts) -> Transaction:
