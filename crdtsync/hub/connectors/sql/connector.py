@@ -25,7 +25,8 @@ from crdtsync.hub.spec import Flow
 RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
 COUNTED_MAX = 500_000  # rows, for an estimate where the database has none
 SMALL_PAGE_EVENTS = 200
-GATHERING_FACTOR, GATHERING_MAX = 4, 0.1  # times as long as counting has taken, up to so many s
+GATHERING_FACTOR = 4  # times as long as counting has taken
+GATHERING_MIN, GATHERING_MAX = 0.005, 0.1  # s
 BATCH_SIZE = 5000  # rows.  Each statement has a cost of its own, and the hub bounds the bytes of a batch
 
 
@@ -134,7 +135,7 @@ class SqlConnector(Connector, CanLookUp):
                 if len(page.events) < SMALL_PAGE_EVENTS and not page.unfinished:
                     pause = min(GATHERING_FACTOR * (self.clock.monotonic() - began), GATHERING_MAX)
             yield page
-            if pause:
+            if pause >= GATHERING_MIN:
                 time.sleep(pause)
 
     def _count(self, flow: Flow, changes: list[Event], page: Page) -> list[list[Event]]:

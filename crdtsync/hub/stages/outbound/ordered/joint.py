@@ -13,6 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from crdtsync import errors
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, Sender
+from crdtsync.hub.kit.row_locks import Locked
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.outbound.batches import BeforeWrite
@@ -44,6 +45,7 @@ class JointWriter:
         self._partitions = {flow.name: file.entities[flow.entity].partitions for flow in flows}
         entities = {flow.entity for flow in flows}
         self._sources = {flow.system for flow in file.flows if flow.inbound and flow.entity in entities}
+        self._gives_way = any(flow.inbound for flow in flows)  # an application writes to these tables
         self._seats: dict[int, Participant] = {}  # as far as they have been found
         self.worker = Worker(context, f"writer/{system}/partitions", self._run, system)
 
@@ -153,8 +155,18 @@ class JointWriter:
                             self._before_write(self.worker.connector, resources)
                         transaction.enter_context(self._transaction(numbers))
                         has_begun = True
-                    pending[ask(seat, self.worker.connector.write(self._flows[request.flow], request.writes))] = seat
+                    pending[ask(seat, self._carry_out(request))] = seat
         return has_begun
+
+    def _carry_out(self, request: Request) -> list[Result]:
+        """The batches come in no order.  So after giving way to an application, each partition writes by itself."""
+        connector, flow = self.worker.connector, self._flows[request.flow]
+        try:
+            if self._gives_way and connector.can("lock_rows"):
+                connector.lock_rows([], queues=False, insists=False)
+            return connector.write(flow, request.writes)
+        except Locked as error:
+            raise TransactionRefused(str(error)) if self._gives_way else error from None
 
     @contextmanager
     def _transaction(self, numbers: list[DeliveryNumber]) -> Iterator[None]:
