@@ -9,12 +9,12 @@ from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.runtime.lifecycle import alerts
 from crdtsync.hub.runtime.lifecycle.alerts import Alert
-from crdtsync.hub.stages.merge import counter_questions
+from crdtsync.hub.stages.merge import counter_questions, oversold
 from crdtsync.hub.stages.merge.lost_updates import COUNTS
 from crdtsync.hub.store.records.counter_forms import FORMS, Forms
 from crdtsync.hub.store.state import State
 
-KINDS = (counter_questions.KIND,)  # of the conflicts that `warnings` takes
+KINDS = (counter_questions.KIND, oversold.KIND)  # of the conflicts that `warnings` takes
 
 
 def counts(store: State, hub: Description) -> list[Row]:
@@ -36,7 +36,10 @@ def _rows(totals: Counter[tuple[str, str]]) -> list[Row]:
 
 
 def warnings(conflicts: list[Row]) -> Iterator[Alert]:
-    for row in conflicts:
+    if refused := [row for row in conflicts if row["kind"] == oversold.KIND]:
+        text = f"{refused[0]['cause']} Refused totals: {len(refused):,}. See: crdtsync hub conflicts list"
+        yield alerts.QUESTION.alert(text, subject=oversold.KIND)
+    for row in (row for row in conflicts if row["kind"] == counter_questions.KIND):
         yield alerts.QUESTION.alert(f"{row['cause']} See: crdtsync hub conflicts show {row['id']}", subject=row["id"])
 
 

@@ -15,13 +15,13 @@ from crdtsync.hub.safety.kept import erasure
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import overlaps
-from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts, starts
+from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts, oversold, starts
 from crdtsync.hub.stages.merge.lost_updates import set_lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.merge.publishing import publish
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.logs import change_starts
+from crdtsync.hub.store.logs import change_starts, queues
 from crdtsync.hub.store.logs.event_log import EventLog
 from crdtsync.hub.store.records.merged import Merged, Winner
 from crdtsync.hub.store.records.work import Work
@@ -81,6 +81,16 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, al
                 merger.starts.resolve(work, record, row, value, by, reason)
             else:
                 merger.resolve(work, record, name, value, by, reason)
+            if row["kind"] == oversold.KIND:
+                oversold.close(work, record, name, "resolved", value, by=by, reason=reason)
+                _send_again(pipeline, record.entity, record.key)
+
+
+def _send_again(pipeline: Pipeline, entity: str, key: str) -> None:
+    """A person may confirm the total that was refused, after changing the database's rule."""
+    for flow in pipeline.config.flows_about(entity):
+        if flow.outbound and pipeline.routes[flow.name].two_way:
+            queues.put(pipeline.state, queues.outbox(flow.name), {"keys": [key]})
 
 
 def resolve_starts(pipeline: Pipeline, ids: list[str], side: str, by: str, reason: str) -> None:

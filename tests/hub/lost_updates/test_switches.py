@@ -6,13 +6,16 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.operations import Rejected
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime import counters
+from crdtsync.hub.store import state
+from crdtsync.hub.store.records.stored import is_settled
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.lost_updates.sites import LWW, SUM, Sites
+from tests.lengths import first_few
 
 
 @pytest.mark.parametrize("is_dump", [False, True])
-@pytest.mark.parametrize("is_edited", [False, True])
+@pytest.mark.parametrize("is_edited", first_few([False, True]))
 def test_a_column_becomes_a_counter_and_stops_being_one(tmp_path, hub, is_dump, is_edited):
     sites = Sites(tmp_path, hub, rows=3, is_dump=is_dump).copied(LWW)
     for site, amount, level in [("a", 5, 95), ("b", -5, 100)] if is_edited else ():
@@ -24,11 +27,26 @@ def test_a_column_becomes_a_counter_and_stops_being_one(tmp_path, hub, is_dump, 
     sites.reach(97)
     sites.sell(a=1, b=1)
     sites.reach(95)
+    assert all(is_settled(row.value) for row in sites.store.bucket.items(state.merged_prefix("stock")))
     sites.running.reload(sites.file(LWW))
     sites.reach(95)
-    sites.sell(a=5, b=5)
+    sites.sell(b=5)
     sites.reach(90)
+    assert all(is_settled(row.value) for row in sites.store.bucket.items(state.merged_prefix("stock")))
+    sites.sell(a=5, b=5)
+    sites.reach(85)
     assert not sites.conflicts()
+
+
+def test_a_null_stays_null(tmp_path, hub):
+    sites = Sites(tmp_path, hub).copied(LWW)
+    sites.sell(b="null")
+    sites.reach(None)
+    sites.running.reload(sites.file(SUM))
+    sites.reach(None)
+    for site in "ab":
+        sites.sql(site, "update stock set quantity = coalesce(quantity, 0) + 2")
+    sites.reach(4)
 
 
 @pytest.mark.parametrize("afterwards", [SUM, LWW])
@@ -69,6 +87,7 @@ def test_a_standby_takes_over_a_counter_that_an_answer_has_made(virtual_cluster,
     sites.reach(94)
 
 
+@pytest.mark.long
 def test_systems_on_different_nodes_come_together_for_a_switch(virtual_cluster, tmp_path, hub):
     nodes, sites = list(virtual_cluster(2)), Sites(tmp_path, hub)
     apart, together = (["node0"], ["node1"]), (["node0"], ["node0"])

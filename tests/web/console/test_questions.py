@@ -1,11 +1,14 @@
 """What waits for a person about a whole flow, in Chromium."""
 
+from contextlib import ExitStack
+
 import pytest
 
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.operations import views
 from crdtsync.web.server import serve_http
+from tests.hub.lost_updates.sites import Sites
 from tests.hub.plan.planning import Site
 from tests.hub.whole_databases.databases import SQLite, has
 from tests.web.console.tab import HOSTILE, Tab
@@ -61,3 +64,26 @@ def test_the_overview_leads_to_the_rows_that_wait_and_to_their_answers(browser, 
         answer = next(views.conflict_log(running.pipeline.state, status="resolved"))
         assert (answer["winner"], answer["is_always"]) == ("erp", True)
         assert not tab.errors
+
+
+def test_a_column_becomes_a_counter_and_its_refused_total_gets_a_level(browser, tmp_path):
+    with crdtsync.open(None) as own, ExitStack() as stack:
+        sites = Sites(
+            tmp_path, lambda file, node: stack.enter_context(crdtsync.hub.run(own, file)), "check (quantity >= 0)"
+        )
+        sites.copied().running.stop()
+        sites.sell(a=100, b=100)
+        server = stack.enter_context(serve_http(own, "127.0.0.1:0", hub=sites.start()))
+        tab = Tab(stack.enter_context(browser.new_context(reduced_motion="reduce")).new_page())
+        tab.page.goto(server.url)
+        tab.see("Is stock.quantity a counter?", within="[data-key='Waiting for a decision']")
+        tab.click("Review quantity of stock")
+        tab.page.get_by_label("Add up the changes").check()
+        tab.page.get_by_label("Reason").fill("It is a stock level")
+        tab.click("Resolve", "button")
+        tab.click("stock:1")
+        tab.see("sold the last item")
+        tab.page.get_by_label("Value", exact=True).fill("5")
+        tab.page.get_by_label("Reason").fill("Counted")
+        tab.click("Resolve", "button")
+        sites.reach(5)

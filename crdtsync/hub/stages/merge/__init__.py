@@ -2,27 +2,28 @@
 
 One node at a time merges, so nodes never fight over a field.
 
-| module            | job                                                                 |
-|-------------------|---------------------------------------------------------------------|
-| `merger`          | merges one record                                                   |
-| `candidates`      | the edits that compete for a field                                  |
-| `policies`        | which of them wins                                                  |
-| `conflicts`       | the conflict log, and the conflicts that wait for a person          |
-| `creations`       | conflicts about a key that two databases have both generated        |
-| `starts`          | conflicts about a counter that had different values at the start    |
-| `undated`         | conflicts about edits whose order the hub cannot tell               |
-| `lost_updates`    | counts concurrent edits, and keeps the amounts that a number lost   |
-| `counter_questions` | asks whether such a number is a counter                           |
-| `switches`        | converts a field that becomes a counter, or stops being one         |
-| `service_edits`   | finds the edits that services have made through the store's API     |
-| `ledgers`         | counts, movements and levels                                        |
-| `posts`           | writes a unit's movements to their ledgers, before the merge        |
-| `moved_rows`      | merges records that have only got movements, without expanding them |
-| `renaming`        | moves a record to another key                                       |
-| `reunion`         | joins what two nodes have written for a record, around a failover   |
-| `publishing`      | gives a changed record a version, and its entries in the change log |
-| `totals`          | a stock with locations, and their total                             |
-| `doubted_counts`  | conflicts about a level that may be a count or the hub's own write  |
-| `tied_movements`  | conflicts about a sale in the second of a count                     |
-| `level_conflicts` | conflicts about a shop's unexplained stock level                    |
+| module              | job                                                                 |
+|---------------------|---------------------------------------------------------------------|
+| `merger`            | merges one record                                                   |
+| `candidates`        | the edits that compete for a field                                  |
+| `policies`          | which of them wins                                                  |
+| `conflicts`         | the conflict log, and the conflicts that wait for a person          |
+| `creations`         | conflicts about a key that two databases have both generated        |
+| `starts`            | conflicts about a counter that had different values at the start    |
+| `undated`           | conflicts about edits whose order the hub cannot tell               |
+| `lost_updates`      | counts concurrent edits, and keeps the amounts that a number lost   |
+| `counter_questions` | asks whether such a number is a counter                             |
+| `oversold`          | conflicts about a counter's total that a database refuses           |
+| `switches`          | converts a field that becomes a counter, or stops being one         |
+| `service_edits`     | finds the edits that services have made through the store's API     |
+| `ledgers`           | counts, movements and levels                                        |
+| `posts`             | writes a unit's movements to their ledgers, before the merge        |
+| `moved_rows`        | merges records that have only got movements, without expanding them |
+| `renaming`          | moves a record to another key                                       |
+| `reunion`           | joins what two nodes have written for a record, around a failover   |
+| `publishing`        | gives a changed record a version, and its entries in the change log |
+| `totals`            | a stock with locations, and their total                             |
+| `doubted_counts`    | conflicts about a level that may be a count or the hub's own write  |
+| `tied_movements`    | conflicts about a sale in the second of a count                     |
+| `level_conflicts`   | conflicts about a shop's unexplained stock level                    |
 """

@@ -20,7 +20,7 @@ from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import COPIED, total
+from crdtsync.hub.store.links.edit import COPIED, moved, total
 from crdtsync.hub.store.records.record import Record, Step
 from crdtsync.hub.store.records.work import Work
 
@@ -97,7 +97,7 @@ class LostUpdates:
         taken = [record.merged.values.get(name), *(self._old(record, name, step, before) for step in steps)]
         if not all(map(is_number, added + taken)):
             return None
-        return total([*added, *(-each for each in taken)])
+        return total([*added, *(moved(0, each, 0) for each in taken)])  # a plain minus would round a long decimal
 
     def _is_written(self, step: Step, name: str) -> bool:
         route = self._two_way.get(step.link)

@@ -15,6 +15,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.extension import extension_of
 from crdtsync.hub.runtime.lifecycle.copies import has_read_all_rows
 from crdtsync.hub.stages.core.pages import Arrival
+from crdtsync.hub.stages.merge import oversold
 from crdtsync.hub.stages.merge.lost_updates import lost_amounts, set_lost_amounts
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.inventory import decisions
@@ -61,6 +62,7 @@ class Renamer:
         self._move_merged(work, record, target, arrival)
         self._move_map(work, record, target)
         self._move_queued(work, record.key, target)
+        oversold.follow_rename(work, record, target)
         if amounts := lost_amounts(work, record):
             set_lost_amounts(target, amounts)
             set_lost_amounts(record, {})
@@ -74,6 +76,8 @@ class Renamer:
                 self._make_room(work, route, parked, has_row=True)
         for mark in parked.merged.conflicts.values():
             parked.rows[state.OPEN_CONFLICTS + mark.id] = None
+        for name in parked.merged.values:
+            oversold.close(work, parked, name, "lapsed", None, reason="The record was deleted.")
         set_lost_amounts(parked, {})
         self._remove(work, parked)
 

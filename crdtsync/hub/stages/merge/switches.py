@@ -19,15 +19,14 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.lost_updates import is_number
 from crdtsync.hub.stages.merge.merger import Merger
-from crdtsync.hub.store.links.edit import COPIED, INITIAL, Rules, total
+from crdtsync.hub.stages.merge.reunion import AS_IT_IS
+from crdtsync.hub.store.links.edit import COPIED, INITIAL, total
 from crdtsync.hub.store.records.counter_forms import Forms, load_forms, store_forms, sums_of
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.settled import Settled
 from crdtsync.hub.store.records.stored import is_settled
 from crdtsync.hub.store.records.work import Layout, Work
 from crdtsync.hub.store.state import State
-
-AS_IT_IS = Rules({}, history=False)
 
 
 class Switch:
@@ -88,7 +87,7 @@ class Switch:
         for name in self.fields:
             value = merged.values.get(name)
             if not is_merged and (values := [one.value for one in candidates_of(merged, editors, name)]):
-                value = total([each or 0 for each in values]) if name in former_sums else values[-1]
+                value = total(values) if name in former_sums else values[-1]
             self._rewrite(record, editors, name, value)
         record.dirty |= {prefix: AS_IT_IS for prefix in links if record.links[prefix].pack({}) != before[prefix]}
         record.merged_changed |= merged.store_edits != store_edits

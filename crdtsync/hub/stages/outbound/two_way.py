@@ -15,6 +15,7 @@ from crdtsync.hub.stages.core.pages import Invalid, Item, Plan
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.aliases import note_aliases
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
+from crdtsync.hub.stages.merge import oversold
 from crdtsync.hub.stages.outbound import ignored_values
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.items import item_for_intent
@@ -139,7 +140,8 @@ class TwoWay:
 
     def _forget_refusal(self, work: Work, record: Record, link: Link) -> None:
         """No later write would remove its dead letter."""
-        link.refused = {}
+        refused, link.refused = link.refused, {}
+        oversold.lapse(work, record, refused)
         self._store_link(record, [])
         self.failures.remove(work, record.key)
 
@@ -337,7 +339,7 @@ class TwoWay:
         if result.left_alone:
             planned_intent, after = self.updates.applied_part(item, planned_intent, result, after, now)
             result = Result(event=event)
-        link.refused = self._refused(record, link, planned_intent, result, after or {})
+        refused, link.refused = link.refused, self._refused(record, link, planned_intent, result, after or {})
         when = now if event is None or event.time is None else min(event.time, now)
         version = None if event is None else event.time if event.version is None else event.version
         intent, applied = link.intent or planned_intent, result.status == "ok"
@@ -359,8 +361,7 @@ class TwoWay:
         for name in ignored:
             ignored_values.note_ignored(link, name)
         refusal = self._refuse_ignored(work, item, link, ignored_again) if ignored_again else None
-        if not applied or not link.refused:
-            self.failures.note(work, item, result, attempts)
+        self._report(work, record, item, result, attempts, refused)
         self.levels.confirm(work, record, link, intent, result, after)
         if event is not None and event.ref is not None:
             link.ref = event.ref
@@ -373,6 +374,20 @@ class TwoWay:
         """Return whether the system has stored a value in another form.  A counter differs after any unread edit."""
         differing = (name for name, value in intent.values.items() if after.get(name, value) != value)
         return any(not intent.adds_to(self._route.rules, name) for name in differing)
+
+    def _report(self, work: Work, record: Record, item: Item, result: Result, attempts: int, before: Snapshot) -> None:
+        """Keep the dead letter and the conflicts about totals in step.  `before` is what was refused until now."""
+        link, intent = work.link(record, self._route.link_prefix), own_intent(item)
+        refused = link.refused
+        totals = {name for name in refused if self._route.rules.policies.get(name) == "sum"}
+        oversold.lapse(work, record, before.keys() - refused.keys())
+        if result.status == "rejected" and item.write.increments and not result.curable:
+            for name in sorted(totals & intent.values.keys()):
+                oversold.report(work, record, self._flow, name, refused[name], self.failures.scrub(result.reason, item))
+                if name in link.edits and link.edits[name].time > intent.times[name]:
+                    refused[name] = None  # as in `Link._note_foreign_change`, for an edit that was read meanwhile
+        elif result.status != "ok" or all(oversold.is_open(work, record, name) for name in refused):
+            self.failures.note(work, item, result, attempts)
 
     def _take_generated(self, record: Record, link: Link, created: Snapshot) -> None:
         """What a system fills in at a creation is no edit, except in a field that only it fills, such as a number."""
@@ -405,7 +420,7 @@ class TwoWay:
             return refused
         suspects = {name: value for name, value in sent.items() if name not in self._ledgers}
         if self._route.exact and (counters := [name for name in sent if intent.adds_to(self._route.rules, name)]):
-            suspects = {name: sent[name] for name in counters}  # the other fields are then sent by themselves
+            suspects = oversold.suspects({name: sent[name] for name in counters}, result.reason)
         elif self._route.exact:  # a counter that was refused together with these fields gets an attempt by itself
             refused = {name: value for name, value in refused.items() if self._route.rules.policies.get(name) != "sum"}
         return sent if EXISTS in sent else refused | (suspects or sent)

@@ -245,6 +245,8 @@ class Link(Struct, array_like=True):
         is_counter = rules.policies.get(name) == "sum"
         if is_counter and name in self.written:  # this change, and no rounding, explains what the answer has shown
             self.written[name].stored = self.written[name].value
+        if is_counter and name in self.refused:  # this change may have caused the refusal, so any total is tried again
+            self.refused[name] = None
         if is_counter and self.is_written_after(name, version):
             self.pending[name] = moved(self.pending[name], old, new)
         else:

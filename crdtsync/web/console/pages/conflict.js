@@ -24,6 +24,7 @@ export const CAUSES = {
   changed: "A flow reads other records than before the hub file was changed. It waits until a person confirms that.",
   creation: "Two databases have each created a different row with this key. Each keeps its row until a person decides.",
   pairing: "Two databases had rows before the hub, which may or may not be the same. The later one waits until a person decides.",
+  oversold: "A database does not allow a counter's total. The conflict ends when the total fits again, or with the true level.",
   counter: "Several systems changed a number at the same time, and only the latest change counted. Flows go on until a person decides.",
   identity: "Another system answers at this address. The hub neither reads nor writes it until a person decides.",
 };
