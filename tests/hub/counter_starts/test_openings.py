@@ -9,15 +9,18 @@ import crdtsync
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.start_answers import resolve_all
 from crdtsync.hub.operations.why import why
+from crdtsync.hub.stages.edits.records import RecordReader
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.streams import PageReader
-from crdtsync.hub.store import state
+from crdtsync.hub.store import compiled, state
 from crdtsync.hub.store.records import joining
+from crdtsync.hub.store.records.stored import is_settled
 from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.counter_starts.sites import all_have, sell
 from tests.hub.helpers import flow, rows, until
-from tests.hub.whole_databases.databases import has, status_of
+from tests.hub.whole_databases.databases import has, init, status_of
+from tests.lengths import first_few
 
 SERVERS = [pytest.param(kind, marks=pytest.mark.long) for kind in ("postgres", "mariadb")]
 KINDS = ["sqlite", *SERVERS]
@@ -49,7 +52,7 @@ def sides(question):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("first", ["log", "scan", "one site", "restart"])
+@pytest.mark.parametrize("first", first_few(["log", "scan", "one site", "restart"], 2))
 def test_sales_during_the_first_start_count_once(sites, held, kind, first):
     east = sites.stocked(kind, rows=4)
     sites.init(east, west := sites.from_dump(east))
@@ -120,6 +123,7 @@ def test_a_value_that_the_other_site_reaches_later_is_still_a_question(sites, he
     all_have([east, west], [96, 100, 100])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_late", [False, True])
 def test_two_sites_that_differ_from_a_third_need_one_answer(sites, held, is_late):
     east = sites.stocked()
@@ -204,6 +208,24 @@ def test_a_database_joins_later_from_a_dump(sites, held, kind):
     all_have([east, west, north], [83, 79, 64])
 
 
+@pytest.mark.parametrize("kind", KINDS)
+def test_one_edit_of_the_file_adds_a_counter_and_a_dump(sites, held, kind):
+    east = sites.stocked(kind)
+    init(sites.folder, east, west := sites.from_dump(east), options=["--two-way"])
+    sites.start()
+    assert sites.questions() == []
+    sell(west, 1, 10)
+    all_have([east], [90, 100, 100])
+    sites.init(east, north := sites.from_dump(east, "north"))
+    held.add(sites.names[2])
+    sites.start()
+    clock.sleep(1)
+    sell(east, 1, 1), sell(west, 1, 2), sell(north, 1, 4), sell(east, 2, 1)
+    held.clear()
+    all_have([east, west, north], [83, 99, 100])
+    assert sites.questions() == []
+
+
 def test_a_copy_that_is_behind_becomes_two_way_while_it_sells(sites, held):
     east = sites.stocked()
     sites.init(east, west := sites.empty("sqlite", "west"), direction="--one-way")
@@ -222,6 +244,7 @@ def test_a_copy_that_is_behind_becomes_two_way_while_it_sells(sites, held):
     assert sites.questions() == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_staggered", [False, True])
 def test_nodes_that_each_read_one_database_count_its_rows_once(virtual_cluster, hub, sites, held, is_staggered):
     """Hubs that start at the same moment each merge for a while."""
@@ -310,6 +333,39 @@ def test_rows_that_come_go_and_move_during_the_first_start(sites, held, late):
     held.clear()
     all_have([east, west], [100, 100, 99, 2])
     assert sites.questions() == []
+
+
+def test_a_null_gives_way_to_a_value_and_otherwise_stays(sites):
+    east = sites.stocked()
+    west = sites.from_dump(east)
+    east.run("UPDATE stock SET quantity = NULL WHERE id != 1")
+    west.run("UPDATE stock SET quantity = NULL WHERE id != 2")
+    sites.init(east, west)
+    sites.start()
+    all_have([east, west], [100, 100, None])
+
+
+@pytest.mark.parametrize("is_dump", [False, True])
+def test_records_end_up_settled(sites, is_dump):
+    east = sites.stocked()
+    sites.init(east, west := sites.from_dump(east) if is_dump else sites.empty("sqlite", "west"))
+    sites.start()
+    all_have([west], [100, 100, 100])
+    sell(east, 1, 1), sell(west, 1, 2), sell(west, 2, 1)
+    all_have([east, west], [97, 99, 100])
+    until(lambda: all(map(is_settled, sites.store.rows.packed(state.merged_prefix("stock"), ["1", "2", "3"]))))
+
+
+@pytest.mark.skipif(not compiled.AVAILABLE, reason="needs the compiled routines")
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_first_copy_into_an_empty_database_is_compiled(sites, monkeypatch, kind):
+    staged, take = [], RecordReader.take
+    monkeypatch.setattr(RecordReader, "take", lambda *arguments: staged.append(1) or take(*arguments))
+    sites.init(sites.stocked(kind, rows=50), west := sites.empty(kind, "west"))
+    sites.start()
+    all_have([west], [100] * 50)
+    clock.sleep(1)
+    assert not staged
 
 
 def test_the_plan_for_a_dump_overwrites_no_counter(sites):
