@@ -6,15 +6,20 @@ As with the other additions, the file is never rewritten, and a `merge` that it 
 from __future__ import annotations
 
 import dataclasses
+import re
 
 from msgspec.structs import replace
 
+from crdtsync.hub.config.described import sources_of
 from crdtsync.hub.config.ids import match_fields, path_of
-from crdtsync.hub.spec import Field, HubConfig
+from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.spec import Field, Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 ANSWERS = state.ROOT + "counter-answers"  # by entity and field, whether a person has called it a counter
+REFERRING = state.ROOT + "referring/"  # + entity: the fields whose columns are in a foreign key of its table
+ID_NAME = re.compile(r"(_id|_ID|[a-z]Id|[a-z]ID)$")
 NUMBER_TYPES = ("", "integer", "float", "decimal")
 
 
@@ -28,6 +33,19 @@ def store_answer(store: State, entity: str, name: str, *, is_counter: bool) -> N
     answers = store.rows.get(ANSWERS, {})
     answers.setdefault(entity, {})[name] = is_counter
     store.rows.put(ANSWERS, answers)
+
+
+def note_references(config: HubConfig, store: State, flow: Flow, table: TableDefinition) -> None:
+    """A file need not list a table's foreign keys, and cannot list those with several columns."""
+    columns = {column for key in table.foreign_keys for column in key.columns}
+    names = sorted(name for name, column in sources_of(config, flow, table).items() if column in columns)
+    if names != store.rows.get(REFERRING + flow.entity, []):
+        store.rows.put(REFERRING + flow.entity, names)
+
+
+def is_reference(store: State, entity: str, name: str) -> bool:
+    """Return whether a field's table or its name shows that it refers to another row."""
+    return bool(ID_NAME.search(name)) or name in store.rows.get(REFERRING + entity, ())
 
 
 def may_be_counter(config: HubConfig, entity: str, name: str) -> bool:

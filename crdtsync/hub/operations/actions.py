@@ -124,8 +124,8 @@ def resolve(
         if value is NO_VALUE:
             outcome = in_partition(store, number, resolve, id, **answer)
             if outcome["kind"] == counter_questions.KIND:  # the answer is about the whole column
-                for other in range(describe(store).partitions[outcome["entity"]]):
-                    in_partition(store, other, request_merge, _counter_answer(outcome, side, by, reason))
+                for each in range(describe(store).partitions[outcome["entity"]]):
+                    in_partition(store, each, request_merge, _counter_answer(outcome, side, by, reason))
             return outcome | {"partition": number}
         return resolve(partition_state(store, number), id, value=value, cipher=cipher, **answer) | {"partition": number}
     row = views.stored_conflict(store, id)

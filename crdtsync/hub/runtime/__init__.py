@@ -14,6 +14,7 @@
 | `progress`        | measures first copies, for the log and the status                           |
 | `inventories`     | compares a database with the inventory, once something has left the file    |
 | `reconfiguration` | adapts the stored state to a changed hub file, or refuses the change        |
+| `counters`        | makes a column a counter or ends that, and gives lost amounts back          |
 | `continuity`      | keeps records linked to their rows through such a change                    |
 | `keyless`         | renames the records of a table without a key that gets local ids to hold    |
 | `upgrade`         | moves the stored state from format 1 to format 2                            |

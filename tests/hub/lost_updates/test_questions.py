@@ -119,6 +119,18 @@ def test_texts_and_references_are_counted_and_never_ask(tmp_path, hub):
     assert loser["outcome"] == "lost" and loser in explained(sites, "note")["others"] and not sites.conflicts()
 
 
+def test_references_that_the_file_does_not_list_never_ask(tmp_path, hub):
+    sites = Sites(tmp_path, hub, rows=3, is_dump=True)
+    for site in "ab":
+        sites.sql(site, "alter table stock add column substitute integer default 1 references stock")
+        sites.sql(site, "alter table stock add column shelf_id integer default 1")
+    sites.copied()
+    for site, id in (("a", 2), ("b", 3)):
+        sites.sql(site, f"update stock set substitute = {id}, shelf_id = {id}")
+    until(lambda: len(status(sites.store)["concurrent_edits"]) == 2)
+    assert not sites.conflicts() and not rows(sites.running, LOST)
+
+
 def test_an_amount_follows_its_record_and_ends_with_it(tmp_path, hub):
     sites = Sites(tmp_path, hub, rows=3).copied()
     sites.sell(a=1, b=1)

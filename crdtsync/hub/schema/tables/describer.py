@@ -11,6 +11,7 @@ import msgspec
 
 from crdtsync.hub.config import described
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.counters import note_references
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
 from crdtsync.hub.runtime.tasks.steps import Steps
@@ -86,6 +87,7 @@ def describe_tables(
     """Returns the tables that exist."""
     tables = [(flow, table) for flow in flows if (table := catalogue.table(flow.resource))]
     for flow, table in tables:
+        note_references(config, store, flow, table)
         before = described.load(store, flow.entity)
         if (description := described.describe(config, flow, table, before)) != before:
             store.rows.put(DESCRIPTIONS + flow.entity, msgspec.to_builtins(description))

@@ -11,7 +11,7 @@ import math
 from decimal import Decimal
 from typing import Any
 
-from crdtsync.hub.config.counters import answer_for, may_be_counter
+from crdtsync.hub.config.counters import answer_for, is_reference, may_be_counter
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.spec import STORE, Field, HubConfig
 from crdtsync.hub.stages.mapping.sameness import same
@@ -113,6 +113,8 @@ class LostUpdates:
 
     def _keep(self, work: Work, record: Record, route: Route, name: str, amount: Any) -> None:
         """Amounts are also lost between the answer yes and the reload that follows it."""
+        if is_reference(work.state, record.entity, name):
+            return
         answer = answer_for(work.state, record.entity, name)
         if answer is None:
             counter_questions.ask(work, route.flow, name, has_amount=amount is not None)
