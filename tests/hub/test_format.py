@@ -1,7 +1,7 @@
 """Hub state that a release has stored keeps working.
 
 `python -m tests.hub.test_format FILE` writes a backup with the present format, and with a second argument `shared`
-one of format 3.  Add one for each new format, and never replace an old one.
+or `counters` one of format 3 or 4.  Add one for each new format, and never replace an old one.
 """
 
 import base64
@@ -16,10 +16,12 @@ import crdtsync
 import crdtsync.backup
 import crdtsync.hub
 from crdtsync.hub.operations.letters import replay
+from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
-from tests.hub import fakes
+from tests.hub import fakes, test_contention
 from tests.hub.helpers import events, flow, ready, rows, settle, system, until
+from tests.hub.schedules import Clock
 from tests.hub.test_shared_links import KEYS, Hub
 
 GOLDEN = Path(__file__).parent.parent / "golden"
@@ -107,5 +109,44 @@ def test_a_hub_goes_on_from_stored_shared_links(tmp_path):
         assert hub.deliver(KEYS) == {"1": {"x": 2}, "11": None} | {key: {"x": 1} for key in KEYS[20:]}
 
 
+def sites_with_a_counter(node):
+    pipeline, clock = Pipeline(node, crdtsync.hub.parse(test_contention.FILE)), Clock()
+    return [test_contention.Site(pipeline, clock, name, "1") for name in "abc"]
+
+
+def write_backup_with_counters(path):
+    """Two sites have sold, and one of them has got the other's sale without echoing it yet."""
+    with tempfile.TemporaryDirectory() as folder, crdtsync.open(folder, name="golden") as node:
+        state.State(node).rows.put(state.FORMAT_KEY, 4)
+        a, b, _ = sites = sites_with_a_counter(node)
+        a.put({"stock": 100, "state": "new"})
+        test_contention.agreed(sites)
+        for site, amount in (a, -1), (b, -2):
+            site.add(amount)
+            site.read()
+        b.deliver()
+        node.backup(path)
+
+
+def test_a_hub_goes_on_from_stored_counters(tmp_path):
+    crdtsync.backup.restore([GOLDEN / "hub-counters-v4.backup"], tmp_path / "node", name="golden", new_cluster=True)
+    with crdtsync.open(tmp_path / "node") as node:
+        a, b, c = sites = sites_with_a_counter(node)
+        for site, stock in (a, 99), (b, 98), (c, 100):
+            site.row, site.version = {"stock": stock, "state": "new"}, 2
+        b.put({"stock": 97, "state": "new"}, own=True)
+        assert not b.deliver()
+        c.add(-4)
+        assert test_contention.agreed(sites)["stock"] == 93
+
+
+@pytest.mark.parametrize(("policy", "format"), [("lww", 2), ("sum", 4)])
+def test_only_a_file_with_counters_raises_the_format_to_4(hub, policy, format):
+    running = hub(test_contention.FILE.replace("'sum'", repr(policy)))
+    assert running.pipeline.state.rows.get(state.FORMAT_KEY) == format
+    assert running.pipeline.layouts["item"].settles
+
+
 if __name__ == "__main__":
-    (write_backup_with_shared_links if sys.argv[2:] == ["shared"] else write_backup)(sys.argv[1])
+    writers = {"": write_backup, "shared": write_backup_with_shared_links, "counters": write_backup_with_counters}
+    writers["".join(sys.argv[2:])](sys.argv[1])
