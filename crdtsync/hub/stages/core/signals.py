@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from crdtsync.hub.runtime.tasks.steps import Steps, Task
+from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.hub.stages.core.pages import Item
 
 CRITICAL_WAIT_MAX = 1.0  # s for which other work stands back at a time
 CRITICAL_LOOK = 0.001  # s
+TURNAROUND_WAIT_MAX = 0.5  # s for which a stream stands back for one turnaround
 
 
 class WritesInFlight:
@@ -55,11 +56,16 @@ class Progress:
 
 
 class Backpressure:
-    """Lets critical flows and the receiver of webhooks go first."""
+    """Lets critical flows, the receiver of webhooks and turnarounds go first.
+
+    In a *turnaround*, a two-way loop confirms a large batch and plans the next, while its database is idle.  Both need
+    the pipeline's lock.  If the streams stand back, they store their pages while the database works instead.
+    """
 
     def __init__(self) -> None:
         self.receiving_cpu = 0.0  # s of processor time that the threads which answer webhooks have used so far
         self._behind: set[str] = set()
+        self._turnarounds: dict[str, Signal] = {}  # by the name of the loop's task; each is set at its end
 
     def note_behind(self, flows: Iterable[str]) -> None:
         """These critical flows have a backlog, and are working it off."""
@@ -71,6 +77,20 @@ class Backpressure:
 
     def note_all_idle(self) -> None:
         self._behind.clear()
+
+    def begin_turnaround(self, task: Task) -> None:
+        self._turnarounds.setdefault(task.name, Signal())
+
+    def end_turnaround(self, task: Task) -> None:
+        """The loop writes again, has nothing to write, or has to wait itself."""
+        if (ended := self._turnarounds.pop(task.name, None)) is not None:
+            ended.set()
+
+    def await_turnarounds(self) -> Steps[None]:
+        """Wait for those that are under way.  One that takes too long is not awaited again."""
+        for ended in list(self._turnarounds.values()):
+            yield Wait(ended, TURNAROUND_WAIT_MAX)
+            ended.set()
 
     def give_way(self, task: Task) -> Steps[None]:
         """Wait a bounded time for the critical flows."""

@@ -109,6 +109,7 @@ class PageReader:
             for page in pages:
                 if method == "stream":
                     yield from self._cascades.await_looks(page, worker)
+                    yield from worker.context.backpressure.await_turnarounds()
                 if worker.stopping:
                     return False
                 check_page(page, method)

@@ -27,6 +27,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.boundaries import OPEN
 
 LINGER = 0.02  # s for which the normal tier lets changes gather
+LARGE_BATCH = 1000  # records.  Changes have gathered while so many were written, so the next batch follows at once
 WAITING_REVIEWS = 10  # times as many while a flow waits, or makes its first copy
 IDLE_SHARE = 0.25  # of the time since the last news, after which an idle loop has its next review
 
@@ -73,16 +74,19 @@ class DeliveryLoop:
                     else:
                         yield from self._rest()
         finally:
+            self._end_turnaround()
             for delivery in self.active:
                 delivery.close()
 
     def _give_way(self) -> Steps[None]:
         if (pause := self._rested_at - self._clock.monotonic()) > 0:
+            self._end_turnaround()
             yield pause
         if "critical" not in self._tiers:
             yield from self._worker.yield_to_critical()
 
     def _rest(self) -> Steps[None]:
+        self._end_turnaround()
         seconds, next_batch = self._next_review - self._clock.monotonic(), self._next_batch - self._clock.monotonic()
         if next_batch > 0:  # only an operator's request would make a difference
             yield min(WAKE / 2, next_batch)
@@ -178,7 +182,7 @@ class DeliveryLoop:
             yield from self._attempt(dues, piece, defaultdict(Counter))
         if takes_changes and "batch" in self._tiers and all(due.is_all for due in dues.values()):
             self._next_batch = self._clock.monotonic() + self._every
-        if any(due.has_more for due in dues.values()):
+        if any(due.has_more for due in dues.values()) or sum(len(due.keys) for due in dues.values()) >= LARGE_BATCH:
             return True
         if any(due.keys for due in dues.values()):
             yield self._linger()
@@ -271,6 +275,8 @@ class DeliveryLoop:
         again, delay = Piece(), 0.0
         parts = {flow: part for flow, part in batch.parts.items() if part.items}
         needs_lock = any(isinstance(part.delivery.planner, TwoWay) for part in parts.values())
+        if needs_lock and sum(len(part.items) for part in parts.values()) >= LARGE_BATCH:
+            self._context.backpressure.begin_turnaround(self._worker)
         with self._batches.lock if needs_lock else nullcontext():
             for flow, part in parts.items():
                 results = [part.results[item.write.key] for item in part.items]
@@ -310,12 +316,17 @@ class DeliveryLoop:
         batch.write(lambda: self._worker.connector)
 
     def _prepare_write(self, resources: list[str]) -> None:
+        self._end_turnaround()
         if resources and self._before_write and self._worker.stand_in is None:  # which leaves it to the joint writer
             self._before_write(self._worker.connector, resources)
 
     def _stand_by(self, dues: Dues) -> None:
         """Other work need not stand back while these flows wait."""
         self._context.backpressure.note_idle(each.flow.name for each in dues)
+        self._end_turnaround()
+
+    def _end_turnaround(self) -> None:
+        self._context.backpressure.end_turnaround(self._worker)
 
     def _go_on(self, flows: Iterable[Delivery]) -> None:
         if self._worker.stopping or any(each.worker.paused or each.reason_to_wait() for each in flows):
