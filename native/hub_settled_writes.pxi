@@ -12,7 +12,7 @@ cdef class SettledWriter:
     cdef SettledRows records
     cdef Row row
     cdef object flow, link, intent_type
-    cdef object creations, batch_id, planned_rows, digest  # for the plan under way
+    cdef object creations, batch_id, planned_rows, shared_rows, digest  # for the plan under way
     cdef ItemBuilder builder  # None unless the flow's key and fields are plain columns
     cdef bytes link_name
     cdef frozenset counters
@@ -31,6 +31,7 @@ cdef class SettledWriter:
         `creations` is an empty `intent.Creations`, whose id is that of the batch. `digest` shortens a key for an id.
         """
         self.creations, self.batch_id, self.planned_rows, self.digest = creations, creations.id, creations.rows, digest
+        self.shared_rows = creations.shared
         return [key for key in keys if not self.plan_record(key, items)]
 
     cdef bint plan_record(self, key, list items) except -1:
@@ -55,6 +56,8 @@ cdef class SettledWriter:
             row.links[link].creation = SENT
             if not self.records.store_link(key, link, row.links[link].version, self.link):
                 return False
+            if key not in self.records.changed:
+                self.shared_rows[key] = packed
         if item.intent is self.creations:
             self.planned_rows[key] = packed
         items.append(item)
@@ -168,6 +171,19 @@ cdef class SettledWriter:
         return shared.store(&row.links[link], row.links[link].version)
 
     # -- confirm
+
+    def confirm_shared(self, list items not None, list results not None, creations, double now):
+        """Like `confirm`, for those of `creations.shared`. Their records need not be loaded."""
+        cdef dict rows = creations.shared
+        cdef list left = []
+        cdef Py_ssize_t index
+        for index in range(len(items)):
+            item, result = items[index], results[index]
+            is_plain = item.intent is creations and result.event is None and result.status == "ok"
+            packed = rows.get(item.write.key) if is_plain else None
+            if packed is None or not self.share_answer(packed, now):
+                left.append(index)
+        return left
 
     def confirm(self, list items not None, list results not None, bint symmetric, double now):
         """Note the results which say that the system has stored their items' values unchanged.

@@ -4,6 +4,7 @@
 cdef enum:
     NOT_SHARED, NO_LINK, FIRST_STATE  # choices
     CHOICES = 64  # more than `shared_links.STATES_MAX` allows
+    PAGES_KEPT_MAX = 500  # each of their links takes a few kilobytes
     EVENT_DIGITS_MAX = 5  # as in `shared_links.CORRELATION`
 
 
@@ -57,6 +58,7 @@ cdef class SharedLinks:
 
     cdef object stored
     cdef Codec codec
+    cdef dict pages  # by version and id, the links of the pages that were found
     cdef int64_t version
     cdef bytes page_id
     cdef list links  # of that page
@@ -65,6 +67,7 @@ cdef class SharedLinks:
 
     def __cinit__(self, Codec codec not None, stored):
         self.codec, self.stored, self.page_id, self.links, self.version, self.number = codec, stored, b"", [], -1, -1
+        self.pages = {}
 
     cdef int find(self, Row row) except -1:
         cdef Span text
@@ -82,11 +85,20 @@ cdef class SharedLinks:
         text.size -= 1
         if row.version != self.version or not equal_bytes(text, span_of(self.page_id)):
             page_id = bytes_of(text)
-            found = self.stored.of(row.version, page_id.decode())
-            self.links = [SharedLink(self.codec.pack(name), link) for name, link in found.items()]
+            self.links = self.links_of(row.version, page_id)
             self.version, self.page_id, self.is_changed = row.version, page_id, False
         self.number = number
         return 0
+
+    cdef list links_of(self, version, bytes page_id):
+        """Updates of scattered records come back to the same pages. One without links may still get some."""
+        cdef list links = self.pages.get((version, page_id))
+        if links is None:
+            found = self.stored.of(version, page_id.decode())
+            links = [SharedLink(self.codec.pack(name), link) for name, link in found.items()]
+            if links and len(self.pages) < PAGES_KEPT_MAX:
+                self.pages[version, page_id] = links
+        return links
 
     cdef bint add_to(self, Row row) except -1:
         """Returns false if the row has no room for them."""

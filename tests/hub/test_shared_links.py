@@ -15,7 +15,7 @@ from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import compiled, state
 from crdtsync.hub.store.records import shared_links
 from crdtsync.hub.store.records.shared_links import SHARED
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store.records.work import EntityWork, Work
 from tests.hub.helpers import flow, system
 
 pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines share links")
@@ -139,6 +139,18 @@ def test_the_records_that_have_failed_are_not_answered_with_the_others(hub):
     hub.deliver(KEYS, {"1": Result("retry"), "2": Result("stale"), "3": Result("rejected", "no")})
     assert [link.exists for link in hub.links()] == [False] * 3 + [True] * 27
     assert list(hub.deliver(KEYS)) == ["1", "2"]
+
+
+def test_an_answer_reads_only_the_records_that_have_changed_since_the_plan(hub, monkeypatch):
+    items, loaded, load = hub.writer.plan(KEYS).items, [], EntityWork.load
+    hub.read("a", 2, ["1"], 2)
+    hub.read("a", 3, ["2"], 1)  # which moves the link into the record's row, under the same version
+    hub.read("b", 1, ["3"], 1, own=True)
+    monkeypatch.setattr(EntityWork, "load", lambda records, keys: loaded.extend(keys) or load(records, keys))
+    hub.writer.confirm(items, [Result()] * len(items), Counter())
+    assert loaded == ["1", "2"]
+    assert all(link.exists for link in hub.links())
+    assert hub.deliver(KEYS) == {"1": {"x": 2}}
 
 
 def test_the_results_of_a_part_of_a_batch_answer_only_that_part(hub):

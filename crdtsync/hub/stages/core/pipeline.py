@@ -145,6 +145,7 @@ class Pipeline:
             self._follower.note(work)
             if heads is not None and work.entities:
                 self._forks.check_unaffected(work, heads)
+            self.in_flight.note_changes(work)
             self.committer.commit(work, owns_records=self.merging or self.layouts.standing.alone)
         self.in_flight.follow_renames(work.moved_links)
 

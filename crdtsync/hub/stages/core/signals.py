@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
+from itertools import chain
 
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.store.links.intent import Creations
+from crdtsync.hub.store.records.work import Work
 
 CRITICAL_WAIT_MAX = 1.0  # s for which other work stands back at a time
 CRITICAL_LOOK = 0.001  # s
@@ -17,7 +21,15 @@ class WritesInFlight:
 
     def __init__(self) -> None:
         self.items: dict[str, list[Item]] = {}
+        self.creations: dict[str, dict[str, Creations]] = defaultdict(dict)  # of the last plan, first by entity
         self.awaited_log: dict[str, float] = {}  # the time up to which the log has to be read before the next plan
+
+    def note_changes(self, work: Work) -> None:
+        """Take the records that a unit may change out of `Creations.shared`.  Call it before the commit."""
+        for entity, records in work.entities.items():
+            for shared in (each.shared for each in self.creations[entity].values() if each.shared):
+                for key in chain(records.expanded, records.moved, records.settled.changed if records.settled else ()):
+                    shared.pop(key, None)
 
     def follow_renames(self, moved_links: Iterable[tuple[str, str, str]]) -> None:
         """So that a result reaches the record under its new key.  It takes (prefix, old key, new key)."""

@@ -8,6 +8,7 @@ record again: by then it is deleted, or has its new key.  Only if the log says n
 from __future__ import annotations
 
 from collections.abc import Callable
+from operator import attrgetter
 
 from crdtsync.hub.connector import Result
 from crdtsync.hub.runtime.lifecycle import conditions
@@ -45,6 +46,8 @@ class MissingRows:
     def note(self, items: list[Item], results: list[Result], now: float) -> None:
         for item in items if self._versions else ():
             self._versions.pop(item.write.key, None)
+        if "stale" not in map(attrgetter("status"), results):
+            return
         missing = {
             item.write.key: item.intent.since
             for item, result in zip(items, results, strict=True)

@@ -57,11 +57,24 @@ class SettledWrites:
             return keys
         return writer.plan(keys, creations, xxh3_64_hexdigest, items)
 
-    def confirm(self, records: EntityWork, items: list[Item], results: list[Result], now: float) -> Sequence[int]:
-        """Note the results of settled records.  Returns the indexes of the items that it leaves."""
-        if (writer := self.writer(records)) is None:
-            return range(len(items))
-        return writer.confirm(items, results, self._is_symmetric, now)
+    def confirm(
+        self, records: EntityWork, items: list[Item], results: list[Result], creations: Creations | None, now: float
+    ) -> Sequence[int]:
+        """Note the results of settled records.  Returns the indexes of the items that it leaves, and loads those.
+
+        `creations` are those of the flow's last plan.
+        """
+        writer = None if self._route.mapper.stamped_fields else self.writer(records)
+        left: Sequence[int] = range(len(items))
+        if writer is not None and creations is not None and creations.shared:
+            left = writer.confirm_shared(items, results, creations, now)
+            items, results = [items[index] for index in left], [results[index] for index in left]
+        records.load([item.write.key for item in items])
+        if writer is None:
+            return left
+        for item in [item for item in items if item.renamed_to]:
+            records.record(item.write.key)  # which keeps the compiled routine from that key's record
+        return [left[index] for index in writer.confirm(items, results, self._is_symmetric, now)]
 
     def kept_its_key(self, item: Item, event: Event) -> bool:
         """Whether the returned record certainly has the key as it was written.  It decodes nothing else."""

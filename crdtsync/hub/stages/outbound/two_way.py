@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result, Write
@@ -91,13 +92,12 @@ class TwoWay:
             for record, seen, link, intent in () if plan.refs or plan.catch_up else wanted:
                 if item := self._item(record, seen, link, intent):
                     plan.items.append(item)
-            self._prepare_creations(work, [item.write for item in plan.items if _creates(item)])
-            self._spell(work, plan.items)
-            if records.layout.format >= 2:  # a link of format 1 cannot note an update's place in the log
-                plan.items = self.updates.guard(plan.items)
-            if self._missing is not None:
-                self._missing.guard(plan.items)
+            created = [item.write for item in plan.items if item.intent is creations or _creates(item)]
+            self._prepare_creations(work, created)
+            if len(created) < len(plan.items):
+                plan.items = self._prepare_updates(work, plan.items)
             self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
+            self._pipeline.in_flight.creations[self._flow.entity][self._route.link_prefix] = creations
         return plan
 
     @property
@@ -144,6 +144,15 @@ class TwoWay:
         oversold.lapse(work, record, refused)
         self._store_link(record, [])
         self.failures.remove(work, record.key)
+
+    def _prepare_updates(self, work: Work, items: list[Item]) -> list[Item]:
+        """Address and guard the items that are no creations.  Returns all items that need not wait for the log."""
+        self._spell(work, items)
+        if work.entity(self._flow.entity).layout.format >= 2:  # format 1 cannot note an update's place in the log
+            items = self.updates.guard(items)
+        if self._missing is not None:
+            self._missing.guard(items)
+        return items
 
     def _spell(self, work: Work, items: list[Item]) -> None:
         """Address rows as the system spells their keys."""
@@ -295,11 +304,8 @@ class TwoWay:
             self._missing.note(items, results, now)
         with self._pipeline.work() as work:
             self._learn_spellings(work, items, results)
-            records = work.entity(self._flow.entity)
-            records.load([item.write.key for item in items])
-            for item in items if self._mapper.stamped_fields else [item for item in items if item.renamed_to]:
-                records.record(item.write.key)  # which keeps the compiled routine from that key's record
-            left = self._settled.confirm(records, items, results, now)
+            creations = self._pipeline.in_flight.creations[self._flow.entity].pop(self._route.link_prefix, None)
+            left = self._settled.confirm(work.entity(self._flow.entity), items, results, creations, now)
             for index in sorted(set(range(len(items))).difference(left)) if self.failures.any else ():
                 self.failures.note(work, items[index], results[index], 0)
             for index in left:
@@ -310,6 +316,8 @@ class TwoWay:
     def _learn_spellings(self, work: Work, items: list[Item], results: list[Result]) -> None:
         spellings = Spellings(work, self._route)
         has_spellings, is_noted = spellings.any, spellings.matter
+        if not (is_noted or any(map(attrgetter("event"), results))):
+            return
         answered = [
             (item, result.event)  # a creation that was refused in part, or repeated, has a row as well
             for item, result in zip(items, results, strict=True)

@@ -46,6 +46,7 @@ class Updates:
         self._counters = [name for name, policy in policies.items() if policy == "sum"]
         # The fields whose changes are no edits, and those whose values the database has failed to recognise.
         self._unguarded = {name for name, policy in policies.items() if policy == IGNORED}
+        self._columns: dict[str, str] = {}  # by field
         self._unread: dict[str, _UnreadEdit] = {}  # by key
         self._unexplained: dict[str, Version] = {}  # by key, `since` of the edits that the log has not brought
         # An insert must not overwrite the counters of a new row, provided that the hub is going to read that row.
@@ -87,7 +88,9 @@ class Updates:
         write.expected, write.increments = expected or None, increments or None
 
     def _column_of(self, name: str) -> str:
-        return next(iter(self._route.mapper.shape({name: None})))
+        if name not in self._columns:
+            self._columns[name] = next(iter(self._route.mapper.shape({name: None})))
+        return self._columns[name]
 
     def applied_part(
         self, item: Item, intent: Intent, result: Result, after: Snapshot | None, now: float

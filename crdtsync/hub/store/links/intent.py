@@ -86,3 +86,5 @@ class Creations(Intent):
     """The one intent of all writes in a batch that create settled records.  Its values have only EXISTS."""
 
     rows: dict[str, bytes] = {}  # by key, as they were planned; see `outbound.settled.own_intent`
+    # The rows of the records that have only a shared link to the system, and have not changed since the plan.
+    shared: dict[str, bytes] = {}

@@ -125,7 +125,8 @@ class EntityWork:
         if self.layout.alone and any(found):
             new = [key for key, row in zip(new, found, strict=True) if row is None or not row.startswith(MARK)]
         for prefix in self.layout.links if new else ():
-            for key, row in zip(new, rows.packed(prefix, new), strict=True):
+            links = rows.packed(prefix, new)
+            for key, row in zip(new, links, strict=True) if any(links) else ():
                 if row is not None:
                     self._link_rows.setdefault(key, {})[prefix] = row
 
