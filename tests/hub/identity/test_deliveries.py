@@ -203,3 +203,23 @@ def test_a_restore_that_the_hub_has_noticed_opens_no_further_gap(sites, caplog):
     sites.start(quantity=None)
     clock.sleep(30)
     assert "was restored" in caplog.text and GONE_BACK not in caplog.text
+
+
+@long
+def test_another_loop_goes_on_after_the_fence_while_the_late_transaction_is_still_open(sites):
+    sites.prepare("postgres")
+    for each in sites.office, sites.branch:
+        each.run("CREATE TABLE note (id int PRIMARY KEY, words text)")
+    flows = FLOW.format("office", "false") + FLOW.format("branch", "false")
+    sites.text += f"{flows.replace('stock', 'note')}rate = 1000\n[entities.note]\n"  # a rate gives it its own loop
+    sites.start()
+    sites.relay.hold()
+    sites.sell()
+    until(lambda: sites.relay.is_holding)
+    sites.office.run("INSERT INTO note VALUES (1, 'sold')")
+    has(sites.branch, "SELECT words FROM note", [("sold",)])
+    has(sites.branch, f"SELECT count(*) < 2 FROM crdtsync_hubs WHERE counter % {PER_TERM} < 0", [(True,)])
+    sites.relay.release()
+    until(lambda: sites.relay.has_delivered)
+    assert sites.relay.is_refused
+    sites.have(99)

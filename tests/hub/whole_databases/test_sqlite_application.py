@@ -13,7 +13,7 @@ __all__ = ["site"]
 
 pytestmark = pytest.mark.long
 NOTES = "CREATE TABLE note (id INTEGER PRIMARY KEY, words TEXT)"
-CHANGES, MARK = "SELECT count(*) FROM crdtsync_main_changes", "SELECT counter FROM crdtsync_hubs"
+CHANGES, MARK = "SELECT count(*) FROM crdtsync_main_changes", "SELECT max(counter) FROM crdtsync_hubs"
 
 
 @pytest.fixture

@@ -41,7 +41,9 @@ def rejection(error: Exception) -> Result:
 
 
 @contextmanager
-def attempt(database: Database, commit: Callable[[Transaction], None] = lambda db: db.commit()) -> Iterator[Transaction]:
+def attempt(
+    database: Database, commit: Callable[[Transaction], None] = lambda db: db.commit()
+) -> Iterator[Transaction]:
     """Like `Database.writing`.  Raises Refused, or TransactionRefused if a trigger has ended the joined transaction."""
     joined = database.joined
     try:
