@@ -24,7 +24,7 @@ ROWS = ", ".join(f"({id}, 0, 0)" for id in range(1, 51))
 SCHEMA = """
     CREATE TABLE a (id integer PRIMARY KEY, ours integer, theirs integer);
     CREATE TABLE b (id integer PRIMARY KEY, ours integer, theirs integer);
-    CREATE TABLE c (id integer PRIMARY KEY, parent integer, FOREIGN KEY (parent) REFERENCES b (id))"""
+    CREATE TABLE c (id integer PRIMARY KEY, parent integer, FOREIGN KEY (parent) REFERENCES b (id) ON DELETE CASCADE)"""
 SERVERS = ["postgres", "mariadb", "mysql"]
 
 
@@ -81,14 +81,26 @@ def test_a_file_in_which_the_application_writes_gets_smaller_transactions(sites,
     def note_written(_, batch):
         sizes.append(sum(len(part.items) for part in batch.parts.values()))
 
-    monkeypatch.setattr(grouping, "BUSY_FILE_RECORDS", 60)
+    monkeypatch.setattr(grouping, "BUSY_FILE_RECORDS", 40)
     monkeypatch.setattr(grouping.Grouping, "note_written", note_written)
     for number in 1, 2:
         office.run(f"UPDATE a SET theirs = {number}; UPDATE b SET theirs = {number}")
         await_equal(office, branch, TABLES)
         branch.run(f"UPDATE a SET ours = {number} WHERE id = 1")
         await_equal(branch, office, TABLES)
-    assert [size for size in sizes if size > 1] == [100, 50, 50]
+    assert [size for size in sizes if size > 1] == [100, 40, 10, 40, 10]
+
+
+@pytest.mark.parametrize("sites", ["sqlite"], indirect=True)
+def test_a_split_transaction_deletes_a_parent_after_its_child_has_moved(sites, monkeypatch):
+    office, branch, _ = sites
+    monkeypatch.setattr(grouping, "BUSY_FILE_RECORDS", 1)
+    branch.run("INSERT INTO c VALUES (1, 1)")
+    await_equal(branch, office, TABLES)
+    branch.run("CREATE TABLE below (id integer REFERENCES c ON DELETE CASCADE); INSERT INTO below VALUES (1)")
+    office.run("UPDATE c SET parent = 2; DELETE FROM b WHERE id = 1")
+    await_equal(office, branch, TABLES)
+    assert branch.rows("SELECT * FROM c JOIN below USING (id)") == [(1, 2)]
 
 
 @pytest.mark.long

@@ -22,7 +22,7 @@ class Applications:
 
     def __init__(self, flows: Iterable[Flow], clock: Clock) -> None:
         self._clock = clock
-        self._readers = grouped((flow for flow in flows if flow.inbound), attrgetter("system", "resource"))
+        self._readers = grouped((flow for flow in flows if flow.inbound), lambda flow: f"{flow.system}/{flow.resource}")
         self._active_at: dict[str, float] = {}  # by system
         self._leads: dict[tuple[str, str], int] = {}  # how much more often one entity came before another than after
 
@@ -32,7 +32,7 @@ class Applications:
             self.note_active(system)
         for transaction, changes in groupby(sample, attrgetter("transaction")):
             resources = dict.fromkeys(event.resource for event in changes) if transaction else ()
-            entities = [flow.entity for name in resources for flow in self._readers.get((system, name), ())]
+            entities = [flow.entity for name in resources for flow in self._readers.get(f"{system}/{name}", ())]
             for first, second in combinations(dict.fromkeys(entities), 2):
                 lead = min(self._leads.get((first, second), 0) + 1, LEAD_MAX)
                 self._leads[first, second], self._leads[second, first] = lead, -lead

@@ -13,6 +13,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Mapping
 
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Dues, Piece, batches_of
 from crdtsync.hub.stages.outbound.delivery import Delivery
@@ -144,7 +145,9 @@ def pieces_of(rows: Rows, dues: Dues, two_way_max: int = sys.maxsize) -> list[Pi
     pieces: list[Piece] = []
     total = records = 0
     for delivery, due in dues.items():
-        for keys, is_forced in batches_of(delivery, due):
+        most = min(two_way_max, delivery.size) if delivery.route.two_way else delivery.size
+        batches = ((some, is_forced) for keys, is_forced in batches_of(delivery, due) for some in chunks(keys, most))
+        for keys, is_forced in batches:
             size, count = weight(rows, delivery.flow.entity, keys), len(keys) if delivery.route.two_way else 0
             if not pieces or delivery.flow.rate or total + size > BYTES_MAX or records + count > two_way_max:
                 pieces.append(Piece())

@@ -20,8 +20,9 @@ from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
 from crdtsync.hub.stages.outbound.retries import Retries
 from crdtsync.hub.store import state
+from crdtsync.hub.store.records.stored import load_published
 
-BUSY_FILE_RECORDS = 5_000  # in one transaction.  SQLite has one lock, for which most applications wait only 5 s
+BUSY_FILE_RECORDS = 1_000  # in one transaction.  SQLite has one lock, for which most applications wait only 5 s
 CATALOGUE_SECONDS = 60.0  # after which a write has the catalogue read again
 DOUBTED_SECONDS = 2.0  # the same for a write that is refused
 
@@ -121,8 +122,24 @@ class Grouping(Batches):
     def pieces(self, dues: Dues) -> Iterator[Piece]:
         system = self._worker.system
         if self._pipeline.config.systems[system].type == "sqlite" and self._pipeline.applications.is_active(system):
-            return iter(pieces_of(self._rows, dues, BUSY_FILE_RECORDS))
-        return iter(pieces_of(self._rows, dues))
+            pieces = pieces_of(self._rows, dues, BUSY_FILE_RECORDS)
+        else:
+            pieces = pieces_of(self._rows, dues)
+        return iter([*pieces, *self._take_deleted_parents(dues, pieces)] if len(pieces) > 1 else pieces)
+
+    def _take_deleted_parents(self, dues: Dues, pieces: list[Piece]) -> Iterator[Piece]:
+        """Move the deletions of two-way parents into further pieces, children first.
+
+        Their cascades would otherwise reach the rows that a later piece moves to another parent.
+        """
+        tables = self._read_tables()
+        for flow in (each.flow for each in reversed(dues) if each.route.two_way and tables[each.flow.name].referenced):
+            for piece in (each for each in pieces if flow.name in each.keys):
+                keys = piece.keys[flow.name]
+                records = dict(zip(keys, load_published(self._pipeline.state, flow.entity, keys), strict=True))
+                if deleted := [key for key in keys if not records[key].exists]:
+                    piece.keys[flow.name] = [key for key in keys if records[key].exists]
+                    yield Piece({flow.name: deleted})
 
     def batch(self, dues: Dues, attempts: Attempts) -> Transaction:
         cascades = Cascades(self._pipeline, tables := self._read_tables(), self._system)

@@ -35,7 +35,7 @@ REPEATS_MAX = 8
 RESTARTS_MAX = 4  # then it takes no detours
 REFUSALS_MAX = 2  # of the whole transaction; then each batch is committed by itself
 EARLY_DETOURS_MIN = 20  # rows; fewer are tried as they are first
-REST_FACTOR, REST_MAX = 3, 0.15  # an application has its rows for so many times as long as the hub, up to so many s
+REST_FACTOR, REST_MAX = 6, 0.15  # an application has its rows for so many times as long as the hub, up to so many s
 PARENTS_SECONDS = 10.0  # for following references through the store
 
 Items = Mapping[str, list[Item]]  # by flow
