@@ -42,6 +42,15 @@ def test_equal_sales_ask_once_and_yes_gives_them_back(tmp_path, hub, flows):
     assert not rows(sites.running, LOST) and status(sites.store)["state"] == "healthy"
 
 
+def test_a_gap_in_which_the_log_is_whole_hides_no_lost_sale(tmp_path, hub):
+    sites = Sites(tmp_path, hub).copied()
+    for site in "ab":
+        sites.sql(site, "alter table stock add colour text")
+    sites.sell(a=1, b=1)
+    sites.answer(side="yes")
+    sites.reach(98)
+
+
 @pytest.mark.parametrize("seed", first_few(range(12), 1))
 def test_every_sale_counts_once_through_the_answer_and_restarts(tmp_path, hub, seed):
     sites, chance, level = Sites(tmp_path, hub, is_dump=seed % 2).copied(), random.Random(seed), 98

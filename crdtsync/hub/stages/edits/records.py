@@ -283,7 +283,8 @@ class RecordReader:
             link.forgotten, link.only_copied = {}, {}
         if event.ref is not None and arrival.version >= link.version:
             link.ref = event.ref
-        record.note_steps(self._flow.link, link.edits, edited or [], is_certain=arrival.is_logged_edit and not gap)
+        is_certain = arrival.is_logged_edit and not (gap and (gap.has_unknown_writes or gap.may_have_gone_back))
+        record.note_steps(self._flow.link, link.edits, edited or [], is_certain=is_certain)
         self._hand_to_merge(record, snapshot, arrival, edited or [], is_new_row=is_new_row)
         return bool(edited)
 
