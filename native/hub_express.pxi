@@ -149,7 +149,7 @@ cdef class Express:
         time = fields.get(event, TIME)
         snapshot.time, snapshot.version = snapshot.received if time is None else time, fields.get(event, VERSION)
         snapshot.own, snapshot.ref = fields.get(event, OWN), fields.get(event, REF)
-        snapshot.transaction = fields.get(event, TRANSACTION)
+        snapshot.transaction, snapshot.type = fields.get(event, TRANSACTION), fields.get(event, TYPE)
         outcome = lane.reader.take_snapshot(snapshot)
         if outcome is None:
             return False

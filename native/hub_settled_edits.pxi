@@ -16,7 +16,7 @@ cdef bytes CREATE = b"\xa6create", UPDATE = b"\xa6update"
 cdef class Snapshot:
     """What the routines need of a reading."""
 
-    cdef object key, time, version, received, ref, transaction, trace
+    cdef object key, time, version, received, ref, transaction, trace, type
     cdef Span correlation  # packed
     cdef bint baseline, own
     cdef bint is_new  # the hub is known to have no trace of its record
@@ -73,7 +73,7 @@ cdef class SettledReader:
         snapshot.time, snapshot.version, snapshot.correlation = arrival.time, arrival.version, span_of(correlation)
         snapshot.received, snapshot.baseline = arrival.origin.received, arrival.origin.baseline
         snapshot.own, snapshot.ref, snapshot.transaction = event.own, event.ref, event.transaction
-        snapshot.trace = arrival.trace
+        snapshot.trace, snapshot.type = arrival.trace, event.type
         outcome = self.take_snapshot(snapshot)
         return None if outcome is None else self.finding_type(arrival, reading.flow, outcome, [self.prefix + key])
 
@@ -119,6 +119,8 @@ cdef class SettledReader:
             if not (is_newer and self.take_echo(link, snapshot.version) and self.note(&row.links[link], snapshot)):
                 return None
             return UNCHANGED if self.records.store_link(snapshot.key, link, self.shared_version(snapshot), None) else None
+        if self.is_two_way and snapshot.type == "insert":  # see `edits.reinsertions`
+            return None
         if self.counters and (snapshot.own or snapshot.baseline):  # only an unmarked change in the log simply counts
             return None
         if self.is_valid is not None and (self.row.has_part(link, LACKS) or not self.validates(snapshot)):

@@ -289,6 +289,15 @@ def test_an_equal_row_that_is_inserted_again_wins_against_an_earlier_change(new_
     assert agreed(sites) == {"state": "new", "stock": 97}
 
 
+@pytest.mark.parametrize("earlier", [None, {"state": "packed", "stock": 100}])
+def test_a_row_that_is_replaced_without_a_logged_deletion_wins_too(new_sites, earlier):
+    a, b, _ = sites = new_sites()
+    a.put(earlier)
+    b.reinsert()
+    del b.log[0]
+    assert agreed(sites) == {"state": "new", "stock": 100}
+
+
 @pytest.mark.parametrize("sells_meanwhile", [False, True])
 def test_a_counter_starts_afresh_in_a_site_that_never_got_the_deletion(new_sites, sells_meanwhile):
     a, b, _ = sites = new_sites()

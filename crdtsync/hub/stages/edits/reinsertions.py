@@ -24,6 +24,7 @@ from crdtsync.hub.store.links.edit import (
     without_reinsertions,
 )
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
 
@@ -35,6 +36,7 @@ class Reinsertions:
 
     def __init__(self, route: Route, other_links: Sequence[str]) -> None:
         self._prefix, self._rules, self._other_links = route.link_prefix, route.rules, other_links
+        self._flow = route.flow
         # A table that is only read never gets the others' edits, so each reload would undo them.
         passes_deletions_on = route.rules.policies.get(EXISTS) != NO_DELETES
         self._competes = route.exact and route.two_way and bool(other_links) and passes_deletions_on
@@ -47,14 +49,28 @@ class Reinsertions:
                 work.before_deletion[row_key] = link.pack(self._rules.policies)
             return False
         earlier = work.before_deletion.pop(row_key, None)
-        if earlier is None or is_own:  # the hub's upsert of a row that was just deleted must not undo the deletion
+        if is_own:  # the hub's upsert of a row that was just deleted must not undo the deletion
             return False
+        if earlier is None:
+            if not self._replaces_row(work, link, arrival):
+                return False
+            earlier = link.pack(self._rules.policies)
+            link.observe(self._rules, {EXISTS: False}, arrival.version, arrival.time)
         competes = self._competes and arrival.origin.kind == "stream" and not link.known.get(EXISTS)
         if competes and record.merged.version and not record.merged.exists:
             return False  # another system has deleted the record, so this row creates it again
         restored = record.links[self._prefix] = Link.unpack(earlier)
         restored.version = link.version
         return competes
+
+    def _replaces_row(self, work: Work, link: Link, arrival: Arrival) -> bool:
+        """Return whether the log inserts a row that exists, as it does for SQLite's INSERT OR REPLACE."""
+        event, origin, flow = arrival.event, arrival.origin, self._flow
+        if not (self._competes and origin.kind == "stream" and event.type == "insert" and link.known.get(EXISTS)):
+            return False
+        may_be_another_row = flow.is_keyless or event.previous or event.shares_key
+        may_be_known = flow.name in origin.filling or arrival.version <= link.version
+        return not (may_be_another_row or may_be_known or verifications.open_gap(work.state, flow.name))
 
     def repeat_edits(self, link: Link, rules: Rules, snapshot: Snapshot, changed: list[str], time: Time) -> list[str]:
         """Make edits of the values that the insertion has not `changed`.  Returns all edited fields."""
