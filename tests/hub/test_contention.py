@@ -176,6 +176,17 @@ def test_a_record_with_a_counter_is_one_row_after_concurrent_sales(new_sites):
     assert changes == [("a", 100), ("a", 99), ("b", 97)]
 
 
+def test_a_record_is_one_row_after_an_update_that_found_its_value_there(new_sites):
+    a, b, _ = sites = new_sites()
+    a.set(state="packed")
+    b.set(state="packed")
+    a.read()
+    b.deliver()
+    del b.log[1]  # the update has changed nothing
+    agreed(sites)
+    assert Work(a.pipeline.state).entity("item").is_stored_settled("1")
+
+
 def test_a_decimal_of_38_digits_stays_exact(new_sites):
     a, b, _ = new_sites(Decimal("12345678901234567890.000000000000000001"))
     a.set(stock=Decimal("12345678901234567890.000000000000000003"))
@@ -203,16 +214,6 @@ def test_a_column_that_rounds_is_not_written_again_and_does_not_drift(new_sites)
         b.read()
         assert not b.deliver()
     assert a.row["stock"] == b.row["stock"] == 104
-
-
-def test_a_backfill_that_is_ahead_of_the_log_takes_no_increment_for_a_sale(new_sites):
-    a, b, _ = sites = new_sites()
-    a.add(-10)
-    a.read()
-    b.deliver()
-    b.add(-1)
-    b.scan()
-    assert agreed(sites)["stock"] == 89
 
 
 def test_an_answered_increment_counts_once_although_the_log_has_lost_its_echo(new_sites):

@@ -7,12 +7,15 @@ A mistake in that total stays for good, whereas the next delivery corrects any o
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.stages.core.pages import Arrival
-from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, Snapshot
+from crdtsync.hub.stages.edits.echoes import still_awaiting
+from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
@@ -26,33 +29,54 @@ class Counters:
         self._others = [each for each in readers if each.exact and each is not route and not each.flow.movements]
         self._names = {name for name, policy in route.rules.policies.items() if policy == "sum"}
 
-    def prepare(
-        self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival, gap: OpenGap | None
-    ) -> Snapshot:
-        """Call it before the link takes a snapshot.  Returns the part of the snapshot to take."""
-        if not (self._names and self._route.exact and snapshot[EXISTS]):
-            return snapshot
+    def prepare(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival, gap: OpenGap | None) -> None:
+        """Call it before the link takes a snapshot."""
+        if not (self._names and self._route.exact):
+            return
         link = work.link(record, self._route.link_prefix)
-        if record.merged.deleted_at > NEVER:
+        if arrival.version >= link.version and not arrival.origin.attempts:
+            link.skipped = {}
+        if snapshot[EXISTS] and record.merged.deleted_at > NEVER:
             self._forget_deleted_rows(work, record, link)
-        if gap is not None and gap.has_unknown_writes:
+        if snapshot[EXISTS] and gap is not None and gap.has_unknown_writes:
             self._take_lost_increments(link, arrival, gap)
-        elif self._is_ahead_of_log(arrival):
-            mixed = self._names & link.written.keys() & link.known.keys()
-            return {name: value for name, value in snapshot.items() if name not in mixed}
-        return snapshot
 
-    def _is_ahead_of_log(self, arrival: Arrival) -> bool:
-        """Return whether a backfill has read the row, in which the hub's increments would pass for edits.
+    def follow_skipped(self, work: Work, records: Sequence[Record], arrival: Arrival) -> None:
+        """Take the hub's increments from an event that is quarantined or filtered, or they would count as edits later.
 
-        Verification waits for the log.  Without verification, a backfill is the only way to find what a log has lost.
+        The application's changes count once an event of the row is taken.
         """
-        is_backfill = arrival.origin.baseline and arrival.correlation != verifications.CORRELATION
-        return is_backfill and bool(self._route.flow.verify)
+        route = self._route
+        is_logged = arrival.origin.kind == "stream" and not arrival.origin.attempts
+        for record in records if self._names and route.exact and route.two_way and is_logged else ():
+            link = work.link(record, route.link_prefix)
+            shown = self._values_in(arrival.event, self._names & link.known.keys())
+            if not shown or arrival.version <= link.version:
+                continue
+            if arrival.event.own:
+                known = {name: link.known[name] for name in shown}
+                values = {name: moved(had, link.skipped.get(name, had), shown[name]) for name, had in known.items()}
+                with still_awaiting(link, values):
+                    link.observe(route.rules, values | {EXISTS: True}, arrival.version, arrival.time, own=True)
+            link.skipped |= shown
+            record.dirty[route.link_prefix] = route.rules
+
+    def _values_in(self, event: Event, names: set[str]) -> Snapshot:
+        """Return those of the counters that an event has, whatever is wrong with its other columns."""
+        flow, values = self._route.flow, {}
+        for name in () if flow.transform else names:
+            if name in flow.map:
+                value = expressions.getter(flow.map[name])(event.data)
+            else:
+                value = event.data.get(flow.column_for(name), expressions.MISSING)
+            with suppress(ValueError):
+                if value is not expressions.MISSING:
+                    values[name] = self._route.mapper.fields.converters[name](value)
+        return values
 
     def _take_lost_increments(self, link: Link, arrival: Arrival, gap: OpenGap) -> None:
         """A row has the increments that were answered before its version, even if the log has lost their echoes."""
-        if gap.may_have_gone_back or "failover" in gap.kinds:
+        if "restored" in gap.kinds or "failover" in gap.kinds:
             return
         for name in self._names & link.pending.keys() & link.pending_versions.keys():
             if not link.is_written_after(name, arrival.version):

@@ -102,7 +102,7 @@ def certain_part(work: Work, route: Route, record: Record, echo: Snapshot, gap: 
 
 @contextmanager
 def still_awaiting(link: Link, certain: Snapshot) -> Iterator[None]:
-    """Keep the fields pending that an echo has left uncertain, so that they are not written before verification."""
+    """Keep the fields pending that are not in the `certain` part of an echo, so that they are not written again."""
     values = {name: value for name, value in link.pending.items() if name not in certain}
     versions = {name: version for name, version in link.pending_versions.items() if name in values}
     yield
@@ -221,6 +221,8 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
         return _take_lost_creation(link)
     may_be_ours = link.may_exist and not link.known.get(EXISTS) and type != "insert"  # the hub has set out to create it
     written = link.written.keys() & (snapshot.keys() - {EXISTS} if may_be_ours else merged.keys())
+    if gap.is_only_of_table and not may_be_ours:  # its increments were answered, and `counters.py` has taken them
+        written = {name for name in written if route.rules.policies.get(name) != "sum"}
     unsure = {
         name: value
         for name, value in snapshot.items()

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 from collections.abc import Sequence
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.safety.privacy.screen import Screen
@@ -65,7 +68,7 @@ class RecordReader:
         self._merges_each_event = any(each.flow.deliver == "changes" or each.flow.starts_sagas for each in routes)
 
     def take(self, work: Work, reading: Reading) -> Finding:
-        """Raises Invalid, and has then changed no link, except by a rename.  It may commit the unit of work."""
+        """Raises Invalid, and has then found no edit, except a rename.  It may commit the unit of work."""
         if self._route.share and reading.key and not self._route.share.has(reading.key):  # a letter that was edited
             raise Invalid(f"The key {reading.key!r} belongs to another partition. Change the row in its system again.")
         if reading.filtered and self._filter.is_stranger(work, reading) and self._keys.is_ordinary(work, reading):
@@ -115,13 +118,21 @@ class RecordReader:
             return reading.finding("unchanged", [record.name for record in records])
         if not records:
             return reading.finding("ignored" if gone or reading.values or reading.values_error else "filtered")
+        if reading.values is None and not gone:
+            self._counters.follow_skipped(work, records, arrival)
         if reading.values_error is not None:
             raise reading.values_error
         left = [work.record(entity, key) for key in located.replaced]
         if reading.values is None and not gone:
             withdrawn = [record.name for record in records + left if self._filter.leave(work, record, reading)]
             return reading.finding(self._outcome(True) if withdrawn else "filtered", withdrawn)
-        snapshots = [(record, found) for record in records if (found := self._snapshot(work, record, reading))]
+        try:
+            snapshots = [(record, found) for record in records if (found := self._snapshot(work, record, reading))]
+        except Invalid:
+            self._counters.follow_skipped(work, records, arrival)
+            raise
+        for record, _ in snapshots if event.own and not gone else ():
+            self._take_skipped_changes(work, record, arrival)
         if gone:
             snapshots, left = [], records + left
         elif not event.aliases and (left or reading.is_new_row):
@@ -134,6 +145,13 @@ class RecordReader:
         if reading.old_key and not gone:
             self._key_changes.note_arrival(work, records[0].key, arrival)
         return reading.finding(self._outcome(any(edited) or located.is_renamed), [each.name for each, _ in snapshots])
+
+    def _take_skipped_changes(self, work: Work, record: Record, echo: Arrival) -> None:
+        """The hub's write has made the row valid again.  Its echo must not hide what the application has added."""
+        link = work.link(record, self._route.link_prefix)
+        if link.skipped and echo.version > link.version:
+            earlier = replace(echo, event=dataclasses.replace(echo.event, own=False), version=link.version)
+            self._observe(work, record, link.skipped | {EXISTS: True}, earlier)
 
     def _outcome(self, edited: bool) -> Outcome:
         if not edited:
@@ -218,7 +236,11 @@ class RecordReader:
             raise
 
     def _observe(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
-        """Returns whether the snapshot has edits."""
+        """Returns whether the snapshot has edits.
+
+        First the link gets all that is no edit, such as echoes and first values.  Then `Link.observe` finds the edits
+        as the remaining differences, and last they are dated and marked.
+        """
         route, event = self._route, arrival.event
         is_reinserted = self._reinsertions.take_back_deletion(work, record, snapshot, arrival)
         link = work.link(record, route.link_prefix)
@@ -227,7 +249,7 @@ class RecordReader:
                 return False
             snapshot = rest
         gap, echoed = None if route.rules.history else echoes.open_gap(work, route), False
-        snapshot = self._counters.prepare(work, record, snapshot, arrival, gap)
+        self._counters.prepare(work, record, snapshot, arrival, gap)
         if event.own and self._written_amounts:
             echoes.claim_amounts(snapshot, link, record, self._written_amounts)
         is_forgotten = gap and gap.state_time and event.own and arrival.version >= link.version
@@ -251,9 +273,8 @@ class RecordReader:
         rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
         before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
-        if edited:
-            self._counters.date_edits(record, link, edited)
-            self._reinsertions.keep_totals(work, record, snapshot)
+        self._counters.date_edits(record, link, edited or [])
+        self._reinsertions.keep_totals(work, record, snapshot)
         if edited and before is not None:
             echoes.note_echoed_edits(record, route.link_prefix, before)
         if edited:

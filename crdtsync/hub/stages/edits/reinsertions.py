@@ -32,14 +32,16 @@ ONLY_CHANGES_COUNT = (*ACCUMULATING, "ledger")
 
 
 class Reinsertions:
-    """Finds those of one flow.  `other_links` are the prefixes of the entity's other links."""
+    """Finds the reinserted rows of one flow.  `other_links` are the prefixes of the entity's other links."""
 
     def __init__(self, route: Route, other_links: Sequence[str]) -> None:
         self._prefix, self._rules, self._other_links = route.link_prefix, route.rules, other_links
         self._flow = route.flow
         # A table that is only read never gets the others' edits, so each reload would undo them.
         passes_deletions_on = route.rules.policies.get(EXISTS) != NO_DELETES
-        self._competes = route.exact and route.two_way and bool(other_links) and passes_deletions_on
+        has_rivals = route.exact and route.two_way and bool(other_links)
+        self._competes = has_rivals and passes_deletions_on
+        self._deletes_locally = has_rivals and not route.flow.deletes
 
     def take_back_deletion(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
         """Call it before the link takes a snapshot.  Returns whether `repeat_edits` has to follow."""
@@ -88,12 +90,13 @@ class Reinsertions:
         return changed + repeated
 
     def keep_totals(self, work: Work, record: Record, snapshot: Snapshot) -> None:
-        """If a deletion loses to another system's reinsertion, the record's totals still need this system's share."""
+        """Keep the system's share of the totals if its deletion is not passed on, or loses to a reinsertion."""
         if snapshot[EXISTS] or (packed := work.before_deletion.get(self._prefix + record.key)) is None:
             return
         link = work.link(record, self._prefix)
         rivals = (work.link(record, prefix).edits.get(EXISTS) for prefix in self._other_links)
-        if any(is_reinsertion(each) and time_of(each) > time_of(link.edits.get(EXISTS)) for each in rivals):
+        deleted_at = time_of(link.edits.get(EXISTS))
+        if self._deletes_locally or any(is_reinsertion(each) and time_of(each) > deleted_at for each in rivals):
             earlier = Link.unpack(packed)
             names = [name for name, policy in self._rules.policies.items() if policy in ACCUMULATING]
             link.known |= {name: earlier.known[name] for name in names if name in earlier.known}

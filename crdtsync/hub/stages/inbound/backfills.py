@@ -160,15 +160,17 @@ class Backfills:
     ) -> Iterator[tuple[Page, float]]:
         """Yield each page with the time up to which the log has to be read before it, or 0.
 
-        The log of a joining database has the openings of the rows that were changed; see `edits/openings.py`.
+        The log of a joining database has the openings of the rows that were changed; see `edits/openings.py`.  In a
+        later backfill, only the log can tell the hub's increments from the application's.
         """
         follows_log = route.exact and (route.traits.scans_after_log or self._intake.resumption.was_copy(route))
+        has_increments = route.two_way and bool(backfill.complete) and "sum" in route.rules.policies.values()
         joining, waiting = self._joining(route), deque[tuple[Page, float]]()
         for page in worker.connector.scan(route.flow, backfill.position):
             check_page(page, "scan")
-            is_joining = route.exact and joining.current(self._rows.get) is not None
-            waiting.append((page, self._clock.time() if page.events and (follows_log or is_joining) else 0))
-            while waiting and (not is_joining or len(waiting) > PAGES_AHEAD or has_read_until(waiting[0][1])):
+            is_counting = route.exact and (has_increments or joining.current(self._rows.get) is not None)
+            waiting.append((page, self._clock.time() if page.events and (follows_log or is_counting) else 0))
+            while waiting and (not is_counting or len(waiting) > PAGES_AHEAD or has_read_until(waiting[0][1])):
                 yield waiting.popleft()
         yield from waiting
 

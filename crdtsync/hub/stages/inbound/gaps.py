@@ -68,6 +68,7 @@ class Gaps:
                     at_takeover=at_takeover,
                     is_replaced=gap.is_replaced,
                     is_log_whole=gap.is_log_whole,
+                    is_only_of_table=bool(gap.resource),
                 )
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)
@@ -123,7 +124,7 @@ class Gaps:
         """No flow of the resource gets the events, so each has to find what they have changed."""
         for flow in self._flows_of(resource):
             if flow.name in self.verified:
-                self._open(flow, kind, reason)
+                self._open(flow, kind, reason, is_only_of_table=True)
             elif flow.deletes and not flow.dry_run:
                 flow_conflicts.open_about_gap(self._store, flow, reason)
 
@@ -136,6 +137,7 @@ class Gaps:
         at_takeover: bool = False,
         is_replaced: bool = False,
         is_log_whole: bool = False,
+        is_only_of_table: bool = False,
     ) -> None:
         with self._lock:
             self._watched[flow.resource] = self._clock.monotonic()
@@ -147,6 +149,7 @@ class Gaps:
                 at_takeover=at_takeover,
                 is_replaced=is_replaced,
                 is_log_whole=is_log_whole,
+                is_only_of_table=is_only_of_table,
             )
 
     def screen(self, events: list[Event]) -> list[Event]:

@@ -39,7 +39,7 @@ from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
-OPTIONAL_FIELDS = 6  # the last ones of a `Link`, which its row has only if they are used
+OPTIONAL_FIELDS = 7  # the last ones of a `Link`, which its row has only if they are used
 
 
 class Written(Struct, array_like=True, gc=False):
@@ -76,6 +76,7 @@ class Link(Struct, array_like=True):
     stamped_write: StampedWrite | None = None
     only_copied: dict[str, Time] = {}  # the part of `forgotten` whose values cannot be edits that a gap has hidden
     pending_versions: dict[str, Version] = {}  # for the fields that an update has made `pending`, its place in the log
+    skipped: Snapshot = {}  # the counters as of the row's last event, if that was quarantined or filtered
 
     # -- what the system has
 
@@ -247,10 +248,18 @@ class Link(Struct, array_like=True):
             self.written[name].stored = self.written[name].value
         if is_counter and name in self.refused:  # this change may have caused the refusal, so any total is tried again
             self.refused[name] = None
-        if is_counter and self.is_written_after(name, version):
-            self.pending[name] = moved(self.pending[name], old, new)
-        else:
+        if not self.is_written_after(name, version):
             self._end_pending(name, is_echoed=False)
+        elif is_counter:
+            self.pending[name] = moved(self.pending[name], old, new)
+        elif self.pending[name] == new:
+            self._expect_no_echo(name)
+
+    def _expect_no_echo(self, name: str) -> None:
+        """The system had an update's value before it.  The update may thus have changed nothing, and not be logged."""
+        self._end_pending(name, is_echoed=False)
+        if name in self.written:
+            self.written[name].time = self.written[name].seen
 
     def _is_scanned_write(self, name: str, old: Any, value: Any) -> bool:
         """Return whether a scan, which has no marks, shows a write of the hub that no echo has shown.
@@ -312,7 +321,7 @@ class Link(Struct, array_like=True):
         totals = {name: value for name, value in self.known.items() if rules.policies.get(name) in ACCUMULATING}
         self.known, self.pending, self.versions, self.intent = totals | snapshot, {}, {}, None
         self.doubted.pop(EXISTS, None)
-        self.stamped_write, self.pending_versions = None, {}
+        self.stamped_write, self.pending_versions, self.skipped = None, {}, {}
         if rules.history:
             values = {name: [value] for name, value in self.known.items()}
             self.history = History(Summary(self.version, values, dict(self.edits)))
@@ -401,8 +410,9 @@ class Link(Struct, array_like=True):
         stored = _stored_values(intent, after, applied)
         if EXISTS in stored:
             self.written = {}
+        has_place = not rules.history and version is not None and EXISTS not in intent.values
         for name, value in stored.items():
-            echoed = self.known.get(name, UNKNOWN) == value and name not in self.pending_versions
+            echoed = not has_place and self.known.get(name, UNKNOWN) == value
             seen = intent.times[name] if echoed else self._seen(name)
             self.written[name] = Written(intent.values[name], value, intent.times[name], seen)
         self.intent, self.stamped_write, self.synced = None, None, time
@@ -410,7 +420,7 @@ class Link(Struct, array_like=True):
             times = {name: intent.times[name] for name in (intent.values if overtaken else stored)}
             self._add_write_to_history(intent, stored, times, state, version, time)
             return self._recompute(rules)
-        if version is not None and EXISTS not in intent.values:
+        if has_place:
             for name in stored:
                 self._place_update(rules, intent, name, version)
         elif self.version == intent.since:  # otherwise the echo, and an edit after it, may be here already
@@ -432,6 +442,10 @@ class Link(Struct, array_like=True):
             self.pending_versions[name] = version
         elif self.present(name) != written.stored or name in self.pending:
             self.pending[name], self.pending_versions[name] = written.stored, version
+        elif self.version == intent.since:  # the system has rounded or ignored the value
+            written.seen = written.time
+        else:
+            self._expect_no_echo(name)
 
     def _add_write_to_history(
         self,
@@ -501,6 +515,7 @@ class Link(Struct, array_like=True):
             stamped_write=None,
             only_copied={},
             pending_versions={},
+            skipped={},
             intent=intent and astuple(intent)[:-1],
             history=history and replace(history, writes=[astuple(write)[:-1] for write in history.writes]),
         )

@@ -40,6 +40,7 @@ class OpenGap(Struct):
     loaded_at: float = 0  # when the hub last heard that the table was emptied or replaced, if it was
     is_replaced: bool = False  # by another table
     has_logged_rows: bool = False  # the log has shown loaded rows that differ from their records
+    is_only_of_table: bool = False  # as after a migration: the system has kept its log, and the hub its state
 
     @property
     def may_have_gone_back(self) -> bool:
@@ -112,6 +113,7 @@ def note_gap(
     at_takeover: bool = False,
     is_replaced: bool = False,
     is_log_whole: bool = False,
+    is_only_of_table: bool = False,
     state_time: float = 0,
 ) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
@@ -125,6 +127,7 @@ def note_gap(
     gap.loaded_at = store.clock.time() if is_load else earlier.loaded_at
     gap.has_logged_rows = earlier.has_logged_rows
     gap.is_log_whole = earlier.is_log_whole and (is_log_whole or kind not in HIDING_EDITS)
+    gap.is_only_of_table = is_only_of_table and (earlier.is_only_of_table or not earlier.kinds)
     gap.state_time = earlier.state_time or state_time
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
