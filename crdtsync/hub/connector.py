@@ -101,6 +101,8 @@ class Connector(Defaults):
     marks_own_writes: ClassVar[bool] = False  # `stream` reports the hub's writes too, in order and with `Event.own`
     counts_deliveries: ClassVar[bool] = False  # the system drops a message that `stream` takes and returns too often
     scans_cheaply: ClassVar[bool] = False  # reading it all costs no quota, so it is verified often and without pauses
+    has_one_write_lock: ClassVar[bool] = False  # a transaction keeps every other writer waiting
+    ends_deadlocks_at_once: ClassVar[bool] = False  # so even a short wait for a lock can abort another transaction
     serves_partitions: ClassVar[bool] = False  # several processes may scan and write one flow, each for other keys
     has_json_null: ClassVar[bool] = False  # it tells JSON's null from NULL; see `crdtsync.hub.kit.json_null`
     is_shop: ClassVar[bool] = False  # it has the resources of the order cycle; see docs/guide/hub-orders.md

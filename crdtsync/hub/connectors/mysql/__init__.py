@@ -90,6 +90,7 @@ AnyWriter = TypeVar("AnyWriter", bound=Writer)
 
 class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, CanDescribe, CanFence, CanRemove):
     Settings = Settings
+    ends_deadlocks_at_once = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)

@@ -87,6 +87,7 @@ class Settings(Table, kw_only=True):
 
 class SQLite(SqlConnector, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, CanDescribe, CanRemove):
     Settings = Settings
+    has_one_write_lock = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)

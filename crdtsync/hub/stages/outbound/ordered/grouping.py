@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence, Set
 
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Batches, Dues, Piece, Reasons
@@ -121,7 +122,8 @@ class Grouping(Batches):
 
     def pieces(self, dues: Dues) -> Iterator[Piece]:
         system = self._worker.system
-        if self._pipeline.config.systems[system].type == "sqlite" and self._pipeline.applications.is_active(system):
+        kind = connector_class(self._pipeline.config.systems[system].type)
+        if kind.has_one_write_lock and self._pipeline.applications.is_active(system):
             pieces = pieces_of(self._rows, dues, BUSY_FILE_RECORDS)
         else:
             pieces = pieces_of(self._rows, dues)

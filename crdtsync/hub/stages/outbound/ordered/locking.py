@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 
 from crdtsync.hub.connector import Connector, Unavailable, Write
+from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.row_locks import Locked, Purpose, RowLocks, RowName
 from crdtsync.hub.kit.spelling import joined_key
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -24,8 +25,6 @@ from crdtsync.hub.stages.outbound.ordered.tables import Tables, texts_of
 INSISTS_AFTER = 8  # attempts
 PAUSE_STEP, PAUSE_MAX = 0.01, 0.5  # s before the next attempt, for each that has failed, and at most
 TIMEOUT = 30.0  # s, for a system without that setting
-# In these types of system even the first, short wait can abort the application, so a two-way flow always locks first.
-QUICK_TO_ABORT = ("mysql", "mariadb")
 PURPOSES: tuple[Purpose, ...] = ("delete", "update", "refer")  # the strongest lock first
 
 Parts = Mapping[str, Part]
@@ -46,7 +45,8 @@ class Locking:
     def locks_first(self, parts: Parts) -> bool:
         if self._applications.is_active(self._system.name):
             return True
-        return self._system.type in QUICK_TO_ABORT and any(part.delivery.route.two_way for part in parts.values())
+        is_two_way = any(part.delivery.route.two_way for part in parts.values())
+        return is_two_way and connector_class(self._system.type).ends_deadlocks_at_once
 
     def begin(self, connector: Connector, parts: Parts) -> None:
         """Call it at the start of each transaction.  Raises Locked."""
