@@ -15,6 +15,7 @@ history lists those under the id of their page.
 | `jobs`     | what undos want put back, and what came of it                   |
 | `records`  | what a flow would write under a key now                         |
 | `attempt`  | decides for each row of a job whether and how it goes back      |
+| `counters` | puts rows back so that their counters count once                |
 | `restorer` | the task that carries out a system's jobs                       |
 | `erasure`  | removes the rows of a person who is forgotten                   |
 """

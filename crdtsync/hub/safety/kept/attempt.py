@@ -27,7 +27,7 @@ from crdtsync.hub.connector import Connector, Result, Write
 from crdtsync.hub.connectors.sql import columns_in, later_names
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.safety.gate.claims import Claims
-from crdtsync.hub.safety.kept import pages
+from crdtsync.hub.safety.kept import counters, pages
 from crdtsync.hub.safety.kept.jobs import Job, Outcome
 from crdtsync.hub.safety.kept.pages import Cascaded, Page, Row
 from crdtsync.hub.safety.kept.records import has_values, wanted_data, writers_by_table
@@ -57,6 +57,7 @@ class _Step:
     key: str = ""  # of the row, for that flow
     spared_as_own: bool | None = None  # None: it is not spared
     is_written_again: bool = False
+    note: counters.Note | None = None
 
 
 def _with_present_names(flow: Flow, row: Row) -> Row:
@@ -151,6 +152,7 @@ class Attempt:
             step.content = None  # `Keeper.restore` has put it back
         else:
             step.is_written_again = True
+        step.note = counters.note_for(route, row) if found is None else None
         self._add(step)
         return True
 
@@ -188,8 +190,8 @@ class Attempt:
 
     def _flush(self) -> None:
         steps, self._steps, self._size = self._steps, [], 0
-        contents = [step.content for step in steps if step.content is not None]
-        results = iter(self._connector.put_back(self._flow, contents) if contents else ())
+        contents = [(step.content, step.note) for step in steps if step.content is not None]
+        results = iter(counters.put_back(self._store, self._connector, self._flow, contents))
         back = []
         for step in steps:
             result = Result() if step.content is None else next(results)

@@ -16,7 +16,7 @@ from crdtsync.hub.connector import Connector, Write
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.safety.gate.claims import table_id
 from crdtsync.hub.safety.gate.policy import Cause
-from crdtsync.hub.safety.kept import erasure, jobs, pages
+from crdtsync.hub.safety.kept import counters, erasure, jobs, pages
 from crdtsync.hub.safety.kept.pages import Cascaded, Entry, Name, Page, Parts, Row
 from crdtsync.hub.safety.kept.records import has_values, writers_by_table
 from crdtsync.hub.safety.privacy.screen import Screen
@@ -167,7 +167,8 @@ class Keeper:
                 # The hub reads the row like anybody's, so other values in it would compete with those of the undo.
                 now = self._pipeline.clock.time()
                 absent = [row for row in absent if has_values(row.data, by_key[row.key].data, now, now)]
-            results = connector.put_back(self._flow, [row.content for row in absent]) if absent else []
+            contents = [(row.content, counters.note_for(self._route, row)) for row in absent]
+            results = counters.put_back(self._store, connector, self._flow, contents)
             for row, result in zip(absent, results, strict=True):
                 if result.status == "ok":
                     by_key[row.key].only_new = False

@@ -17,6 +17,7 @@ from crdtsync.hub.stages.edits.echoes import still_awaiting
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.verifications import OpenGap
+from crdtsync.hub.store.records import returning
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
 
@@ -38,6 +39,8 @@ class Counters:
             link.skipped = {}
         if snapshot[EXISTS] and record.merged.deleted_at > NEVER:
             self._forget_deleted_rows(work, record, link)
+        if snapshot[EXISTS] and link.known and (arrival.event.type == "insert" or not link.known.get(EXISTS)):
+            self._take_kept_row(work, record, link, snapshot, arrival)
         if snapshot[EXISTS] and gap is not None and gap.has_unknown_writes:
             self._take_lost_increments(link, arrival, gap)
 
@@ -81,6 +84,13 @@ class Counters:
         for name in self._names & link.pending.keys() & link.pending_versions.keys():
             if not link.is_written_after(name, arrival.version):
                 link.take_echo(name, link.pending[name])
+
+    def _take_kept_row(self, work: Work, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival) -> None:
+        """A row that an undo has put back adds nothing to a total that the record has got back already."""
+        kept = returning.take_note(work, self._route, record) if arrival.version >= link.version else {}
+        for name, value in kept.items():
+            if snapshot.get(name) == value and record.merged.values.get(name) is not None:
+                link.take_echo(name, value)
 
     def _forget_deleted_rows(self, work: Work, record: Record, link: Link) -> None:
         """A record that is created again starts from nothing, also in a database that never got the deletion."""
