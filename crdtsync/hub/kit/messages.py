@@ -212,6 +212,8 @@ class Result:
     left_alone: Sequence[str] = ()
     # The write had `increments` or `expected`, and stays applied even if the transaction around it is undone.
     is_committed: bool = False
+    # With `rejected`: a CHECK constraint or the range of a number's type does not allow a value.
+    is_out_of_bounds: bool = False
 
     @property
     def is_written(self) -> bool:

@@ -16,6 +16,7 @@ from crdtsync.hub.spec import STORE, Entity, Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.mapping.values import converter
 from crdtsync.hub.stages.merge import counter_questions, flow_conflicts
+from crdtsync.hub.stages.merge.corrections import correct
 from crdtsync.hub.stages.merge.lost_updates import LOST, is_number, lost_amounts, set_lost_amounts
 from crdtsync.hub.store import state
 from crdtsync.hub.store.records.counter_forms import FORMS, Forms, load_forms, store_forms, sums_of
@@ -176,5 +177,5 @@ def _settle_amounts(pipeline: Pipeline, work: Work, record: Record, decided: set
         if merger.fields.entity.fields.get(name, Field()).merge == "sum" and is_number(value):
             record.cause.system = STORE
             record.cause.correlation = f"conflict-{counter_questions.question_id(record.entity, name)}"
-            merger.add(record, name, amount)
+            correct(record, name, 0, amount, record.clock.time(), seen=record.merged.time_of(name))
     set_lost_amounts(record, amounts)

@@ -16,6 +16,7 @@ CHARACTERS = (1267, 1270, 1271, 3854, 3988)  # a key has characters that its col
 NUMBERS = (*CHARACTERS, 1118, 1300, 1364, 1366, 1411, 1525, 1526, 1644, 1977, 3819, 6136)
 DUPLICATE = 1062
 CURABLE = (DUPLICATE, 1216, 1217, 1451, 1452, 1586, 1761, 1762)  # a unique value is taken, or a foreign key fails
+OUT_OF_BOUNDS = (1264, 1690, 3819, 4025)  # a number is out of range, or a CHECK fails
 PACKET_MARGIN = 1024  # bytes
 QUOTED_VALUE = re.compile(r"""(?<=entry )'.*'(?= for key)|(?<=value: )'.*'|(?<=value )'.*'|(?<=record )'.*'""")
 
@@ -39,4 +40,5 @@ def rejection(error: Exception, server: Server, *, hides_values: bool) -> Result
         reason = str(error) if isinstance(error, Unfit) else "it has text that is not valid Unicode"
         return Result("rejected", f"{server.product} cannot store the row: {reason}.")
     reason = QUOTED_VALUE.sub("'...'", error_text(error)) if hides_values else error_text(error)
-    return Result("rejected", f"{server.product} refused the row: {reason}.", curable=error_number(error) in CURABLE)
+    text, number = f"{server.product} refused the row: {reason}.", error_number(error)
+    return Result("rejected", text, curable=number in CURABLE, is_out_of_bounds=number in OUT_OF_BOUNDS)

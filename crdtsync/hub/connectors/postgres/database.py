@@ -62,6 +62,7 @@ ONE_PLAN = "SET LOCAL plan_cache_mode = force_generic_plan; "
 COPY_CHUNK = 1 << 20  # bytes.  After each, the thread has to wait for the GIL
 # SQLSTATEs that blame the row: its data, a constraint, a trigger, a size limit, a generated column.
 REFUSALS = ("22", "23", "27", "P0", "54", "428C9")
+OUT_OF_BOUNDS = ("22003", "23514")  # a number is out of range, or a CHECK fails
 CURABLE = ("23001", "23503", "23505", "23P01")  # those that blame another row: a foreign key, or a value that is taken
 WITHHELD = (psycopg2.ProgrammingError, psycopg2.NotSupportedError)  # from the role, or by a managed service
 
@@ -197,7 +198,8 @@ def refusal(error: psycopg2.Error, *also: str, shows_values: bool = False) -> Re
     if not (error.pgcode or "").startswith((*REFUSALS, *also)):
         raise error
     reason = error.diag.message_primary if shows_values else reason_of(error)
-    return Result("rejected", f"PostgreSQL refused the row: {reason}.", curable=error.pgcode in CURABLE)
+    text, code = f"PostgreSQL refused the row: {reason}.", error.pgcode
+    return Result("rejected", text, curable=code in CURABLE, is_out_of_bounds=code in OUT_OF_BOUNDS)
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from decimal import MAX_PREC, Context, Decimal
+from decimal import Decimal
 from functools import cached_property
 from typing import Any
 
@@ -21,9 +21,9 @@ from crdtsync.hub.kit.stand_ins import non_finite
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.mapping.sameness import same
 from crdtsync.hub.stages.mapping.values import TYPES, converter
+from crdtsync.hub.store.links.edit import EXACT
 
 EDITED = "The row has an edit that the hub has yet to read."
-EXACT = Context(MAX_PREC)
 
 
 class NoNumber(ValueError):

@@ -37,7 +37,8 @@ Key = dict[str, Any]  # has the key's columns
 def rejection(error: Exception) -> Result:
     """The message tells the kind of constraint, since ON DELETE RESTRICT has the error code of a trigger."""
     curable = str(error).startswith(("FOREIGN KEY constraint", "UNIQUE constraint"))
-    return Result("rejected", f"SQLite refused the row: {error}.", curable=curable)
+    is_check = str(error).startswith("CHECK constraint")
+    return Result("rejected", f"SQLite refused the row: {error}.", curable=curable, is_out_of_bounds=is_check)
 
 
 @contextmanager

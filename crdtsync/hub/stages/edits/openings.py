@@ -17,7 +17,7 @@ from typing import Any
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.stages.core.pages import Arrival, Invalid
-from crdtsync.hub.store.links.edit import BLANK, EXISTS, INITIAL, NEVER, UNKNOWN, Edit, Snapshot, total
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, INITIAL, NEVER, UNKNOWN, Edit, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.records.joining import AMOUNTS, OPENINGS, Joining, Opening, row_key, row_of, shared_counters
 from crdtsync.hub.store.records.record import Record
@@ -110,4 +110,4 @@ class Openings:
     def _note_amount(self, work: Work, record: Record, name: str, old: Any, new: Any) -> None:
         key = row_key(AMOUNTS, self._route, record)
         amounts = row_of(work.state, record, key)
-        record.rows[key] = amounts | {name: total([amounts.get(name, 0), new or 0, -(old or 0)])}
+        record.rows[key] = amounts | {name: moved(amounts.get(name, 0), old, new)}

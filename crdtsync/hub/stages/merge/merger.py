@@ -12,6 +12,7 @@ from crdtsync.hub.stages.mapping.validation import threshold
 from crdtsync.hub.stages.mapping.values import plain
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.stages.merge.conflicts import Conflicts
+from crdtsync.hub.stages.merge.corrections import correct
 from crdtsync.hub.stages.merge.creations import Creations
 from crdtsync.hub.stages.merge.ledgers import Ledgers, LevelChange
 from crdtsync.hub.stages.merge.lost_updates import LostUpdates
@@ -22,7 +23,7 @@ from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, re
 from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
 from crdtsync.hub.stages.merge.undated import UNDATED, UndatedEdits
-from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, next_edit
+from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
 from crdtsync.hub.store.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key
 from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.records.work import Work
@@ -341,13 +342,6 @@ class Merger:
         record.cause.system = RESOLUTION
         self.conflicts.close(record, name, "resolved", value, by=by, reason=reason)
 
-    def add(self, record: Record, name: str, amount: Any) -> None:
-        """Add an amount to a counter, as an edit of the store.  Merge the record afterwards."""
-        merged, now = record.merged, record.clock.time()
-        merged.store_edits[name] = next_edit("sum", merged.store_edits.get(name), 0, amount, now, merged.time_of(name))
-        record.merged_changed = True
-        record.touch([name])
-
     def overrule(
         self, work: Work, record: Record, name: str, value: Any, at: float, *, is_dated: bool = False
     ) -> float:
@@ -364,7 +358,7 @@ class Merger:
             self._ledgers.count(work, record, name, value, at)
         elif spec.merge in ACCUMULATING:
             proposed = self._policies.choose(name, candidates).value if candidates else None
-            merged.store_edits[name] = next_edit(spec.merge, merged.store_edits.get(name), proposed, value, at, at)
+            correct(record, name, proposed, value, at, seen=at, policy=spec.merge)
         else:
             # After a deletion no edit counts any more, so the value gets the rank of the systems that had the record.
             systems = {one.system for one in candidates} or {editor.system for editor in editors if editor.edits}

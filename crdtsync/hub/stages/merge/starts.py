@@ -15,9 +15,10 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.spec import Entity
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.conflicts import Conflicts, sides_of
+from crdtsync.hub.stages.merge.corrections import correct
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import BLANK, INITIAL, NEVER, TICK, next_edit, total
+from crdtsync.hub.store.links.edit import BLANK, INITIAL, NEVER, TICK, moved, total
 from crdtsync.hub.store.records.joining import AMOUNTS, OPENINGS, Join, Joining, Opening, row_key, row_of
 from crdtsync.hub.store.records.merged import ConflictMark, Merged, doubt_name
 from crdtsync.hub.store.records.record import Record
@@ -64,7 +65,7 @@ class Starts:
         """Let the counter have started from a person's value.  Merge the record afterwards."""
         name, now = row["field"], work.clock.time()
         if (value or 0) != row["value"]:
-            _correct(record, name, row["value"], value, max(now, record.merged.time_of(name) + TICK))
+            correct(record, name, row["value"], value, max(now, record.merged.time_of(name) + TICK))
         record.cause.system, record.cause.time = RESOLUTION, now
         record.cause.resolved.append(name)
         record.touch([name])
@@ -98,13 +99,13 @@ class Starts:
                 found[route.flow.link] = Opening(edit.value if edit.time == INITIAL else edit.old, True)
             elif join and route.flow.name in join.flows and link.created_at == INITIAL:
                 added = row_of(work.state, record, row_key(AMOUNTS, route, record)).get(name, 0)
-                if value := total([edit.value or 0, -added]):
+                if value := moved(0, added, edit.value):
                     found[route.flow.link] = Opening(value, True)
         return found if len(found) > 1 else {}
 
     def _compare(self, work: Work, record: Record, name: str, openings: dict[str, Opening], present: Any) -> None:
         join, slots = self._joining.current(work.cached), open_marks(record.merged, name)
-        start = expected = total([present, *(-amount for amount in self._amounts(work, record, name, join))])
+        start = expected = moved(present, total(self._amounts(work, record, name, join)), 0)
         differing, since = {}, join.since if join else NEVER
         if slots:
             mark = record.merged.conflicts[slots[0]]
@@ -116,7 +117,7 @@ class Starts:
             if start == row["value"] and not openings:
                 return
         for route in (each for each in self._routes if each.flow.link in openings):
-            differing[self._side_of(route)] = total([openings[route.flow.link].value, start, -expected])
+            differing[self._side_of(route)] = moved(openings[route.flow.link].value, expected, start)
         if any(value != start for value in differing.values()):
             self._ask(work, record, name, start, differing, since)
         else:
@@ -164,11 +165,4 @@ def _count_once(record: Record, name: str, openings: dict[str, Opening], candida
     counted = [opening.value for link, opening in openings.items() if opening.is_counted and link in valued]
     has_start = any(link not in openings for link in valued)
     for value in counted if has_start else counted[1:]:
-        _correct(record, name, value, 0, max(INITIAL, record.merged.deleted_at + TICK))
-
-
-def _correct(record: Record, name: str, old: Any, new: Any, time: float) -> None:
-    """Move the total by `new - old` with an edit of the store."""
-    edits = record.merged.store_edits
-    edits[name], record.merged_changed = next_edit("sum", edits.get(name), old, new, time, NEVER), True
-    record.touch([name])
+        correct(record, name, value, 0, max(INITIAL, record.merged.deleted_at + TICK))

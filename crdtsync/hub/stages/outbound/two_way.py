@@ -28,7 +28,7 @@ from crdtsync.hub.stages.outbound.stored_forms import StoredForms
 from crdtsync.hub.stages.outbound.updates import Updates
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.intent import Creations, Intent
-from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.link import TRY_AGAIN, Link
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.records.generated_keys import guards_creations
 from crdtsync.hub.store.records.merged import Merged, is_parking_key
@@ -389,13 +389,16 @@ class TwoWay:
         refused = link.refused
         totals = {name for name in refused if self._route.rules.policies.get(name) == "sum"}
         oversold.lapse(work, record, before.keys() - refused.keys())
-        if result.status == "rejected" and item.write.increments and not result.curable:
-            for name in sorted(totals & intent.values.keys()):
+        is_refused_increment = result.status == "rejected" and item.write.increments and not result.curable
+        names = sorted(totals & intent.values.keys()) if is_refused_increment else []
+        if names and result.is_out_of_bounds:
+            for name in names:
                 oversold.report(work, record, self._flow, name, refused[name], self.failures.scrub(result.reason, item))
-                if name in link.edits and link.edits[name].time > intent.times[name]:
-                    refused[name] = None  # as in `Link._note_foreign_change`, for an edit that was read meanwhile
         elif result.status != "ok" or all(oversold.is_open(work, record, name) for name in refused):
             self.failures.note(work, item, result, attempts)
+        for name in names:
+            if name in link.edits and link.edits[name].time > intent.times[name]:
+                refused[name] = TRY_AGAIN  # an edit that was read meanwhile may have caused the refusal
 
     def _take_generated(self, record: Record, link: Link, created: Snapshot) -> None:
         """What a system fills in at a creation is no edit, except in a field that only it fills, such as a number."""

@@ -39,6 +39,7 @@ from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
+TRY_AGAIN = None  # replaces a counter's total in `Link.refused`: the refusal stays reported, but any total is sent
 OPTIONAL_FIELDS = 7  # the last ones of a `Link`, which its row has only if they are used
 
 
@@ -247,7 +248,7 @@ class Link(Struct, array_like=True):
         if is_counter and name in self.written:  # this change, and no rounding, explains what the answer has shown
             self.written[name].stored = self.written[name].value
         if is_counter and name in self.refused:  # this change may have caused the refusal, so any total is tried again
-            self.refused[name] = None
+            self.refused[name] = TRY_AGAIN
         if not self.is_written_after(name, version):
             self._end_pending(name, is_echoed=False)
         elif is_counter:
