@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 
 from crdtsync.hub.operations import actions
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
 from tests.hub.servers.mysql import fresh_database
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, has, init
@@ -21,6 +22,12 @@ def sell(database, id, amount):
 def all_have(databases, levels):
     for each in databases:
         has(each, LEVELS, [(level,) for level in levels])
+
+
+def all_keep(databases, levels):
+    all_have(databases, levels)
+    clock.sleep(1.5)
+    assert [[level for (level,) in each.run(LEVELS)] for each in databases] == [levels] * len(databases)
 
 
 def run(*command, input=None):
@@ -88,6 +95,18 @@ class Sites:
         self.running = self._hub(self.text)
         read = {flow.system for flow in self.running.config.flows if flow.inbound}
         until(lambda: all(self.store.rows.get(f"{state.POSITIONS}{name}/stream") for name in read))
+
+    def after_sales(self, east, *, edit=lambda text: text):
+        """Sync a database with its dump, and return both once they have sold 3 of the first item."""
+        west = self.from_dump(east)
+        self.init(east, west)
+        (self.folder / "hub.toml").write_text(edit(self.text))
+        self.start()
+        ready(self.running)
+        sell(east, 1, 1)
+        sell(west, 1, 2)
+        all_have([east, west], [97, 100, 100])
+        return east, west
 
     def stop(self):
         if self.running is not None:

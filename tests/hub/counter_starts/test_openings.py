@@ -374,3 +374,15 @@ def test_the_plan_for_a_dump_overwrites_no_counter(sites):
     assert "the same but for their counters: 1" in sites.init(east, west).err
     done = call("hub", "plan", str(sites.folder / "hub.toml"), "--first-start")
     assert "such as quantity of stock:1" in done.out and "0 to change" in done.out, done.out
+
+
+@pytest.mark.long
+def test_long_decimals_are_compared_exactly(sites):
+    east = sites.stocked("postgres", rows=1, type="numeric(40, 2)")
+    east.run(f"UPDATE stock SET quantity = {10**35 + 1}")
+    west = sites.from_dump(east)
+    sites.init(east, west)
+    sites.start()
+    assert not sites.questions()
+    sell(west, 1, 2)
+    all_have([east, west], [10**35 - 1])

@@ -57,9 +57,11 @@ def with_replacements(naming: Naming, now: TableModel, flow: Flow, others: Seque
     return replace(naming, columns=columns)
 
 
-def with_returns(naming: Naming, changes: Sequence[Change], flow: Flow) -> Naming:
-    """For a table that has copies.  A column that returns is a new one, so the records lose its former values."""
+def with_returns(naming: Naming, changes: Sequence[Change], flow: Flow, *, has_copies: bool) -> Naming:
+    """Count the columns that return as new ones: all in a table that has copies, and the counters in any other."""
     names = (naming.first_name(each.name) for each in changes if each.kind is Kind.COLUMN_RETURNED and not flow.map)
+    counters = [name for name, field in flow.fields.items() if field.merge == "sum" and flow.outbound]
+    names = (name for name in names if has_copies or name in counters)
     return replace(naming, returned=naming.returned | {name: naming.returned.get(name, 0) + 1 for name in names})
 
 

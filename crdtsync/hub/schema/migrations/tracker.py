@@ -327,8 +327,9 @@ class Tracker:
             naming = outcomes.naming_after(_naming(flow, look.namings), changes, flow, vetted)
             others = [e for e in self._config.namings if e.entity == flow.entity and e.system != flow.system]
             continued = outcomes.with_replacements(naming, new, flow, others) if changes else naming
-            if changes and self._copies_of(flow):
-                continued = outcomes.with_returns(continued, changes, flow)
+            has_copies = bool(changes and self._copies_of(flow))
+            continued = outcomes.with_returns(continued, changes, flow, has_copies=has_copies)
+            if has_copies:
                 continued = outcomes.with_conversions(continued, changes, old, new, flow, self._store.clock.time())
                 look.converted.update(flow.entity for each in changes if each.kind is Kind.CONVERTED)
             if continued != naming:

@@ -117,6 +117,12 @@ class Defaults:
         return is_undated and self._writer is not None and self._writer.mapper.sends(name)
 
 
+def is_filled_in(work: Work, flow: Flow, field: str, value: Any) -> bool:
+    """Return whether a value is the constant default of a column that a migration has added."""
+    column, added_at = _added_column(work, flow, field)
+    return column is not None and added_at > NEVER and _is_constant_default(column, value)
+
+
 def _is_copy(link: Link) -> bool:
     """Return whether the hub has inserted the row."""
     return EXISTS in link.written and link.written[EXISTS].time > time_of(link.edits.get(EXISTS))

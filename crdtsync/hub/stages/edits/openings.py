@@ -17,6 +17,7 @@ from typing import Any
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.stages.core.pages import Arrival, Invalid
+from crdtsync.hub.stages.edits.defaults import is_filled_in
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, INITIAL, NEVER, UNKNOWN, Edit, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.records.joining import AMOUNTS, OPENINGS, Joining, Opening, row_key, row_of, shared_counters
@@ -25,10 +26,10 @@ from crdtsync.hub.store.records.work import Work
 
 
 def counters_before(route: Route, event: Event) -> dict[str, Any]:
-    """Return by field what the shared counters had before an update, as far as the log says."""
+    """Return by field what the counters had before an update, as far as the log says."""
     with suppress(Invalid):
         if event.old and (values := route.mapper.read({**event.data, **event.old})):
-            return {name: values[name] for name in shared_counters(route.flow) if name in values}
+            return {name: value for name, value in values.items() if route.rules.policies.get(name) == "sum"}
     return {}
 
 
@@ -39,6 +40,7 @@ class Openings:
         """`routes` are those of its entity."""
         self._route, self._flow, self._joining = route, route.flow, Joining(route.flow.entity, routes)
         sums = [name for name, policy in route.rules.policies.items() if policy == "sum"]
+        self._sums = sums
         self._shared = [name for name in shared_counters(route.flow) if name in sums and not route.flow.dry_run]
         self._added = [name for name in sums if name not in self._shared and route.two_way]
 
@@ -54,8 +56,10 @@ class Openings:
 
     def take(self, work: Work, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival) -> None:
         """Note the openings and the changes of the shared counters.  Call it before the link observes the snapshot."""
-        if not (self._shared and snapshot[EXISTS]) or arrival.event.own or arrival.version < link.version:
+        if not (self._sums and snapshot[EXISTS]) or arrival.event.own or arrival.version < link.version:
             return
+        if self._route.exact and link.known.get(EXISTS):
+            self._open_new_columns(work, record, link, snapshot, arrival)
         names = [name for name in self._shared if name in snapshot]
         unseen = [name for name in names if name not in link.known and name not in link.written]
         if unseen and self._is_old_row(work, record, link, arrival):
@@ -66,6 +70,23 @@ class Openings:
             changed = [name for name in names if link.known.get(name, snapshot[name]) != snapshot[name]]
             for name in changed:
                 self._note_amount(work, record, name, link.known[name], snapshot[name])
+
+    def _open_new_columns(self, work: Work, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival) -> None:
+        """Each database's migration fills a new column, and only the first one's value counts.
+
+        A link that has an edit of the field, and no value, has had the column before.  An opening that is not the
+        column's default is left to be compared, as at the start.
+        """
+        for name in (name for name in self._sums if name in snapshot and name not in link.known):
+            opening = counters_before(self._route, arrival.event).get(name, snapshot[name])
+            has_total, has_returned = record.merged.values.get(name) is not None, name in link.edits
+            if has_total and name in self._shared and opening is not None:
+                is_explained = name in link.written or is_filled_in(work, self._flow, name, opening)
+            else:
+                is_explained = has_returned
+            if is_explained:
+                link.assume(name, opening if has_total else None)
+                self._touch(record, name)
 
     def _is_old_row(self, work: Work, record: Record, link: Link, arrival: Arrival) -> bool:
         """The value of a new row is a change.  But an insert can also replace an old row that the hub has not read."""

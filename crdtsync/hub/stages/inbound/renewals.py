@@ -1,6 +1,7 @@
 """Adapts a flow's links to columns whose values a migration has replaced as a whole.
 
 - A column that returns to a model is a new one.  The model has emptied the field, so no former value comes back.
+  `returned_counters.py` does that for a counter, in any database.
 - A converted column shows its values in another form, and one that the hub has dropped from a copy comes back empty.
   Neither is an edit.
 """
@@ -19,6 +20,7 @@ from crdtsync.hub.spec import Alteration
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.remapping import linked_keys
+from crdtsync.hub.stages.inbound.returned_counters import ReturnedCounter
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import INITIAL, TICK, Rules, next_edit
 from crdtsync.hub.store.links.link import Link
@@ -43,15 +45,17 @@ def renew_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
     if not (returned or altered):
         return
     conversions = [_Conversion(pipeline, route, name, each) for name, each in altered.items()]
+    sums = [name for name in returned if route.rules.policies.get(name) == "sum"]
+    counters = [ReturnedCounter(pipeline, route, name, _returns_of_model(pipeline, route, name)) for name in sums]
     progress_key = _progress_key(route.link_prefix)
     for some in chunks(linked_keys(pipeline.state, route), SLICE):
         with pipeline.work() as work:
             for record in work.records(route.flow.entity, some):
                 if (link := work.link(record, route.link_prefix)).exists:
-                    for name in returned:
+                    for name in set(returned).difference(sums):
                         _empty(record, link, name)
-                    for conversion in conversions:
-                        conversion.adapt(work, record, link)
+                    for column in conversions + counters:
+                        column.adapt(work, record, link)
                     record.dirty[route.link_prefix] = route.rules
                     record.touch(None)
             progress = {name: tuple(each) for name, each in pipeline.state.rows.get(progress_key, {}).items()}
@@ -59,10 +63,20 @@ def renew_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
                 progress[name] = max(progress.get(name, (0.0, "")), (each.time, some[-1]))
             work.late[progress_key], work.atomic = progress, True
         yield
+    for counter in counters:
+        counter.finish()
     with pipeline.state.bucket.batch():
         times = {name: each.time for name, each in naming.altered.items()}
         pipeline.state.rows.put(row_key, (naming.returned, times))
         pipeline.state.rows.delete(progress_key)
+
+
+def _returns_of_model(pipeline: Pipeline, route: Route, name: str) -> int:
+    """Return to how many returns of a column the links of a flow's model are adapted."""
+    if (reader := pipeline.config.model_of(route.flow)) is None:
+        return 0
+    returns, _ = pipeline.state.rows.get(_renewed_key(pipeline.routes[reader.name].link_prefix), ({}, {}))
+    return int(returns.get(name, 0))
 
 
 def _renewed_key(link_prefix: str) -> str:

@@ -93,7 +93,7 @@ class Starts:
         for route in self._routes:
             link = work.link(record, route.link_prefix)
             edit = link.edits.get(name)
-            if edit is None or name in link.written or edit.value != link.known.get(name):
+            if edit is None or edit.value is None or name in link.written or edit.value != link.known.get(name):
                 continue
             if INITIAL in (edit.time, edit.after):
                 found[route.flow.link] = Opening(edit.value if edit.time == INITIAL else edit.old, True)
