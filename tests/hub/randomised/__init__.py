@@ -52,7 +52,8 @@ Running it
     RANDOMISED_SEEDS=7,100-159 pytest tests/hub/randomised/test_randomised.py
 
 A failure prints what is wrong, the statements, the end of the hub's log, and the command that replays it.  A seed fixes
-the statements but not the hub's timing, so a race may need several runs to show again.
+the statements but not the hub's timing, so a race may need several runs to show again.  With contention, the timing
+also decides which statements find their rows, and how many run during a reload.
 
 | variable              | meaning                                                                         |
 |-----------------------|---------------------------------------------------------------------------------|
