@@ -257,7 +257,10 @@ def test_an_update_leaves_an_unread_edit_alone_and_applies_the_rest(new_sites):
     b.deliver()
     assert b.row == {"state": "cancelled", "stock": 99}
     assert not b.deliver()
-    assert agreed(sites) == {"state": "cancelled", "stock": 99}
+    a.add(-1)
+    a.read()
+    b.deliver()
+    assert b.row == agreed(sites) == {"state": "cancelled", "stock": 98}
 
 
 def test_an_update_is_made_after_all_if_the_log_never_brings_the_edit(new_sites):

@@ -3,7 +3,7 @@
 A counter is delivered as an increment, which is right whatever the application has added meanwhile.
 
 Any other column is written with the value that it replaces.  If the database has another, it leaves the column alone.
-The record then waits, without holding up any other, until the log brings that edit and so makes it due again.  If the
+That column waits, without holding up any other, until the log brings the edit and so makes the record due.  If the
 log has no such edit, as when that was refused as invalid, the column is overwritten after all.
 """
 
@@ -33,6 +33,7 @@ RELEASED_AT_ONCE = 1000
 class _UnreadEdit(NamedTuple):
     since: Version  # of the link from which the update was planned
     found_at: float
+    fields: set[str]
 
 
 class Updates:
@@ -70,9 +71,9 @@ class Updates:
 
     def _awaits_edit(self, item: Item) -> bool:
         unread, intent = self._unread.get(item.write.key), item.intent
-        if unread is None or intent is None or EXISTS in intent.values:
+        if unread is None or intent is None:
             return False
-        return bool(unread.since == intent.since)
+        return unread.since == intent.since and unread.fields.issuperset(intent.values)
 
     def _set_increments(self, write: Write, intent: Intent) -> None:
         """Also take the columns out of the expected values that are not compared."""
@@ -100,7 +101,7 @@ class Updates:
         unchanged = {name for name in left if after and after.get(name, UNKNOWN) == intent.known.get(name)}
         self._unguarded |= unchanged
         if left != unchanged and len(self._unread) < REMEMBERED_MAX:
-            self._unread[item.write.key] = _UnreadEdit(intent.since, now)
+            self._unread[item.write.key] = _UnreadEdit(intent.since, now, left - unchanged)
         applied = replace(intent, values={name: value for name, value in intent.values.items() if name not in left})
         return applied, after and {name: value for name, value in after.items() if name not in left}
 

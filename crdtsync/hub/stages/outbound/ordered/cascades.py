@@ -37,6 +37,18 @@ class Cascades:
     def _deliveries(self) -> dict[str, Delivery]:
         return {each.flow.name: each for each in self._system}
 
+    def insist_on_moves(self, parts: Parts) -> None:
+        """Let a move overwrite an unread one if parents are deleted with it.  The log still brings that edit.
+
+        If the reference were left alone, the cascade could take the row before the merge has decided between the moves.
+        """
+        for flow, part in parts.items():
+            if (children := self._tables[flow].cascades) and any(item.write.deleted for item in part.items):
+                for child, reference in children:
+                    for item in parts[child].items if child in parts else ():
+                        if expected := item.write.expected:
+                            item.write.expected = {n: had for n, had in expected.items() if n not in reference.columns}
+
     def held(self, flow: str, items: Sequence[Item], parts: Parts) -> dict[str, Result]:
         """By key, the refusals of those deletions among the items that have to wait.  An erasure never waits."""
         children = self._tables[flow].cascades

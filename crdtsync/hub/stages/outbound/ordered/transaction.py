@@ -84,6 +84,7 @@ class Transaction(Batch):
         self._add_elements(self._items())
         children = {flow: items for flow, items in self._items().items() if self._needs_parents(flow)}
         self._add_parents(children, lambda delivery: not delivery.first_copy.is_done)
+        self._cascades.insist_on_moves(self.parts)
 
     def _needs_parents(self, flow: str) -> bool:
         """Without foreign keys, a first copy takes its rows in any order, and each of them once."""
