@@ -533,7 +533,7 @@ class QuorumMissing(EnvironmentFault):
 
 
 class StartingOver(EnvironmentFault):
-    """The node is joining, or doing a full resync because it was evicted or is behind the GC horizon."""
+    """The node is joining, catching up after a start, or doing a full resync, as after an eviction."""
 
     hint = "Wait until status()['state'] is 'member' again; unsent writes are in the rescue file."
 

@@ -5,6 +5,8 @@
 
 from zlib import crc32 as _crc32
 
+from msgspec.msgpack import encode as _pack
+
 from crdtsync.datatypes import expiry as _expiry
 from crdtsync.redis import names as _names
 from crdtsync.rows import keys as _keys, times as _times
@@ -48,6 +50,7 @@ cdef class Shortcuts:
     cdef dict large  # the large collections by key, until a handler runs
     cdef dict entities  # by name, whether the keys that begin with it and a colon are a hub's
     cdef bytes own_cell
+    cdef str author  # of deadlines
     cdef Py_ssize_t name_max
     cdef int64_t now_ms
     cdef uint64_t stamp  # the earliest that a register can get; 0 in a Keyspace
@@ -170,7 +173,8 @@ cdef class Shortcuts:
             if is_live(image) and memchr(text_of(rowkey), MARK_START, len(rowkey)) == NULL:  # and so no name row
                 exists = True
                 if code_in(rowkey, head) == REGISTER:
-                    stamp, _, _, payload, _ = row_latest(image)
+                    stamp, _, _, payload, original = row_latest(image)
+                    stamp = original or stamp
         if not exists or stamp >= STAMP_MAX or self.is_hubs(head):
             return None
         self.put_deadline(head, at_us, stamp, payload)
@@ -180,8 +184,9 @@ cdef class Shortcuts:
         """Like `Transaction.set_deadline`, given the stamp and payload of the key's register. 0 removes a deadline."""
         cdef bytes rowkey = joined(DEADLINES, head), image = self.rows.get(rowkey), payload = None
         if at_us:
-            parts = stamp, at_us, self.rows.txn.node, -1 if register is None else _crc32(register)
-            payload = b"\x94" + b"".join([value_pack(part, ROW_KEY_MAX) for part in parts])  # a list of four
+            if self.author is None:
+                self.author = _expiry.BOUND + self.rows.txn.node
+            payload = _pack((stamp, at_us, self.author, -1 if register is None else _crc32(register)))
             self.timed.add(head)
         if at_us or is_live(image):
             self.rows.put(b"\0", rowkey, image, values_set(image, self.rows.actor, self.rows.next_seq(), payload))

@@ -1,18 +1,24 @@
 # Reads and writes the rows of a bucket for `Shortcuts`. Reference: `Txn` of crdtsync/storage/txn.py.
 
+cdef enum:
+    FEW_LOOKUPS = 4  # in the table, which are not worth a cursor of their own
+    SHORT_ROW_KEY = 400  # below STEM of storage.table.encoding, so its physical key is not shortened
+
 
 @cython.final
 cdef class _Rows:
     """It writes into the containers of `txn`, if there is one. Call `publish` before Python code uses that."""
 
     cdef object bucket, txn, scan_stored, cache
+    cdef object find  # looks up a physical key in the row table
+    cdef bytes table_prefix
     cdef dict rows, before
     cdef list keys
     cdef list layers  # the memtables, the active one first
     cdef list loose  # their rows; None for one that has packed records
     cdef bint has_table
     cdef set written  # the heads of the first `seen` of `keys`
-    cdef Py_ssize_t seen
+    cdef Py_ssize_t seen, lookups
     cdef Py_ssize_t unpublished  # the last of `keys`, of which `txn` knows nothing
     cdef uint64_t actor, first
 
@@ -53,6 +59,17 @@ cdef class _Rows:
         for rows in <tuple?>self.cache.generations:
             if (found := entry_in(rows, rowkey)) != NULL:
                 return <object>found
+        self.lookups += 1
+        if self.lookups < FEW_LOOKUPS or len(rowkey) >= SHORT_ROW_KEY or self.bucket.damaged:
+            return self.bucket.in_table(rowkey)
+        try:
+            if self.find is None:
+                self.find, self.table_prefix = self.bucket.finder()
+            if self.find(self.table_prefix + rowkey) is None:
+                return None
+            self.lookups = -100 * FEW_LOOKUPS  # rows that exist would be looked up twice
+        except Exception:  # the full lookup meets it again, and reports it
+            pass
         return self.bucket.in_table(rowkey)
 
     cdef inline uint64_t next_seq(self) noexcept:

@@ -28,6 +28,8 @@ STATEFUL |= {"items_read", "maps_read", "registers_read"}  # test_ranges.py, tes
 STATEFUL |= {"layer_put_records", "puts_unpack", "table_records"}  # test_packing.py
 STATEFUL |= {"records_keys", "records_rows"}  # likewise
 STATEFUL |= {"push_pack", "push_unpack"}  # fast paths, compared with protobuf in test_small_pushes.py
+STATEFUL |= {"deadlines_note", "deadlines_pass", "scopes_remove"}  # test_expiry.py
+STATEFUL |= {"tombstones_horizon", "tombstones_logged", "tombstones_stable"}  # likewise
 BULK = {
     "cells_gather",
     "cells_step",

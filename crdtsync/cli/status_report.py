@@ -181,6 +181,8 @@ def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
         yield f"This node has no cluster yet. {bootstrap['waiting_for']}"
     elif status["state"] in STATE_WARNINGS:
         yield STATE_WARNINGS[status["state"]]
+    elif status.get("catching_up"):
+        yield "This node is catching up on the writes that it missed, and serves no clients until then."
     yield from workers_report.warnings(status)
     for name, record in sorted(status["members"].items()):
         if name != status["node"] and not (is_worker(name) and _absence(record) and _has_other_warning(name, status)):
@@ -211,6 +213,8 @@ def _member_warnings(name: str, record: Mapping[str, Any], status: Mapping[str, 
         yield f"{name} has been unreachable for {duration(record['absent'])}. Check that node and the network."
         if gc_wait:
             yield f"Tombstone GC is blocked until {name} returns. If it is lost, run `crdtsync evict {name}`."
+        if expired := sum(bucket.get("expired_keys", 0) for bucket in status["buckets"].values()):
+            yield f"{_count(expired, 'expired key')} may stay in memory and on disk until {name} returns or is evicted."
     elif record["state"] == "member" and peer is not None and peer["lag_seconds"] > LAG_WARNING_SECONDS:
         yield f"{name} is connected but has lagged for {duration(peer['lag_seconds'])}. Check its log, disk and load."
     elif gc_wait > LAG_WARNING_SECONDS:

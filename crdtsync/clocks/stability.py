@@ -7,8 +7,19 @@ heartbeats instead of per-message stability.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from crdtsync.clocks.vector import Clock
+
+
+class Holders(NamedTuple):
+    """What a member knows of the other nodes that hold a bucket."""
+
+    names: frozenset[str]  # the members and joiners
+    is_alone: bool  # there is none of those, and no edge node has a lease
+    heard_us: int  # a time that all their clocks have passed, in microseconds since 1970
+    lead_us: int  # by how much the local clock is ahead of the slowest linked one
+    stable: Clock  # the stable version vector, by actor id
 
 
 def stable(clocks: list[Clock], actors: Iterable[int]) -> Clock:

@@ -6,6 +6,6 @@ merges anything itself: it is built from the row kinds whose joins `crdtsync.ker
 
 - Basic types: `gcounter`, `pncounter`, `gset`, `orset`, `flag`, `lwwregister`, `mvregister`, `map` (with `record`).
 - Extension types: `ranked`, `ledger`, `bounded` (with `escrow`).
-- System rows, hidden from users: `expiry`, `cursor`, `reservations`, `rights`, `uploads`.
+- System rows, hidden from users: `expiry` (with `notices`), `cursor`, `reservations`, `rights`, `uploads`.
 - Shared rules: `removal`, `field_guard`, `features`.
 """

@@ -1,12 +1,13 @@
 """Expiry: a deadline for a key, or for a field of a map.
 
 A deadline is a system row whose tail is the *scope*, the common prefix of all rows that it covers. Its payload is a
-`Deadline`. Once it has passed, readers hide the scope, and its rows are removed by ordinary events: by the node's
-background thread, or by the next write to the scope. So a write that a removing node had not seen survives, as with
-any deletion.
+`Deadline`. Once it has passed, readers hide the scope, and a renewal that arrives later shows all of it again. Its rows
+are removed by ordinary events: by the next write to the scope, or by `storage/sweeper.py` when no renewal can arrive.
 
-The deadline of a last-write-wins register belongs to the value that it was set for. If a concurrent write of another
-value wins, the deadline is void.
+The deadline of a last-write-wins register belongs to the write that it was set for. If a concurrent write wins, the
+deadline is void. A deadline from release 0.5 or older belongs to the value instead, as those releases kept it.
+
+Taking a deadline away writes the deadline NEVER, so that it wins over concurrent ones. The sweeper removes that row.
 
 The removal of a register takes the timestamp right after that of the expired value, so writes to a key with a deadline
 leave that one free. A writer that has not heard of the deadline can still take it, and the actor id then decides.
@@ -17,15 +18,20 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable, Sequence
 from itertools import islice
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
 
 from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.removal import DELETE, DELETE_STEP, remove_some
 from crdtsync.datatypes.typeinfo import TypeInfo
-from crdtsync.errors import Overloaded
-from crdtsync.kernels import VALUES, row_dead, row_latest
+from crdtsync.errors import BatchTooLarge, Overloaded
+from crdtsync.kernels import VALUES, row_dead, row_latest, row_payloads
+from crdtsync.kernels.pure.expiry import HEAD as HEAD
+from crdtsync.kernels.pure.expiry import NEVER as NEVER
+from crdtsync.kernels.pure.expiry import RESERVED as RESERVED
+from crdtsync.kernels.pure.expiry import Deadline as Deadline
+from crdtsync.kernels.pure.expiry import decode_deadline
 from crdtsync.rows import times, values
-from crdtsync.rows.keys import SYSTEM, Place, parse
+from crdtsync.rows.keys import Place, parse
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import (
     VALUE,
@@ -36,47 +42,56 @@ from crdtsync.rows.txn import (
     remove_below,
     remove_if_live,
     rows_below,
-    siblings,
 )
 
 NAME = "deadline"
 CODE = b"E"
-HEAD = SYSTEM + CODE + bytes([VALUES])  # followed by the scope
+BOUND = "\0"  # before the node's name in a deadline that belongs to a write
 SETTLED_MAX = 10_000  # the most expired rows that a write removes inline
 Get = Callable[[bytes], bytes | None]  # looks up an encoded row by its key
 
 
-class Deadline(NamedTuple):
-    """The expiry time of a scope. Among concurrent deadlines, that of the newest value wins, then the latest."""
-
-    stamp: int  # timestamp of the scope's register when the deadline was set; 0 if there was no register
-    at: int  # microseconds since 1970
-    node: str  # the node that set the deadline
-    checksum: int  # of the register's value, which unlike its stamp survives a first join and a rescue; -1 if none
-
-
 def deadline_of(image: bytes | None) -> Deadline | None:
     """Decode a deadline row. Returns None if it is absent or a tombstone."""
-    found = siblings(image)
-    return Deadline._make(max(found)) if found else None
+    return None if image is None else max(map(decode_deadline, row_payloads(image)), default=None)
 
 
 def _register_in(get: Get, scope: bytes) -> tuple[int, int]:
-    """Return the (timestamp, value checksum) of the LWW register in a scope."""
+    """Return the original timestamp and the value's checksum of the write in a scope's LWW register."""
     image = get(scope + lwwregister.CODE)
-    stamp, _, _, payload, _ = (0, 0, 0, None, 0) if image is None else row_latest(image)
-    return (0, -1) if payload is None else (stamp, zlib.crc32(payload))
+    stamp, _, _, payload, original = (0, 0, 0, None, 0) if image is None else row_latest(image)
+    return (0, -1) if payload is None else (original or stamp, zlib.crc32(payload))
+
+
+def restamped(image: bytes) -> int:
+    """Return the `expiry` field for a register's write that gets a new timestamp: the one that its deadline names."""
+    stamp, _, _, payload, original = row_latest(image)
+    return 0 if payload is None else original or stamp
 
 
 def is_void(deadline: Deadline, get: Get, scope: bytes) -> bool:
-    """Return whether the scope's register holds a different value from the one the deadline was set for."""
-    return _register_in(get, scope)[1] not in (-1, deadline.checksum)
+    """Return whether the scope's register holds another write than the one that the deadline was set for."""
+    stamp, checksum = _register_in(get, scope)
+    is_other_write = stamp != deadline.stamp and deadline.node.startswith(BOUND)
+    return checksum != -1 and (checksum != deadline.checksum or is_other_write)
+
+
+def time_of(get: Get, scope: bytes) -> int:
+    """Return when a scope expires by its own deadline, in microseconds since 1970, or NEVER."""
+    deadline = deadline_of(get(HEAD + scope))
+    return NEVER if deadline is None or is_void(deadline, get, scope) else deadline.at
 
 
 def put_deadline(txn: Txn, scope: bytes, at: int) -> None:
     """Make a scope that holds data expire `at`, in microseconds since 1970."""
     stamp, checksum = _register_in(txn.get, scope)
-    put_value(txn, HEAD + scope, values.encode([stamp, at, txn.node, checksum]))
+    put_value(txn, HEAD + scope, values.encode([stamp, at, BOUND + txn.node, checksum]))
+
+
+def persist(txn: Txn, scope: bytes) -> None:
+    """Take away a scope's deadline, if it has one, and those that other nodes are giving it meanwhile."""
+    if time_of(txn.get, scope) != NEVER:
+        put_deadline(txn, scope, NEVER)
 
 
 def scope_of(place: Place) -> bytes:
@@ -96,24 +111,38 @@ def expire(txn: Txn, place: Place, payload: bytes) -> bool:
     """Set the time to live of a key or field in seconds, or clear it with None. Returns whether the scope exists."""
     seconds, scope = values.load(payload), scope_of(place)
     at = None if seconds is None else txn.now_us() + times.duration_us(seconds)
-    exists = first_live(txn, scope) is not None
+    if not _is_visible(txn, scope):
+        return False
     if at is None:
-        remove_if_live(txn, HEAD + scope)
-    elif exists:
+        persist(txn, scope)
+    else:
         put_deadline(txn, scope, at)
-    return exists
+    return True
+
+
+def _is_visible(txn: Txn, scope: bytes) -> bool:
+    """Return whether a scope has a live row that has not expired."""
+    now, after = txn.now_us(), b""
+    while (rowkey := first_live(txn, scope, after)) is not None:
+        expired = next((each for each in scopes_around(rowkey) if time_of(txn.get, each) <= now), None)
+        if expired is None:
+            return True
+        after = expired + b"\xff"
+    return False
 
 
 def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
     """Run an operation on a key that has deadlines. Call `settle` first."""
     scope = scope_of(place)
-    if verb.replaces:
+    if verb.replaces and place.code == lwwregister.CODE:
         remove_if_live(txn, HEAD + scope)
+    elif verb.replaces:
+        persist(txn, scope)
     if verb is DELETE:
         remove_below(txn, HEAD + place.prefix)
     result = verb.run(cast(Txn, _ExpiryTxn(txn, writing=True)), place, argument)
     deadline = deadline_of(txn.get(HEAD + scope)) if place.code == lwwregister.CODE else None
-    if deadline is not None and is_void(deadline, txn.get, scope):  # carry the deadline over to the new value
+    if deadline is not None and is_void(deadline, txn.get, scope):  # carry the deadline over to the new write
         put_deadline(txn, scope, deadline.at)
     return result
 
@@ -121,33 +150,46 @@ def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
 def settle(txn: Txn, place: Place, verb: Verb | None = None) -> None:
     """Prepare a write: remove expired scopes that enclose `place`, and deadlines that no longer apply.
 
-    Raises Overloaded while an expired key that is too large to remove inline is still being removed.
+    Setting a deadline is no such write: it must not destroy a key that another node has renewed. Raises Overloaded
+    for an expired key that is too large to remove inline, which is then removed in the background.
     """
-    for scope in () if verb in (DELETE, DELETE_STEP) else scopes_around(place.prefix):
+    for scope in () if verb in (DELETE, DELETE_STEP, EXPIRE) else scopes_around(place.prefix):
         deadline = deadline_of(txn.get(HEAD + scope))
         if deadline is None:
             continue
         if is_void(deadline, txn.get, scope):
             remove_if_live(txn, HEAD + scope)
         elif deadline.at <= txn.now_us() or first_live(txn, scope) is None:
-            live = (row for row in rows_below(txn, scope) if not row_dead(row[1]))
-            if next(islice(live, SETTLED_MAX, None), None) is not None:
+            if not _remove_inline(txn, scope):
+                txn.remove_later(scope)
                 raise Overloaded(f"The key {place.name!r} has expired and is being removed.", hint="Try again.")
-            remove_below(cast(Txn, _ExpiryTxn(txn, writing=False)), scope)
             remove_below(txn, HEAD + scope)
 
 
-def reap(txn: Txn, scope: bytes, cursor: bytes | None = None, final: bool = True) -> bytes | None:
+def _remove_inline(txn: Txn, scope: bytes) -> bool:
+    """Remove the rows of an expired scope. After False they are too many, and the transaction must fail."""
+    live = (row for row in rows_below(txn, scope) if not row_dead(row[1]))
+    if next(islice(live, SETTLED_MAX, None), None) is not None:
+        return False
+    try:
+        remove_below(cast(Txn, _ExpiryTxn(txn, writing=False)), scope)
+    except BatchTooLarge:
+        txn.remove_later(scope)
+        raise
+    return True
+
+
+def reap(txn: Txn, scope: bytes, cursor: bytes | None = None) -> bytes | None:
     """Run one step of removing an expired scope. Returns the next step's cursor, or None when done.
 
-    Unless `final`, the deadline is kept, to cover writes that other nodes made just before it and that are in flight.
+    Of a deadline that is void or NEVER, only its own row is removed.
     """
     deadline = deadline_of(txn.get(HEAD + scope))
-    if deadline is None or deadline.at > txn.now_us():
+    if deadline is None or deadline.due > txn.now_us():
         return None
-    void = is_void(deadline, txn.get, scope)
-    cursor = None if void else remove_some(cast(Txn, _ExpiryTxn(txn, writing=False)), scope, cursor)
-    if cursor is None and final:
+    is_expired = deadline.at != NEVER and not is_void(deadline, txn.get, scope)
+    cursor = remove_some(cast(Txn, _ExpiryTxn(txn, writing=False)), scope, cursor) if is_expired else None
+    if cursor is None:
         remove_if_live(txn, HEAD + scope)
     return cursor
 
@@ -173,8 +215,8 @@ class _ExpiryTxn:
 
 def value(rows: Sequence[Row], skip: int) -> dict[str, Any]:
     """Return {key and fields: deadline in seconds since 1970}, for rescue files."""
-    found = ((rowkey[len(HEAD) : -1].decode(), deadline_of(image)) for rowkey, image in rows)
-    return {scope.replace("\0m", " / "): deadline and deadline.at / 1e6 for scope, deadline in found}
+    found = ((key[len(HEAD) : -1].decode(), deadline_of(image)) for key, image in rows if not key.startswith(RESERVED))
+    return {scope.replace("\0m", " / "): it.at / 1e6 if it and it.at != NEVER else None for scope, it in found}
 
 
 def check(tail: bytes, payloads: list[Any]) -> None:

@@ -88,6 +88,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.digest import rows_digest
     from crdtsync.kernels.pure.drafts import Draft
     from crdtsync.kernels.pure.entries import Entries
+    from crdtsync.kernels.pure.expiry import deadlines_note, deadlines_pass, scopes_remove
     from crdtsync.kernels.pure.fast_read import fast_field, fast_item, fast_key, fast_value, items_read, maps_read
     from crdtsync.kernels.pure.fast_write import GCounterBase, PNCounterBase, Signal, Writer, wall_ms
     from crdtsync.kernels.pure.feed import PrefixFilter
@@ -151,6 +152,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         table_rows,
     )
     from crdtsync.kernels.pure.tokens import token_unwrap, token_wrap
+    from crdtsync.kernels.pure.tombstones import tombstones_horizon, tombstones_logged, tombstones_stable
     from crdtsync.kernels.pure.values import registers_read, value_pack
     from crdtsync.kernels.pure.varint import varint_decode, varint_encode
     from crdtsync.kernels.pure.vectors import vector_covers, vector_join, vector_missing
@@ -191,6 +193,8 @@ else:
         cells_gather,
         cells_step,
         cells_sum,
+        deadlines_note,
+        deadlines_pass,
         entries_pack,
         entries_unpack,
         fast_enter,
@@ -261,6 +265,7 @@ else:
         rows_remap,
         rows_size,
         rows_unpack,
+        scopes_remove,
         singles_gather,
         table_read,
         table_records,
@@ -269,6 +274,9 @@ else:
         texts_pack,
         token_unwrap,
         token_wrap,
+        tombstones_horizon,
+        tombstones_logged,
+        tombstones_stable,
         tree_walk,
         value_pack,
         values_set,
@@ -346,6 +354,8 @@ __all__ = [
     "cells_gather",
     "cells_step",
     "cells_sum",
+    "deadlines_note",
+    "deadlines_pass",
     "decode_slots",
     "encode_log",
     "encode_row",
@@ -419,6 +429,7 @@ __all__ = [
     "rows_remap",
     "rows_size",
     "rows_unpack",
+    "scopes_remove",
     "singles_gather",
     "table_read",
     "table_records",
@@ -427,6 +438,9 @@ __all__ = [
     "texts_pack",
     "token_unwrap",
     "token_wrap",
+    "tombstones_horizon",
+    "tombstones_logged",
+    "tombstones_stable",
     "tree_walk",
     "value_pack",
     "values_set",

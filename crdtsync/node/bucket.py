@@ -36,7 +36,6 @@ from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import SLICE, Verb, first_live, rows_below
 from crdtsync.storage import bulk
-from crdtsync.storage.deadlines import NEVER
 from crdtsync.storage.summaries import SUMMARIZED
 from crdtsync.storage.util.timeslice import free_in_slices
 
@@ -267,7 +266,7 @@ class Bucket(TypedAccessors, BulkCalls):
                 return None
             scopes = expiry.scopes_around(place.prefix) if inherited else [expiry.scope_of(place)]
             at = bucket.deadlines.first_of(scopes)
-            if at == NEVER or not self.exists(place):
+            if at == expiry.NEVER or not self.exists(place):
                 return None
             return max(0, at - self._store.core.hybrid.now_us()) / 1e6
 

@@ -13,7 +13,7 @@ from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import SLICE
 from crdtsync.rows.values import load
-from crdtsync.storage.feed.changes import Changed
+from crdtsync.storage.feed.changes import EXPIRED, Changed
 
 if TYPE_CHECKING:
     from crdtsync.storage.store import Store
@@ -26,6 +26,23 @@ FEW = 32  # rows that usually show whether an object exists and which node wrote
 def plain_value(code: bytes, rows: list[Row], skip: int) -> Any:
     """Return an object's value in the form that listings use."""
     return TYPES[code].plain(rows, skip)
+
+
+class ReportedExpiries:
+    """The objects that a reader has last seen expire, so that it need not be told of their removal too."""
+
+    def __init__(self, most: int) -> None:
+        self.heads: set[tuple[str, bytes]] = set()  # with their buckets
+        self._most = most
+
+    def is_repeat(self, bucket: str, head: bytes, rows: list[Row]) -> bool:
+        """Note the rows that an object is reported with, and return whether the reader knows that it is gone."""
+        was_expired = (bucket, head) in self.heads
+        if rows is not EXPIRED:
+            self.heads.discard((bucket, head))
+        elif len(self.heads) < self._most:
+            self.heads.add((bucket, head))
+        return was_expired and all(row_dead(image) for _, image in rows)
 
 
 class ChangeMaker:

@@ -24,6 +24,9 @@ def read_large(
     store: Store, notifier: ChangeNotifier, name: str, head: bytes, all_rows: bool, cancelled: Callable[[], bool] = bool
 ) -> list[Row] | None:
     """Return the rows of a large object (see `ChunkedRead`), or None if `cancelled()` becomes true meanwhile."""
+    with store.lock:
+        bucket = store.buckets.get(name)
+        all_rows = all_rows or (bucket is not None and bucket.deadlines.lists_part_of(head))
     reading, key = ChunkedRead(name, head, all_rows), head[: head.index(0) + 1]
     try:
         notifier.subscribe(key, reading.note)
@@ -36,7 +39,10 @@ def read_large(
             store.core.let_others_in()
     finally:
         notifier.unsubscribe(key, reading.note)
-    return reading.rows()
+    rows = reading.rows()
+    with store.lock:
+        bucket = store.buckets.get(name)
+        return rows if bucket is None else bucket.deadlines.without_listed(head, rows)
 
 
 class ChunkedRead:

@@ -23,14 +23,14 @@ from crdtsync.errors import ConsumerMisuse, CrdtsyncError, InvalidToken, RowDama
 from crdtsync.handles import Change
 from crdtsync.handles.feed import ChangeBatch, ConsumerInfo, ConsumerOptions, cursor_to_commit
 from crdtsync.kernels import row_latest, row_log_dots
-from crdtsync.node.changes import ChangeMaker, ValueOf, plain_value
+from crdtsync.node.changes import ChangeMaker, ReportedExpiries, ValueOf, plain_value
 from crdtsync.node.chunked_read import read_large
 from crdtsync.node.positions import PositionAhead, check_hand_backs
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import Verb, rows_below
-from crdtsync.storage.feed.changes import WINDOW, KeyScan, LogScan, Scan, read_objects, size_of
+from crdtsync.storage.feed.changes import EXPIRED, WINDOW, KeyScan, LogScan, Scan, read_objects, size_of
 from crdtsync.storage.feed.deletion_log import Deletion
 from crdtsync.storage.feed.ignored_events import IgnoredEvents, Span
 from crdtsync.storage.idempotency_table import WriteOutcome
@@ -88,6 +88,7 @@ class FeedReader:
         self._quiet = False  # no key under the prefix has changed since the last log scan began
         self._quiet_until: Clock = {}  # once one has, a version vector up to which none had
         self._skipped, self._saved_at = 0, local.clock.monotonic()  # other keys' events since the last batch or commit
+        self._expiries = ReportedExpiries(local.config.watch_pending_max)
         self._ignored = IgnoredEvents()
         self._news = 1  # grows whenever a key under the prefix may have changed, other than by an ignored write
         self._news_at_scan = 0  # `_news` when the latest log scan began
@@ -229,6 +230,7 @@ class FeedReader:
                 self._begin_delivering()
         except BaseException:
             self.position, self._scan, self._quiet, self._news_read = before, None, False, 0
+            self._expiries.heads.clear()
             with self._store.lock:
                 self._ignored.clear()  # the scan has dropped the spans that it passed, with their unread rows
             raise
@@ -320,7 +322,7 @@ class FeedReader:
 
     def _gather(self, scan: Scan, changes: list[Change], token: str) -> None:
         """Add the changes of a scan's objects until the batch is full. Values are decoded without the lock."""
-        store, maker, bucket = self._store, self._maker, self.options.bucket
+        store, maker, bucket, expiries = self._store, self._maker, self.options.bucket, self._expiries
         room, steps, deletions = self._bytes_max, SKIP_STEPS, isinstance(scan, LogScan)
         at_once = WINDOW if self._keys_only else OBJECTS_AT_ONCE
         while not scan.done and room > 0 and steps and len(changes) < self.options.batch_size:
@@ -337,6 +339,7 @@ class FeedReader:
                 store.core.let_others_in()
                 continue
             if self._keys_only:
+                expiries.heads.clear()
                 changes += maker.names(bucket, found, token)
                 scan.advance(len(found))
                 continue
@@ -346,7 +349,8 @@ class FeedReader:
                     rows = read_large(store, self._notifier, bucket, changed[0], maker.values) or []
                     size = size_of(rows)
                 change = maker.change(bucket, changed, rows, token)
-                if deletions or not change.deleted:
+                is_repeat = (rows is EXPIRED or expiries.heads) and expiries.is_repeat(bucket, changed[0], rows)
+                if not change.deleted or (deletions and not is_repeat):
                     changes.append(change)
                 count, room = count + 1, room - size
                 if room <= 0:

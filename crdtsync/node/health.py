@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
+from crdtsync.node.start_gate import BEHIND
 from crdtsync.replication.peers import MEMBER
 
 if TYPE_CHECKING:
@@ -54,6 +55,8 @@ def health(
         unready.append(f"The node has no cluster yet. {bootstrap['waiting_for']}")
     elif network.state != MEMBER:
         unready.append(f"The node's state is {network.state}.")
+    elif local.start_gate.is_closed:
+        unready.append(BEHIND)
     if network is not None and not local.config.is_edge and (reason := network.cut_off()):
         unready.append(reason)
     if resources.store.wal.failure():

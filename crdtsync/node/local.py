@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar, cast
 from msgspec.msgpack import encode
 
 from crdtsync.config import Config
-from crdtsync.errors import BatchTooLarge, CrdtsyncError, MembershipMisuse, StartingOver
+from crdtsync.errors import CrdtsyncError, MembershipMisuse, StartingOver
 from crdtsync.handles.batches import CURRENT, Operation
 from crdtsync.handles.records import FAST
 from crdtsync.kernels import Places, write_batch
@@ -23,9 +23,10 @@ from crdtsync.node.maintenance import Alarm
 from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.node.operations import OperationRunner
 from crdtsync.node.sessions import Sessions
+from crdtsync.node.start_gate import StartGate
 from crdtsync.replication.peers import JOINING, LEAVING, LEFT, STARTING_OVER
 from crdtsync.rows.keys import Place, check_bucket
-from crdtsync.rows.txn import ROW_BYTES, Txn
+from crdtsync.rows.txn import BoundedTxn
 from crdtsync.storage.deadlines import Unexpired
 from crdtsync.storage.idempotency_table import DIGEST_BYTES, Request, WriteOutcome
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
@@ -56,6 +57,7 @@ class LocalReplica:
         self.holdings: Holdings = Holdings(self)
         self.notifier: ChangeNotifier = ChangeNotifier(store)
         self.sessions: Sessions = Sessions(self, self.notifier)
+        self.start_gate = StartGate()
         self.alarm = Alarm()
         self.escrow = Escrow(self, self.alarm)
         self.refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for any access once closed or forked
@@ -216,30 +218,3 @@ def digest_of(operations: list[Operation]) -> bytes:
     count = len(operations)
     head = 1 if count < 16 else 3 if count < 1 << 16 else 5  # skip the list header, as stored digests do
     return blake2b(memoryview(content)[head:], digest_size=DIGEST_BYTES).digest()
-
-
-class BoundedTxn:
-    """A transaction limited to `bytes_max` bytes, because its rows must be replicated in one chunk."""
-
-    __slots__ = (
-        "_left", "_put", "bytes_max", "get", "is_edge", "next_event", "node", "now_us", "scan", "stamp",
-        "sync_before_publishing",
-    )  # fmt: skip
-
-    def __init__(self, txn: Txn, bytes_max: int) -> None:
-        self.get, self.scan, self.next_event, self.stamp = txn.get, txn.scan, txn.next_event, txn.stamp
-        self._put, self.node, self.now_us = txn.put, txn.node, txn.now_us
-        self.is_edge, self.sync_before_publishing = txn.is_edge, txn.sync_before_publishing
-        self._left = self.bytes_max = bytes_max
-
-    @property
-    def used(self) -> int:
-        """Bytes of the rows put so far."""
-        return self.bytes_max - self._left
-
-    def put(self, rowkey: bytes, image: bytes) -> None:
-        """Write a row, as Txn.put does. Raises BatchTooLarge."""
-        self._left -= len(rowkey) + len(image) + ROW_BYTES
-        if self._left < 0:
-            raise BatchTooLarge(f"A batch writes over {self.bytes_max:,} bytes of rows.")
-        self._put(rowkey, image)

@@ -160,6 +160,8 @@ class Network:
             return cast("Engine", edge)
         engine = Engine(store, config, rng, now, wall, config.advertise or self._transport.address)
         self.rounds, self.bootstrap = MemberRounds(engine), engine.founding.report()
+        if engine.catch_up.is_pending and self._networked:
+            self._local.start_gate.close(config.connect_timeout + 2 * config.heartbeat_interval)
         return engine
 
     def _sync_first(self, progress: Callable[[SyncProgress], object] | None) -> None:
@@ -221,6 +223,9 @@ class Network:
             self._local.holdings.refresh()
         if event == "state":
             self._set_state(details["state"])
+        elif event == "caught_up":
+            self._local.start_gate.open()
+            self._set_state(self.state)  # the servers update their health
         elif event == "bootstrap":
             with self._state_lock:
                 self.bootstrap = details["report"]
@@ -579,4 +584,5 @@ class NoTransport:
 _LEVELS = {
     "refused": logging.WARNING, "skew": logging.WARNING, "below_floor": logging.ERROR, "rescued": logging.ERROR,
     "withstood": logging.ERROR, "bootstrap": logging.DEBUG, "placement": logging.DEBUG, "synced": logging.DEBUG,
+    "caught_up": logging.DEBUG,
 }  # fmt: skip

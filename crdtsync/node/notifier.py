@@ -10,12 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
+from crdtsync.datatypes.expiry import RESERVED
 from crdtsync.kernels import PrefixFilter
+from crdtsync.storage.feed.expired import rows_reported_by
 from crdtsync.storage.memtable import PageEvents
 
 if TYPE_CHECKING:
     from crdtsync.clocks.vector import Clock
     from crdtsync.datatypes.cursor import Cursor
+    from crdtsync.storage.bucket import Bucket
     from crdtsync.storage.store import Store
 
 Listener = Callable[[str, Sequence[bytes], bool], None]  # bucket, changed row keys, whether the change is local
@@ -93,11 +96,19 @@ class ChangeNotifier:
     def _notify(self, bucket: str, changed: Sequence[bytes], local: bool) -> None:
         for listener in tuple(self._listeners):  # copies, because a finalizer may end a watcher meanwhile
             listener(bucket, changed, local)
+        if (held := self._store.core.named.get(bucket)) is not None and held.deadlines.used and self._subscribers:
+            changed = self._with_expired(held, changed)
         for prefix, rowkeys in self._matches(changed).items():
             for listener in tuple(self._subscribers.get(prefix, ())):
                 listener(bucket, rowkeys, local)
-        if len(self.followers) > 1 and (held := self._store.buckets.get(bucket)) and held.notified_clock is None:
+        if len(self.followers) > 1 and held is not None and held.notified_clock is None:
             self.last_clocks[bucket] = self._store.buckets.clock(bucket)
+
+    def _with_expired(self, bucket: Bucket, changed: Sequence[bytes]) -> Sequence[bytes]:
+        """Add the rows that the notices and revivals among the changed rows report."""
+        reserved = [] if isinstance(changed, PageEvents) else [key for key in changed if key.startswith(RESERVED)]
+        reported = [found for key in reserved for found in rows_reported_by(bucket, key, self._filter.wants)]
+        return [*changed, *reported] if reported else changed
 
     def _matches(self, changed: Sequence[bytes]) -> Mapping[bytes, Sequence[bytes]]:
         """Return the changed rows by prefix. Those of packed records stay packed, since few subscribers read them."""

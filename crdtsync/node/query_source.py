@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterable, Iterator
 from itertools import groupby, islice
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
@@ -17,6 +18,7 @@ from crdtsync.node.bucket import Bucket
 from crdtsync.query.feed import FeedLost, Page, Position
 from crdtsync.rows.keys import NAME_MAX
 from crdtsync.rows.txn import SLICE
+from crdtsync.storage.deadlines import Observer
 from crdtsync.storage.feed.changes import LogScan
 
 if TYPE_CHECKING:
@@ -99,8 +101,8 @@ def _value(objects: dict[str, Any]) -> Any:
 class FeedCursor:
     """Implements `crdtsync.query.feed.Cursor`. One thread at a time may use it.
 
-    A key that expires is hidden at once, but reaches the feed only when its rows are removed, which an offline edge
-    node waits for. So the cursor also reports the keys whose deadlines have passed or have been taken back.
+    A key that expires is hidden at once, but reaches the feed only with a notice, which an offline edge node waits
+    for. So the cursor also reports the keys whose deadlines have passed or have changed.
     """
 
     def __init__(self, local: LocalReplica, bucket: str, prefix: str, after: Position | None) -> None:
@@ -113,12 +115,15 @@ class FeedCursor:
         with self._store.lock:
             local.read(bucket)
             self._rows = self._named.get(bucket)
-            self._expired = self._due()
+            self._expiries = Observer(self._prefix)
+            if self._rows is not None:
+                self._advance()
+                self._rows.deadlines.observers.add(self._expiries)
             self._unreported = set[str]()  # keys to return besides those in the feed
             if after is None:
                 self._position = self._store.buckets.clock(bucket)
                 return
-            self._unreported = {*after.expired, *map(_key, self._expired)}
+            self._unreported = {*after.expired, *self._keys_among(self._rows.deadlines.passed() if self._rows else ())}
             try:
                 self._position = local.sessions.clocks_of(after.token).get(bucket, {})
             except InvalidToken:
@@ -137,7 +142,8 @@ class FeedCursor:
             return True
         if rows.expiring:
             with self._store.lock:
-                return rows.clock == self._reached and self._due() == self._expired
+                self._advance()
+                return rows.clock == self._reached and not self._expiries.scopes
         return rows.clock == self._reached
 
     def backlog(self) -> int:
@@ -162,9 +168,10 @@ class FeedCursor:
                 heads = self._step()
             except TokenTooOld:
                 raise FeedLost from None
-            due = self._due()
-        keys = dict.fromkeys([*map(_key, heads), *map(_key, due ^ self._expired), *self._unreported])
-        self._expired, self._unreported = due, set()
+            self._advance()
+            expiries, self._expiries.scopes = self._expiries.scopes, set()
+        keys = dict.fromkeys([*map(_key, heads), *map(_key, expiries), *self._unreported])
+        self._unreported = set()
         return list(keys)
 
     def _step(self) -> list[bytes]:
@@ -183,19 +190,21 @@ class FeedCursor:
             self.passes += 1
         return heads
 
-    def _due(self) -> set[bytes]:
-        """Return the keys and fields that have expired but still have rows. Needs the store's lock."""
-        rows = self._rows
-        if rows is None or not rows.expiring:
-            return set()
-        due = rows.deadlines.due(self._store.core.hybrid.now_us(), len(rows.deadlines))
-        return {scope for scope in due if scope.startswith(self._prefix)}
+    def _advance(self) -> None:
+        """Note the deadlines that have passed. Needs the store's lock."""
+        if self._rows is not None:
+            self._rows.deadlines.advance(self._store.core.hybrid.now_us(), sys.maxsize)
+
+    def _keys_among(self, scopes: Iterable[bytes]) -> list[str]:
+        return [_key(scope) for scope in scopes if scope.startswith(self._prefix)]
 
     def position(self) -> Position:
         """Return the place to resume at after a restart."""
         with self._store.lock:
             token = self._local.sessions.feed_token({self._name: self._position})
-        return Position(token, sorted({*map(_key, self._expired), *self._unreported}))
+            # If a key that a notice lists is renewed, the feed has a revival for it.
+            scopes = [*self._expiries.scopes, *(self._rows.deadlines.unlisted if self._rows else ())]
+        return Position(token, sorted({*self._keys_among(scopes), *self._unreported}))
 
 
 def _key(rowkey: bytes) -> str:

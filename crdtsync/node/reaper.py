@@ -1,4 +1,4 @@
-"""The background job that removes expired keys, so that watchers see a delete and the space is freed."""
+"""The background job that runs each bucket's sweeper, which reports expired keys to the feed and removes them."""
 
 from __future__ import annotations
 
@@ -6,78 +6,74 @@ import math
 from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import expiry
-from crdtsync.datatypes.removal import STEP_BYTES
-from crdtsync.node.local import BoundedTxn, LocalReplica
+from crdtsync.node.local import LocalReplica
 from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.sweeper import Sweeper
 
 if TYPE_CHECKING:
     from crdtsync.node.maintenance import Alarm
-    from crdtsync.storage.txn import Txn as StoreTxn
+    from crdtsync.storage.txn import Txn
 
-# The node that set a deadline removes the data immediately. After this grace period any node removes the deadline
-# itself, along with writes that were still in flight. A renewal that was in flight has arrived by then, too.
-GRACE_US = 1_000_000
-SCOPES_MAX = 200  # expired scopes removed per transaction
-TRANSACTIONS_MAX = 8  # per call of `run`
+STEPS_MAX = 8  # per call of `run`
+PAUSE_US = 50_000  # after a sweep, so that keys which expire one by one share transactions
 
 
 class Reaper:
-    """Removes expired data from the buckets of one node."""
+    """Sweeps the buckets of one node."""
 
     def __init__(self, local: LocalReplica, alarm: Alarm) -> None:
         self._local, self._store, self._alarm = local, local.store, alarm
-        self._cursors: dict[tuple[str, bytes], bytes] = {}  # where to resume in large, partly removed scopes
+        self._sweepers: dict[str, Sweeper] = {}
+        self._planned: dict[str, int] = {}  # by bucket, the deadline that its next sweep waits for
 
     def note(self, bucket: Bucket, rowkey: bytes, image: bytes | None) -> None:
-        """Wake the thread if a changed deadline is now the earliest."""
-        if rowkey.startswith(expiry.HEAD):
-            scope = rowkey[len(expiry.HEAD) :]
-            self._cursors.pop((bucket.name, scope), None)
-            deadline = bucket.deadlines.of(scope)
-            if deadline is not None and (self._alarm.start or deadline.at <= bucket.deadlines.earliest_untaken()):
-                self._alarm.ring()
+        """Wake the thread if a deadline comes before the next sweep."""
+        if not rowkey.startswith(expiry.HEAD):
+            return
+        if self._alarm.start or bucket.deadlines.next_due() < self._planned.get(bucket.name, expiry.NEVER):
+            self._alarm.ring()
 
     def needed(self, bucket: Bucket) -> bool:
-        """Return whether the bucket has a deadline."""
-        return bool(bucket.expiring)
+        """Return whether the bucket has a deadline or a notice."""
+        return bucket.deadlines.has_work()
 
     def run(self, bucket: Bucket) -> float:
-        """Remove some of the expired data, and return the seconds until more expires."""
-        if not bucket.expiring or not self._local.holdings.writable(bucket.name):
+        """Sweep for a few milliseconds, and return the seconds until more expires."""
+        name = bucket.name
+        if not self.needed(bucket) or not self._local.holdings.writable(name):
+            self._sweepers.pop(name, None)
+            self._planned.pop(name, None)
             return math.inf
-        deadlines, me = bucket.deadlines, self._store.node
-        grace = GRACE_US if len(self._store.identity.members()) > 1 else 0
-        for _ in range(TRANSACTIONS_MAX):
-            with self._store.lock:
-                now = self._store.core.hybrid.now_us()
-                left = min(deadlines.earliest_untaken(), deadlines.earliest() + grace) - now
-                if left > 0:
-                    return left / 1e6
-                taken = deadlines.take(now, SCOPES_MAX)
-                own = [scope for scope in taken if (it := deadlines.of(scope)) and it.node == me]
-                overdue = deadlines.due(now - grace, SCOPES_MAX)
-            if own and grace:
-                self._remove(bucket.name, own, final=False)
-            if overdue:
-                self._remove(bucket.name, overdue, final=True)
+        if self._local.start_gate.is_closed:  # renewals are on their way
+            return PAUSE_US / 1e6
+        if name not in self._sweepers or self._sweepers[name].bucket is not bucket:
+            self._sweepers[name] = Sweeper(self._store.core, bucket)
+        self._planned[name] = 0
+        for _ in range(STEPS_MAX):
+            if not self._step(self._sweepers[name]):
+                break
             self._store.core.let_others_in()
-        return 0.0
+        else:
+            return 0.0
+        with self._store.lock:
+            due, now = bucket.deadlines.next_due(), self._store.core.hybrid.now_us()
+            self._planned[name] = due if due > now + PAUSE_US else 0
+        return max(due - now, PAUSE_US) / 1e6
 
-    def _remove(self, name: str, scopes: list[bytes], final: bool) -> None:
-        """Remove expired scopes in one transaction. Whatever does not fit is left to a final pass."""
+    def _step(self, sweeper: Sweeper) -> bool:
+        engine, name = self._local.engine, sweeper.bucket.name
+        assert engine is not None, "jobs run only on a member"
 
-        def run(txn: StoreTxn) -> dict[bytes, bytes | None]:
+        def run(txn: Txn) -> bool:
             self._local.check_membership()
-            bounded, cursors = BoundedTxn(txn, self._local.batch_bytes_max), {}
-            for scope in scopes:
-                cursors[scope] = expiry.reap(bounded, scope, self._cursors.get((name, scope)), final)
-                if cursors[scope] is not None or 4 * bounded.used > min(bounded.bytes_max, 4 * STEP_BYTES):
-                    break
-            return cursors
+            is_current = self._store.core.named.get(name) is sweeper.bucket
+            return is_current and sweeper.step(txn, engine.gc.holders_of(name))
 
-        done = self._local.change(name, run)
-        for scope, cursor in done.items() if final else ():
-            if cursor is None:
-                self._store.counters["keys_expired"] += 1
-            else:
-                self._cursors[name, scope] = cursor
+        try:
+            has_more = self._local.change(name, run)
+        except Exception:
+            sweeper.reset()
+            raise
+        if sweeper.removed:
+            self._store.counters["keys_expired"] += sweeper.removed
+        return has_more

@@ -290,7 +290,7 @@ def _replay_values(txn: Txn, rowkey: bytes, image: bytes, cluster: Cluster) -> b
     rescued = row_join(None, image, cluster.covered, cluster.ids)  # without the values that the cluster knew
     if rescued is None or row_dead(rescued):
         return False
-    if rowkey.startswith(expiry.HEAD) and _would_expire_others(txn, rowkey):
+    if rowkey.startswith(expiry.RESERVED) or (rowkey.startswith(expiry.HEAD) and _would_expire_others(txn, rowkey)):
         return False
     (payload,) = row_payloads(rescued)
     current = txn.get(rowkey)
@@ -312,7 +312,7 @@ def _would_expire_others(txn: Txn, rowkey: bytes) -> bool:
 
 
 def _replay_latest(txn: Txn, rowkey: bytes, image: bytes, cluster: Cluster) -> bool:
-    stamp, _, _, payload, expires = row_latest(image)
+    stamp, _, _, payload, _ = row_latest(image)
     current = txn.get(rowkey)
     current_stamp = -1 if current is None else row_latest(current)[0]
     if not _has_new_dot(image, cluster.covered) or current_stamp >= stamp:
@@ -321,7 +321,7 @@ def _replay_latest(txn: Txn, rowkey: bytes, image: bytes, cluster: Cluster) -> b
         return False
     new = txn.stamp(max(current_stamp, stamp))
     actor, seq = txn.next_event()
-    txn.put(rowkey, latest_set(current, actor, seq, new, payload, expires))
+    txn.put(rowkey, latest_set(current, actor, seq, new, payload, expiry.restamped(image)))
     return True
 
 

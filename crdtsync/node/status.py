@@ -41,6 +41,7 @@ def status(
         "cluster": f"{store.identity.cluster():016x}" if store.identity.cluster() else None,
         "role": local.config.role,
         "state": network.state,
+        "catching_up": local.start_gate.is_closed,
         "bootstrap": engine["bootstrap"],
         "address": network.address,
         "path": resources.path,
@@ -111,12 +112,14 @@ def _bucket(resources: Resources, name: str) -> dict[str, Any]:
     store = resources.store
     with store.lock:
         clock, synced, floor = store.buckets.clock(name), store.buckets.synced_clock(name), store.buckets.floor(name)
+        held = store.buckets.get(name)
         return {
             "events": sum(store.buckets.complete_clock(name).values()),
             "unsynced_events": sum(clock.values()) - sum(synced.values()),
             "actors": len(clock),
             "actors_left": max(store.config.actors_max - len(clock), 0),
             "floor_events": sum(floor.values()),
+            "expired_keys": 0 if held is None else len(held.deadlines.listed) + len(held.deadlines.unlisted),
             "damaged_rows": len(store.buckets.damaged(name)),
             **store.buckets.row_counts(name),
         }

@@ -20,12 +20,12 @@ from crdtsync.clocks.tokens import Clocks
 from crdtsync.errors import Closed, CrdtsyncError, RowDamaged, SlowConsumer, TokenTooOld
 from crdtsync.handles import Change
 from crdtsync.kernels import PrefixFilter
-from crdtsync.node.changes import ChangeMaker, ValueOf, plain_value
+from crdtsync.node.changes import ChangeMaker, ReportedExpiries, ValueOf, plain_value
 from crdtsync.node.chunked_read import read_large
 from crdtsync.node.positions import PositionAhead, check_hand_backs
 from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
-from crdtsync.storage.feed.changes import Changed, LogScan, Origin, origin_of, read_objects
+from crdtsync.storage.feed.changes import EXPIRED, Changed, LogScan, Origin, origin_of, read_objects
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
@@ -62,6 +62,7 @@ class Watcher:
         self.bucket, self.prefix, self._records = bucket, prefix, records
         self._maker = ChangeMaker(local.store, values, value_of)
         self._pending_max = local.config.watch_pending_max
+        self._expiries = ReportedExpiries(self._pending_max)
         self._seen_max = seen_max or self._pending_max
         self._changed = threading.Condition(local.store.lock)
         self._backlog: list[LogScan] = []  # the unfinished scans, one per bucket, the next one last
@@ -139,6 +140,8 @@ class Watcher:
             return position.get(actor) or rows.retired.implied.get(store.core.actors.ids[actor], 0)
 
         for head, at in PrefixFilter.new_objects(list(changed), b"", self._records, set()):
+            if (bucket, head) in self._expiries.heads and self._is_still_gone(bucket, head):
+                continue
             # Take the origin now, because a tombstone may be garbage-collected before the change is read.
             image = rows.peek(changed[at])
             origin = Origin(-1, now, False) if image is None else origin_of(image, known, now)
@@ -150,6 +153,14 @@ class Watcher:
                 pending.clear()
                 break
         self._wake_up()
+
+    def _is_still_gone(self, bucket: str, head: bytes) -> bool:
+        """Return whether a change to an object that was reported as expired has left it absent."""
+        try:
+            rows = self._read(bucket, head)
+        except RowDamaged:
+            return False
+        return rows is not None and self._expiries.is_repeat(bucket, head, rows)
 
     def _wake_up(self) -> None:
         self._changed.notify_all()
@@ -230,6 +241,8 @@ class Watcher:
                 self._check_held(bucket)
                 token = self._token_for(position_after)
                 rows = self._read(bucket, changed[0])
+                if rows is EXPIRED or self._expiries.heads:
+                    self._expiries.is_repeat(bucket, changed[0], rows if rows is not None else [])
             if rows is None:
                 rows = read_large(
                     self._store, self._notifier, bucket, changed[0], self._maker.values, lambda: self._closed

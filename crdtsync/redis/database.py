@@ -24,6 +24,7 @@ class Database:
     def __init__(self, node: Node, number: int, name: str) -> None:
         self.number, self.name = number, name
         self._bucket, self._local, self._store = node.bucket(name), node.local, node.local.store
+        self._start_gate = node.local.start_gate
         limits = node.config.cluster
         self.name_max, self.value_max = limits.key_bytes_max, limits.value_bytes_max
         self.depth_max, self.batch_max = limits.depth_max, limits.batch_bytes_max
@@ -34,14 +35,23 @@ class Database:
         """Return the store's time, by which keys expire, in milliseconds since 1970."""
         return self._store.core.hybrid.now_us() // 1000
 
+    def is_shared(self) -> bool:
+        """Return whether other nodes can write to the bucket. Needs the store's lock."""
+        engine = self._local.engine
+        return self._local.config.is_edge or (engine is not None and not engine.gc.holders_of(self.name).is_alone)
+
     def read(self, work: Callable[[Keyspace], T]) -> T:
         """Run work that only reads. That also succeeds while the node refuses writes. Raises as `LocalReplica.read`."""
+        if self._start_gate.is_closed:
+            self._start_gate.wait()
         with self._store.lock:
             self._local.read(self.name)
             return work(Keyspace(self, self._store.buckets.get(self.name)))
 
     def write(self, work: Callable[[Transaction], T]) -> T:
         """Run work atomically. Raises NotDurable if it has taken effect, and any other error only if it has not."""
+        if self._start_gate.is_closed:
+            self._start_gate.wait()
         is_committed = False
 
         def note_commit(txn: Txn) -> None:

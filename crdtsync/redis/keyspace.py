@@ -128,8 +128,8 @@ class Keyspace:
 
     def deadline(self, scope: bytes) -> int | None:
         """Return when a key or field expires, in microseconds since 1970, or None."""
-        deadline = expiry.deadline_of(self.get(expiry.HEAD + scope))
-        return None if deadline is None or expiry.is_void(deadline, self.get, scope) else deadline.at
+        at = expiry.time_of(self.get, scope)
+        return None if at == expiry.NEVER else at
 
     def _expired_in(self, head: bytes) -> tuple[bytes, ...]:
         scopes = self._expiring.get(head[:-1].decode(), ())

@@ -14,13 +14,12 @@ from crdtsync.datatypes import expiry, gset, lwwregister, pncounter
 from crdtsync.datatypes.removal import DELETE, remove_some
 from crdtsync.errors import CounterOverflow
 from crdtsync.kernels import cell_add, latest_set, presence_add, row_dead, row_latest, value_pack
-from crdtsync.node.local import BoundedTxn
 from crdtsync.redis import names
 from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.keyspace import SET, TILDE, Keyspace
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, Place, name_of, place_of
-from crdtsync.rows.txn import Verb, remove_if_live
+from crdtsync.rows.txn import BoundedTxn, Verb, first_live, remove_if_live
 
 if TYPE_CHECKING:
     from crdtsync.redis.database import Database
@@ -62,6 +61,22 @@ class Transaction(Keyspace):
             head = self._noted(names.key_name(key, self._name_max) + b"\0", key)
         if self._expiring or self._timed:
             self._settle_key(head)
+        return head
+
+    def key_to_change(self, key: bytes) -> bytes:
+        """Like `key_to_write`, for a command that does nothing to an absent key. An expired key then keeps its rows.
+
+        Another node may have renewed it.
+        """
+        if self._any_expired and (head := self.key(key)) in self._expired:
+            return head
+        return self.key_to_write(key)
+
+    def key_to_delete(self, key: bytes) -> bytes:
+        """Like `key_to_write`, before `remove`. That takes the expired rows too, as a deletion of the present."""
+        head, self._expired = self.key(key), ()
+        if head[:-1].decode() in self._expiring:
+            self._timed.add(head)
         return head
 
     def field_to_write(self, head: bytes, field: bytes) -> bytes:
@@ -163,6 +178,17 @@ class Transaction(Keyspace):
         """Remove a key, a field or an object, with the deadlines in it. Raises BatchTooLarge."""
         self._run(DELETE, _everything_in(prefix), None)
 
+    def invalidate(self, scope: bytes) -> None:
+        """Make the deletion of an empty key or field win over earlier SETs of it that have not arrived yet."""
+        rowkey = scope + lwwregister.CODE
+        if self._is_shared and ((image := self.get(rowkey)) is None or row_latest(image)[0] < self._stamp):
+            actor, seq = self._txn.next_event()
+            self._txn.put(rowkey, latest_set(image, actor, seq, self._stamp, None))
+
+    @cached_property
+    def _is_shared(self) -> bool:
+        return self.database.is_shared()
+
     def run(self, verb: Verb, prefix: bytes, argument: Any) -> None:
         """Run one of the store's operations on the object with this prefix."""
         self._run(verb, place_of(prefix), argument)
@@ -176,7 +202,7 @@ class Transaction(Keyspace):
     def set_deadline(self, head: bytes, at_ms: int | None) -> None:
         """Set an existing key's deadline, in ms since 1970. None clears it, and a past time removes the key."""
         if at_ms is None:
-            remove_if_live(self._txn, expiry.HEAD + head)
+            expiry.persist(self._txn, head)
         elif at_ms <= self.now_ms:
             self.remove(head)
         else:
@@ -188,7 +214,7 @@ class Transaction(Keyspace):
         written = len(self._txn.keys)
         cursor = remove_some(self._bounded, prefix, cursor if prefix else cursor or AFTER_SYSTEM)
         for name in {name_of(rowkey) for rowkey in self._txn.keys[written:]}:
-            if not self.exists(head := name + b"\0"):
+            if first_live(self._txn, head := name + b"\0") is None:
                 self._settle_key(head)  # which removes its deadline
         return cursor
 

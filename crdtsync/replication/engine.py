@@ -21,6 +21,7 @@ from crdtsync.replication import messages as m
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.auto_evict import AutoEviction
 from crdtsync.replication.cluster.bootstrap import Bootstrap
+from crdtsync.replication.cluster.catch_up import CatchUp
 from crdtsync.replication.cluster.compatibility import Compatibility
 from crdtsync.replication.cluster.eviction import Eviction
 from crdtsync.replication.cluster.founding import Founding
@@ -122,6 +123,7 @@ class Engine:
             m.HoldingAnswer: self.queries.on_holding_answer,
         }
         self._enter_initial_state()
+        self.catch_up = CatchUp(ctx, self.dialer, self.transfers)
 
     def _enter_initial_state(self) -> None:
         """Choose the initial node state from what is on disk."""
@@ -241,6 +243,8 @@ class Engine:
     def take_effects(self) -> list[Effect]:
         """Return and clear the pending effects, in order; see `driver.Driver`."""
         self.holdings.notice()
+        if self.catch_up.is_pending:
+            self.catch_up.check()
         self.gossip.credits_unsent = self.gossip.credited_bytes = 0
         effects, self.ctx.effects = self.ctx.effects, []
         return effects

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 from crdtsync.clocks.hybrid import stamp_of_ms
+from crdtsync.clocks.stability import Holders
 from crdtsync.clocks.vector import covers
 from crdtsync.replication import peers as states
 from crdtsync.replication.context import Context
@@ -87,6 +89,17 @@ class GarbageCollector:
         return self.lags.seconds(
             ("frontier", bucket), self.ctx.now, lambda mark: covers(stable, mark.clocks.get(bucket, {}))
         )
+
+    def holders_of(self, bucket: str) -> Holders:
+        """Return what is known of a bucket's other holders. Any thread that holds the store's lock may call this."""
+        ctx = self.ctx
+        names = frozenset(ctx.replica.placement().holders(bucket)) - {ctx.store.node}
+        peers = [ctx.peers.get(name) for name in names]
+        heartbeats = [None if peer is None else peer.last_announce for peer in peers]
+        heard_ms = min((0 if last is None else last.wall_ms for last in heartbeats), default=sys.maxsize)
+        lead_ms = max([0, *(-peer.skew_ms for peer in peers if peer is not None and peer.link is not None)])
+        is_alone = not names and not ctx.replica.leases.any_on(bucket)
+        return Holders(names, is_alone, 1000 * heard_ms, 1000 * lead_ms, ctx.replica.frontiers.get(bucket, {}))
 
     def on_dropped(self, bucket: str) -> None:
         """Discard what is known about a bucket that has been deleted here."""

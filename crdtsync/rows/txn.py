@@ -41,6 +41,9 @@ class Txn(Protocol):
     def sync_before_publishing(self) -> None:
         """Hide this transaction from readers and peers until it is on disk, so that a power cut cannot undo it."""
 
+    def remove_later(self, scope: bytes) -> None:
+        """Have an expired scope removed in the background, without waiting for other nodes, even if this fails."""
+
     def get(self, rowkey: bytes) -> bytes | None:
         """Return the encoded row, or None. Raises RowDamaged."""
 
@@ -181,3 +184,41 @@ def remove_row(txn: Txn, rowkey: bytes, image: bytes) -> None:
         txn.put(rowkey, presence_remove(image, actor, seq))
     else:
         txn.put(rowkey, values_set(image, actor, seq, None))
+
+
+class BoundedTxn:
+    """A transaction limited to `bytes_max` bytes, because its rows must be replicated in one chunk."""
+
+    __slots__ = (
+        "_left",
+        "_put",
+        "bytes_max",
+        "get",
+        "is_edge",
+        "next_event",
+        "node",
+        "now_us",
+        "remove_later",
+        "scan",
+        "stamp",
+        "sync_before_publishing",
+    )  # fmt: skip
+
+    def __init__(self, txn: Txn, bytes_max: int) -> None:
+        self.get, self.scan, self.next_event, self.stamp = txn.get, txn.scan, txn.next_event, txn.stamp
+        self._put, self.node, self.now_us = txn.put, txn.node, txn.now_us
+        self.is_edge, self.sync_before_publishing = txn.is_edge, txn.sync_before_publishing
+        self.remove_later = txn.remove_later
+        self._left = self.bytes_max = bytes_max
+
+    @property
+    def used(self) -> int:
+        """Bytes of the rows put so far."""
+        return self.bytes_max - self._left
+
+    def put(self, rowkey: bytes, image: bytes) -> None:
+        """Write a row, as Txn.put does. Raises BatchTooLarge."""
+        self._left -= len(rowkey) + len(image) + ROW_BYTES
+        if self._left < 0:
+            raise BatchTooLarge(f"A batch writes over {self.bytes_max:,} bytes of rows.")
+        self._put(rowkey, image)

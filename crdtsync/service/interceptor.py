@@ -38,6 +38,7 @@ Unary = Callable[[bytes, Any], Awaitable[bytes]]
 Stream = Callable[[Any], Awaitable[None]]
 ServerStream = Callable[[bytes, Any], Awaitable[None]]
 HOLDERS_MAX = 8  # holders in one error, which must fit in the trailers
+USE_KEYS = frozenset(f"Data.{name}" for name in ("Apply", "ApplyStream", "Read", "Scan", "Sql", "Watch", "Consume"))
 LANE = "crdtsync-lane"  # metadata key of a client's sticky stream, for which unary calls are a fallback
 
 
@@ -108,6 +109,8 @@ class Interceptor:
             self._begin(stats)
             self._bytes += len(request)
             try:
+                if self._local.start_gate.is_closed and stats.name in USE_KEYS:
+                    await self._local.start_gate.wait_async()
                 self._admit(stats, context)
                 return await handler(request, context)
             except Exception as error:
@@ -156,6 +159,8 @@ class Interceptor:
     async def _stream(self, stats: MethodStats, context: Any, run: Callable[[], Awaitable[None]]) -> None:
         self._begin(stats)
         try:
+            if self._local.start_gate.is_closed and stats.name in USE_KEYS:
+                await self._local.start_gate.wait_async()
             self._admit(stats, context)
             await run()
         except Exception as error:

@@ -120,7 +120,7 @@ class Server:
         offer_reflection(server, offered)
         server.add_generic_rpc_handlers((WrongPort(self._node),))
         server.add_generic_rpc_handlers((Handlers(self._node.local.store.counters, offered),))  # consulted last
-        await health.set(self._node.state == states.MEMBER)
+        await health.set(self._is_ready())
         # Each listener needs its own credentials, since reloading credentials work for only one port.
         credentials = None if self._node.tls is None else ServerCredentials(self._node.tls).grpc
         listener = bind(server, what, address, self.config.insecure, credentials)
@@ -154,7 +154,10 @@ class Server:
 
     async def _update_health(self) -> None:
         for health in self._health:
-            await health.set(not self._calls.stopping and self._node.state == states.MEMBER)
+            await health.set(not self._calls.stopping and self._is_ready())
+
+    def _is_ready(self) -> bool:
+        return self._node.state == states.MEMBER and not self._node.local.start_gate.is_closed
 
     def close(self) -> None:
         """Stop, because the node is closing."""

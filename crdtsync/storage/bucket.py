@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, cast
 
@@ -65,6 +66,21 @@ ANY = b""  # wildcard that stands for every physical key
 LIVE, HIDDEN, DROPPED = 0, 1, 2  # states: in use; receiving a snapshot transfer; waiting for its rows to be deleted
 
 
+@dataclass
+class Examined:
+    """How far garbage collection has examined a table's tombstones under one stable version vector."""
+
+    stable: Clock
+    last_version: int  # from this table version on, the table has every tombstone that `stable` covers
+    version: int = -1  # of the table when the latest pass began
+    future: list[int] = field(default_factory=list)  # the stamps that this pass has found to be in the future
+    left: tuple[int, int] = (-1, 0)  # a table version, and how many of its tombstones were collected or overwritten
+
+    def gone(self, table_version: int) -> int:
+        """Return how many of the tombstones that the table counts are known to wait no longer."""
+        return self.left[1] if self.left[0] == table_version else 0
+
+
 class Bucket(BucketState):
     """Rows by row key, and the version vector of the events that they contain. Vectors are {actor index: seq}."""
 
@@ -103,8 +119,7 @@ class Bucket(BucketState):
         self.table_dirty = False  # the table has, or may have, rows or event log entries under this number
         self.on_damage: Callable[[Bucket], None] = _ignore
         self.table_version = 0  # number of commits that touched this bucket
-        # The last complete GC pass over the table's tombstones: (stable vector, table version, tombstones kept).
-        self.examined: tuple[Clock, int, int] | None = None
+        self.examined: Examined | None = None  # what GC knows of the table's tombstones
         self.unstored_removals: Clock = {}  # received events that found no row, until they enter the GC horizon
         self.walk = b""  # key at which the next GC pass resumes
         self._snapshot = snapshot
@@ -139,6 +154,10 @@ class Bucket(BucketState):
         if self.damaged:
             self._check_readable(rowkey, image)
         return image
+
+    def finder(self) -> tuple[Callable[[bytes], bytes | None], bytes]:
+        """Return a quick lookup of physical keys in the row table, and their prefix. Valid while the lock is held."""
+        return self._snapshot().finder(ROWS), NUMBER.pack(self.number)
 
     def below_many(self, rowkeys: list[bytes]) -> list[bytes | None]:
         """Like `below`, for many rows. Does not cache them, because they are about to be overwritten."""
@@ -368,7 +387,7 @@ class Bucket(BucketState):
         listed = [at for at, value in entries if decode_log(at, value) == key]
         dead = snapshot.get(DEAD, key) is not None
         del self.damaged[key]  # only after the reads above, which raise if the table is corrupt elsewhere
-        self._unreadable = None
+        self._unreadable = self.examined = None
         self.stale.setdefault(LOG, []).extend(listed)
         self.stale.setdefault(DEAD, []).append(key)
         self.rows -= 1
@@ -536,7 +555,11 @@ class Bucket(BucketState):
     ) -> dict[bytes, Summary]:
         """Update deadlines and summaries for rows about to be installed. Return the summaries to reattach."""
         changes = []
-        for at in keys_named(keys, self.summaries.by_name):
+        named = keys_named(keys, self.summaries.by_name)
+        others = self.deadlines.note(keys, images, named, self.clock) if named else named
+        if len(others) < len(named):
+            self.note_system(expiry.HEAD, None)  # once for all deadlines
+        for at in others:
             if keys[at].startswith(SYSTEM):
                 self.note_system(keys[at], images[at])
             else:
@@ -545,21 +568,20 @@ class Bucket(BucketState):
 
     def note_system(self, rowkey: bytes, image: bytes | None) -> None:
         """Handle a change to a system row."""
-        if rowkey.startswith(expiry.HEAD):
-            self.deadlines.note(rowkey, image)
-        elif rowkey.startswith(retirement.ROWS):
+        if rowkey.startswith(retirement.ROWS):
             self.retired.note(rowkey, image)
         if self.on_system is not None:
             self.on_system(self, rowkey, image)
 
     def load_indexes(self) -> None:
         """Index the deadlines and retirements in the row table. Called once, when the store is opened."""
-        for prefix, note in ((expiry.HEAD, self.deadlines.note), (retirement.ROWS, self.retired.note)):
+        for prefix in (expiry.HEAD, retirement.ROWS):
             start: bytes | None = b""
             while start is not None:
                 rows, start = self.scan_page(prefix, start, 1000, skip_damaged=True)
-                for row in rows:
-                    note(*row)
+                keys, images = [key for key, _ in rows], [image for _, image in rows]
+                for at in self.deadlines.note(keys, images, list(range(len(rows))), self.clock):
+                    self.retired.note(*rows[at])
 
     def claim(self, clock: Clock) -> None:
         """Merge `clock` into the bucket's version vector. The rows must already contain those events."""

@@ -107,7 +107,7 @@ class Cache(CacheState):
         self._make_room(size)
         self._young.update(rows)
         if not all(rows.values()):
-            for key in [key for key, image in rows.items() if image is None and _is_in_map(key)]:
+            for key in [key for key, image in rows.items() if image is None]:  # collected, and rarely read again
                 self._old.pop(key, None)
                 del self._young[key]
 

@@ -6,24 +6,25 @@ no tombstone here, but the edge node that made it keeps one until the horizon co
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from itertools import islice
 from typing import Protocol
 from weakref import WeakSet
 
-from crdtsync.clocks.vector import Clock
-from crdtsync.kernels import LATEST, row_context, row_covered, row_dead, row_kind, row_latest, row_log_dots
+from crdtsync.clocks.vector import Clock, join
+from crdtsync.errors import RowDamaged
+from crdtsync.kernels import keys_between, tombstones_horizon, tombstones_stable
 from crdtsync.rows.packed import GcResult
-from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.bucket import Bucket, Examined
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
 from crdtsync.storage.feed.deletion_log import Deletion, entries_of
-from crdtsync.storage.sync.hand_backs import lost_horizon_in
+from crdtsync.storage.sync import hand_backs
 from crdtsync.storage.sync.rescue_file import MARK, is_mark
 from crdtsync.storage.table.encoding import DEAD, KEY_MAX, PREFIX, ROWS, flat, physical, prefix, rowkey_of
 from crdtsync.storage.wal.record_types import collect_payload
 
 TABLE_ROWS_MAX = 20_000  # tombstones in the table that one collection examines; the next one continues after them
-MEMTABLE_ROWS_MAX = 5_000  # the most memtable rows that one collection examines; that blocks writers for about 2 ms
+MEMTABLE_ROWS_MAX = 30_000  # the most memtable rows that one collection examines; that blocks writers for about 2 ms
 
 
 class CollectionObserver(Protocol):
@@ -51,23 +52,22 @@ class GarbageCollector:
             held = core.named.get(bucket)
             if held is None or held.damaged:
                 return GcResult()
-            done = self._collect(held, core.actors.to_indexes(self._catalog.expand(bucket, stable)), now_stamp)
+            try:
+                done = self._collect(held, core.actors.to_indexes(self._catalog.expand(bucket, stable)), now_stamp)
+            except BaseException:
+                held.examined = None  # what it has found is still there
+                raise
             core.deletions.expire(bucket, core.now_ms())
             return done
 
     def _collect(self, bucket: Bucket, stable: Clock, now_stamp: int) -> GcResult:
         done = GcResult()
-        rows: dict[bytes, bytes] = {}
-        for found in (self._tombstones_in_memory(bucket), self._tombstones_in_table(bucket, stable, done)):
-            for key, image in found:
-                # RULE: a tombstone is collected only if every member has announced all its events
-                if not row_covered(image, stable) and not self._is_below_horizon(image, stable):
-                    done.waiting += 1
-                # RULE: a register's tombstone is kept until its timestamp is in this node's past
-                elif row_kind(image) == LATEST and row_latest(image)[0] > now_stamp:
-                    done.future += 1
-                elif not self._is_needed(key):
-                    rows[key] = image
+        rows, done.waiting, future = self._sort(self._rows_in_memory(bucket), stable, now_stamp)
+        done.future = len(future)
+        if bucket.table_dirty:
+            rows |= self._stable_in_table(bucket, stable, now_stamp, done)
+        for key in filter(self._is_needed, _keys_under(rows, MARK)):
+            del rows[key]
         unstored = {actor: seq for actor, seq in bucket.unstored_removals.items() if seq <= stable.get(actor, 0)}
         if rows or unstored:
             self._delete(bucket, rows, unstored)
@@ -76,17 +76,19 @@ class GarbageCollector:
             del bucket.unstored_removals[actor]
         return done
 
-    def _is_below_horizon(self, image: bytes, horizon: Clock) -> bool:
-        """Return whether this is an edge node, and its server's horizon covers the events that a delta carries.
+    def _sort(
+        self, rows: dict[bytes, bytes | None], stable: Clock, now_stamp: int
+    ) -> tuple[dict[bytes, bytes], int, list[int]]:
+        """Return the tombstones to collect, the number that wait for a member, and the stamps in the future.
 
-        A register's losing writes are not sent, so the horizon may never cover them.
+        RULE: a tombstone is collected only if every member has announced all its events. An edge node goes by its
+        server's horizon, which may never cover a register's losing writes, since they are not sent.
+        RULE: a register's tombstone is kept until its timestamp is in this node's past.
         """
-        return self._core.config.is_edge and all(seq <= horizon.get(actor, 0) for actor, seq in row_log_dots(image))
+        return tombstones_stable(rows, stable, now_stamp, self._core.config.is_edge)
 
     def _is_needed(self, key: bytes) -> bool:
         """Return whether a row marks the replay of an existing rescue file, which could otherwise count twice."""
-        if not key.startswith(MARK):
-            return False
         try:
             return is_mark(key, self._core.disk.list())
         except OSError:  # out of file descriptors, for example; assume that the file exists
@@ -95,16 +97,11 @@ class GarbageCollector:
     def _delete(self, bucket: Bucket, rows: dict[bytes, bytes], unstored: Clock) -> None:
         """Delete tombstones, and raise the horizon by their events and by `unstored`, which left no tombstone."""
         core = self._core
-        floor = dict(unstored)
-        stamp_floor = 0
-        for image in rows.values():
-            for actor, seq in () if core.config.is_edge else row_context(image):  # only a server raises the horizon
-                if seq > floor.get(actor, 0):
-                    floor[actor] = seq
-            if row_kind(image) == LATEST:
-                stamp_floor = max(stamp_floor, row_latest(image)[0])
+        covering, stamp_floor = tombstones_horizon(rows)
+        floor = unstored if core.config.is_edge else join(unstored, covering)  # only a server raises the horizon
         now = core.now_ms()
-        entries, handed_back = entries_of(rows.items(), now), lost_horizon_in(rows.items())
+        entries = entries_of(rows.items(), now)
+        handed_back = hand_backs.lost_horizon_in((key, rows[key]) for key in _keys_under(rows, hand_backs.PREFIX))
         data = collect_payload(bucket.number, flat(floor), stamp_floor, list(rows), now)
         for observer in self.observers:
             observer.note_collection(bucket.name, rows, entries)
@@ -119,51 +116,64 @@ class GarbageCollector:
         core.add_dirty(bucket, len(data), len(rows))
         core.counters["rows_collected"] += len(rows)
 
-    def _tombstones_in_memory(self, bucket: Bucket) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the tombstones of the active memtable, then of the frozen one.
+    def _rows_in_memory(self, bucket: Bucket) -> dict[bytes, bytes | None]:
+        """Return the rows of the memtables. A packed record has no tombstone, and hides none in a memtable.
 
         Large memtables are skipped: they will soon be in the table, which indexes its tombstones.
         """
-        active = bucket.active.loose  # a packed record has no tombstone, and hides none in a memtable
-        memtables = [memtable for memtable in (bucket.active, bucket.frozen) if memtable is not None]
-        if sum(len(memtable.loose) for memtable in memtables) > MEMTABLE_ROWS_MAX:
-            return
-        for memtable in memtables:
-            for key, image in memtable.loose.items():
-                if image is not None and row_dead(image) and (memtable.loose is active or key not in active):
-                    yield key, image
+        active, frozen = bucket.active.loose, {} if bucket.frozen is None else bucket.frozen.loose
+        if len(active) + len(frozen) > MEMTABLE_ROWS_MAX:
+            return {}
+        return frozen | active if frozen else active
 
-    def _tombstones_in_table(self, bucket: Bucket, stable: Clock, done: GcResult) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the table's tombstones from where the last collection stopped, unless nothing has changed since."""
-        if not bucket.table_dirty:
-            return
-        if bucket.examined is not None and bucket.examined[:2] == (stable, bucket.table_version):
-            done.waiting += bucket.examined[2]
-            return
-        from_start, before = not bucket.walk, done.waiting
-        for key in self._indexed_tombstones(bucket):
-            if key not in bucket.active.loose and (bucket.frozen is None or key not in bucket.frozen.loose):
-                image = bucket.peek(key)
-                if image is not None and row_dead(image):
-                    yield key, image
-        if bucket.walk:
-            done.waiting = max(done.waiting, bucket.dead)
-        elif from_start and not done.future:
-            bucket.examined = (stable, bucket.table_version, done.waiting - before)
+    def _stable_in_table(self, bucket: Bucket, stable: Clock, now_stamp: int, done: GcResult) -> dict[bytes, bytes]:
+        """Continue the pass over the table's tombstones. None begins unless it could find more than the last one."""
+        examined, is_first = bucket.examined, not bucket.walk
+        if examined is None or examined.stable != stable:
+            # A later tombstone has a later event, and the two memtables are in the table after two checkpoints.
+            examined = bucket.examined = Examined(stable, bucket.table_version + 2)
+        version = (
+            bucket.table_version if self._core.config.is_edge else min(bucket.table_version, examined.last_version)
+        )
+        if is_first and examined.version == version and not (examined.future and examined.future[0] <= now_stamp):
+            done.future += len(examined.future)
+            done.waiting += max(bucket.dead - len(examined.future) - examined.gone(bucket.table_version), 0)
+            return {}
+        if is_first:
+            examined.version, examined.future = version, []
+        keys = self._indexed_tombstones(bucket)
+        rows, waiting, future = self._sort(_stored(bucket, keys), stable, now_stamp)
+        examined.future = sorted(examined.future + future)
+        examined.left = bucket.table_version, examined.gone(bucket.table_version) + len(keys) - waiting - len(future)
+        done.future += len(future)
+        done.waiting = max(done.waiting + waiting, bucket.dead if bucket.walk else 0)
+        return rows
 
-    def _indexed_tombstones(self, bucket: Bucket) -> Iterator[bytes]:
-        """Yield a bounded number of row keys from the table's tombstone index."""
+    def _indexed_tombstones(self, bucket: Bucket) -> list[bytes]:
+        """Return a bounded number of row keys from the table's tombstone index."""
         snapshot = self._core.reader()
-        start = max(bucket.walk, prefix(bucket.number))
-        bucket.walk = b""
-        for count, (key, _) in enumerate(snapshot.range(DEAD, start, prefix(bucket.number + 1))):
-            if count == TABLE_ROWS_MAX:
-                bucket.walk = key
-                return
-            if len(key) < KEY_MAX:
-                yield key[PREFIX:]
-            else:
-                value = snapshot.get(ROWS, key)
-                rowkey = rowkey_of(key, value) if value is not None else None
-                if rowkey is not None and physical(bucket.number, rowkey) == key:
-                    yield rowkey
+        entries = snapshot.range(DEAD, max(bucket.walk, prefix(bucket.number)), prefix(bucket.number + 1))
+        keys = [key for key, _ in islice(entries, TABLE_ROWS_MAX + 1)]
+        bucket.walk = keys.pop() if len(keys) > TABLE_ROWS_MAX else b""
+        rowkeys = [key[PREFIX:] for key in keys if len(key) < KEY_MAX]
+        for key in keys if len(rowkeys) < len(keys) else ():
+            value = snapshot.get(ROWS, key) if len(key) >= KEY_MAX else None
+            rowkey = rowkey_of(key, value) if value is not None else None
+            if rowkey is not None and physical(bucket.number, rowkey) == key:
+                rowkeys.append(rowkey)
+        return rowkeys
+
+
+def _keys_under(rows: dict[bytes, bytes], start: bytes) -> list[bytes]:
+    return keys_between(list(rows), 0, start, start + b"\xff", len(rows))
+
+
+def _stored(bucket: Bucket, keys: list[bytes]) -> dict[bytes, bytes | None]:
+    """Return the table's rows under these keys, except those that a memtable replaces."""
+    for layer in filter(None, (bucket.active, bucket.frozen)):
+        replaced = layer.rows_among(keys)
+        keys = [key for key in keys if key not in replaced]
+    try:
+        return dict(zip(keys, bucket.below_many(keys), strict=True))
+    except RowDamaged:
+        return {key: bucket.peek(key) for key in keys}

@@ -178,6 +178,10 @@ class Txn:
         """Make the commit sync the WAL before it releases the store's lock."""
         self.syncs = True
 
+    def remove_later(self, scope: bytes) -> None:
+        """Have an expired scope removed in the background, without waiting for other nodes, even if this fails."""
+        self._bucket.deadlines.demanded.add(scope)
+
     def check(self) -> None:
         """Raise InvariantViolated if an event has no matching put."""
         if self.first + len(self.events()) != self.next:

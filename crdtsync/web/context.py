@@ -119,6 +119,8 @@ class Call:
     @classmethod
     async def begin(cls, context: Context, route: Route, request: Request) -> Call:
         """Return the call of a request. An end user's token is verified here, once, which may wait for its key."""
+        if route.per_key:
+            await context.serving()[0].local.start_gate.wait_async()
         token, end_user = bearer_token(request), None
         if context.provider is not None and "." in token:  # the cluster's own tokens have none
             end_user = await context.serving()[1].authenticate_end_user(context.provider, token, address_of(request))

@@ -29,6 +29,15 @@ RULES = [
     ("SET k 1", "SET k 2", "DEL k", {"GET k": NULL}),
     ("INCRBY k 7", "RENAME k k2", "RENAME k k2", {"GET k2": b"7", "GET k": NULL}),
     ("SET k old EX 1000", "EXPIRE k 2000", "SET k new", {"TTL k": -1}),
+    ("", "SET k 1 EX 1000", "SET k 1", {"TTL k": -1}),
+    ("SET k 1 EX 500", "PERSIST k", "EXPIRE k 1000", {"TTL k": -1}),
+    ("SADD k a; EXPIRE k 500", "EXPIRE k 1000", "PERSIST k; SADD k b", {"TTL k": -1}),
+    ("SET k 1 EXAT 4000000000", "DEL k", "SET k 1 XX KEEPTTL", {"EXPIRETIME k": 4000000000}),
+    ("", "SET k 1", "DEL k", {"GET k": NULL}),
+    ("", "SET k 1", "GETDEL k", {"GET k": NULL}),
+    ("SET k 1; DEL k", "SET k 2", "UNLINK k", {"GET k": NULL}),
+    ("", "DEL k", "SET k 1", {"GET k": b"1"}),
+    ("", "HSET k a 1 b 2", "HDEL k a", {"HGETALL k": [b"b", b"2"]}),
     ("INCR k", "PEXPIREAT k 4000000000000", "PEXPIREAT k 3000000000000", {"EXPIRETIME k": 4000000000}),
     ("HSET k n 10", "HSET k a 1; HINCRBY k n 1", "HSET k b 2; HINCRBY k n 2", {"HMGET k a b n": [b"1", b"2", b"13"]}),
     ("HSET k a 1", "DEL k", "HSET k b 2", {"HGETALL k": [b"b", b"2"]}),
@@ -37,6 +46,26 @@ RULES = [
     ("SET k 1", "DEL k; SADD k a", "INCR k", {"TYPE k": Status("set"), "GET k": b"1", "SMEMBERS k": [b"a"]}),
     (f"SADD {LONG} a", f"SADD {LONG} b", f"DEL {LONG}", {f"KEYS {LONG}": [LONG.encode()]}),
 ]
+
+
+def test_only_writes_and_deletions_destroy_a_hidden_key(crdtsync_cluster, wire_to):
+    cluster = crdtsync_cluster(2)
+    stale, other = map(wire_to, cluster)
+    after = {"EXPIRE 9": b"1", "PERSIST": b"1", "GETEX EX 9": b"1", "SET 2 XX": b"1", "DEL": NULL, "INCRBY 5": b"5"}
+    for command in after:
+        other("SET", command, "1", "EX", "100")
+    cluster.wait_converged()
+    cluster.partition(0)
+    for command in after:
+        other("EXPIRE", command, "9000")
+        cluster[0].expire(command, 0)
+    until(lambda: stale("EXISTS", *after) == 0, 30)
+    for command in after:
+        name, *arguments = command.split()
+        assert stale(name, command, *arguments) in (0, NULL, 5)
+    cluster.heal()
+    cluster.wait_converged()
+    assert {command: stale("GET", command) for command in after} == after
 
 
 def test_concurrent_commands(crdtsync_cluster, wire_to):

@@ -60,9 +60,9 @@ def deadlines(node):
     bucket, found = node.local.store.buckets.get("default"), {}
     with node.local.store.lock:
         for scope, deadline in (item for scopes in bucket.expiring.values() for item in scopes.items()):
-            if (left := deadline.at / 1e6 - time.time()) > 1:
+            if (left := deadline.due / 1e6 - time.time()) > 1:
                 is_current = expiry._register_in(bucket.get, scope) == (deadline.stamp, deadline.checksum)
-                found[scope] = round(left, -5), deadline.node == node.name, is_current
+                found[scope] = round(left, -5), deadline.node == expiry.BOUND + node.name, is_current
     return found
 
 

@@ -13,6 +13,7 @@ Main modules:
 - `node`, `replica`, `cluster`: a node's process, its state, and the operator's actions on all nodes.
 - `plan`, `faults`, `placement`, `workload`, `extended`: the faults and the client operations of a run.
 - `checkers`, `history`, `models`, `sessions`, `positions`, `stock`, `indexes`: the invariants and their models.
+- `sweeps`, `renewals`, `mirror`: the removal of expired keys, and what it owes to renewals and to the feed.
 - `retirements`, `replays`: the events that nodes write on their own, which the checkers must know too.
 - `runner`, `campaign`, `shrink`: one run, many runs, and the reduction of a failing run.
 - `scale`, `study`, `fleet`: traffic and convergence of large clusters, and of many edge nodes.

@@ -13,6 +13,7 @@ from crdtsync.devtools.sim.node import SimNode, Written
 from crdtsync.devtools.sim.pages import PageWorkload
 from crdtsync.devtools.sim.placement import Placer
 from crdtsync.devtools.sim.plan import Plan
+from crdtsync.devtools.sim.renewals import Removal, Renewal
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.retirements import not_shrunk
 from crdtsync.devtools.sim.sessions import Sessions
@@ -514,9 +515,19 @@ class Cluster:
         """Run the final checks."""
         self.checkers.stock.acknowledge()
         self.sessions.check_positions(self.members())
+        self.extended.sweeps.check_mirrors()
+        self.extended.renewals.check(self._may_lose_renewal)
         lost = self.checkers.finish([node.replica for node in self.members()])
         self.world.counters["events lost with their disk"] += lost
         self.world.counters["tokens waited for"] += len(self.sessions.tokens)
+
+    def _may_lose_renewal(self, bucket: str, renewal: Renewal, removal: Removal) -> bool:
+        """Return whether the two nodes had reason not to wait for each other, or the renewal went with a disk."""
+        actor, seq = renewal.event
+        is_lost = all(node.replica.clock(bucket).get(actor, 0) < seq for node in self.members())
+        is_evicted = not self.evicted.isdisjoint((renewal.node.identity, removal.node.identity))
+        is_unleased = renewal.node.edge and renewal.node.identity not in removal.leased
+        return is_lost or is_evicted or is_unleased or bool(self.state_losses)
 
     def close(self) -> None:
         """Stop all nodes."""

@@ -9,14 +9,16 @@ import random
 from collections.abc import Callable
 from datetime import datetime
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from crdtsync.clocks.tokens import make_token
 from crdtsync.datatypes import bounded, cursor, expiry, ledger, lwwregister, pncounter, ranked, reservations, rights
 from crdtsync.datatypes.registry import BY_NAME, DELETE, TYPES, everything_under
 from crdtsync.devtools.sim import models
 from crdtsync.devtools.sim.node import SimNode
+from crdtsync.devtools.sim.renewals import RenewalAudit, renewal_in
 from crdtsync.devtools.sim.stock import AUDITED, Booking
+from crdtsync.devtools.sim.sweeps import Sweeps
 from crdtsync.devtools.sim.target import Target
 from crdtsync.devtools.sim.workload import Choice, Operation, RecordingTxn
 from crdtsync.devtools.sim.world import WALL_START_MS
@@ -24,14 +26,22 @@ from crdtsync.errors import RightsElsewhere
 from crdtsync.kernels import row_dead
 from crdtsync.membership.records import MEMBER
 from crdtsync.rows import times, values
-from crdtsync.rows.keys import MAP, Place, place_of, top
+from crdtsync.rows.keys import MAP, Place, top
 from crdtsync.rows.txn import ARGUMENTS, VALUE, Verb, first_live, rows_below
 from crdtsync.storage.summaries import FIRST_SLICE
+from crdtsync.storage.txn import Txn
 
 ITEM, PROFILE = top("item", MAP), top("profile", MAP)
 UPKEEP_EVERY = (0.02, 0.1)  # seconds between background jobs, each at one node
 UPDATE_SHARE = 0.08  # of operations that are `map.update`
 TTL_SHARE = 0.5  # of plain register writes that come with a time to live
+LOGINS = (
+    top("login", lwwregister.CODE),
+    top("visits", pncounter.CODE),
+    *(top(name, MAP).inside("user", lwwregister.CODE) for name in ("cart", "wishes")),
+)
+LOGIN_TTLS = (0.2, 0.3, 0.5, 1.0, 5.0, None)
+LOGIN_SHARE = 0.1  # of visits that write their login anew
 
 
 def _both(name: str) -> tuple[Place, ...]:
@@ -137,6 +147,8 @@ class ExtendedWorkload:
     def __init__(self, cluster: Target) -> None:
         self.cluster, self.world, self.audit = cluster, cluster.world, cluster.checkers.stock
         self._rng = random.Random(f"extended {cluster.world.seed}")
+        self.renewals = RenewalAudit()
+        self.sweeps = Sweeps(cluster, self.renewals)
         self._needs: dict[tuple[str, str, Place], int] = {}  # (node, bucket, counter) -> rights that a caller lacked
 
     # -- client operations
@@ -176,10 +188,17 @@ class ExtendedWorkload:
         except RightsElsewhere as error:
             self._needs[node.name, bucket, place] = error.amount
             raise
+        if verb is expiry.EXPIRE and len(txn.changes) > first:
+            cast(Txn, txn.txn).on_commit = partial(self._note_renewals, node, bucket)
         if place in AUDITED and len(txn.changes) > first:
             image = txn.changes[-1][2]
             if not row_dead(image):  # a tombstone only ends a reservation, which adds and sells nothing
                 self.audit.announce(image, _booking(verb, place, argument))
+
+    def _note_renewals(self, node: SimNode, bucket: str, txn: Txn) -> None:
+        for scope in (rowkey[len(expiry.HEAD) :] for rowkey in txn.rows if rowkey.startswith(expiry.HEAD)):
+            if renewal := renewal_in(txn, scope, node, self.cluster.nodes.values()):
+                self.renewals.renewals[bucket, scope].append(renewal)
 
     def _submit(self, node: SimNode, bucket: str, operation: Operation) -> None:
         """Issue a write outside the plan's operations. These stop with the plan's, so that the replicas converge."""
@@ -200,15 +219,20 @@ class ExtendedWorkload:
         held = node.store.buckets.get(bucket)
         if held is None:
             return
-        for scope in held.deadlines.due(node.store.core.hybrid.now_us(), 3):
-            self._submit(node, bucket, _checked("reap", place_of(scope + lwwregister.CODE), scope, self._reap))
+        self.sweeps.sweep(node, bucket)
+        self._submit(
+            node, bucket, _checked("visit", self._rng.choice(LOGINS), None, partial(self._visit, node, bucket))
+        )
         for place in (*AUDITED, self._rng.choice(DELETABLE)):
             need = self._needs.pop((node.name, bucket, place), 0)
             self._submit(node, bucket, _checked("rebalance", place, need, partial(self._rebalance, node)))
 
-    def _reap(self, txn: RecordingTxn, place: Place, scope: bytes) -> None:
-        models.reap(txn, scope, final=self._rng.random() < 0.5)
-        self.world.count("expired key removed")
+    def _visit(self, node: SimNode, bucket: str, txn: RecordingTxn, place: Place, nothing: None) -> None:
+        """Renew a login, as a web application does with each request. One that has ended may begin again."""
+        if first_live(txn, place.prefix) is None or self._rng.random() < LOGIN_SHARE:
+            verb = lwwregister.SET if place.code == lwwregister.CODE else pncounter.ADD_AND_GET
+            self._run(node, bucket, verb, txn, place, 1)
+        self._run(node, bucket, expiry.EXPIRE, txn, everything_under(place.name), self._rng.choice(LOGIN_TTLS))
 
     def _rebalance(self, node: SimNode, txn: RecordingTxn, place: Place, need: int) -> None:
         """Expire the node's overdue reservations, request the rights that it lacks, and grant others' requests."""

@@ -16,7 +16,7 @@ def check_deadlines(bucket: Bucket, where: str) -> None:
     stored = {
         rowkey[len(expiry.HEAD) :]: deadline
         for rowkey, image in rows_below(bucket, expiry.HEAD)
-        if (deadline := expiry.deadline_of(image)) is not None
+        if not rowkey.startswith(expiry.RESERVED) and (deadline := expiry.deadline_of(image)) is not None
     }
     indexed = {scope: deadline for scopes in bucket.deadlines.by_name.values() for scope, deadline in scopes.items()}
     if indexed != stored:

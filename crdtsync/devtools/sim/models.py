@@ -7,7 +7,7 @@ right events: they compare an object's logical state before and after it, inside
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 from copy import deepcopy
 from datetime import timedelta
 from typing import Any, cast
@@ -36,6 +36,9 @@ def execute(verb: Verb, txn: RecordingTxn, place: Place, argument: Any) -> None:
 
     Raises Violation on a mismatch. The operation's own errors propagate.
     """
+    if verb is expiry.EXPIRE:
+        _expire(txn, place, argument)
+        return
     settle(txn, place, verb)
     model, before = MODELS.get(verb), state_of(txn, place)
     given = _decoded(verb, argument)
@@ -53,8 +56,6 @@ def execute(verb: Verb, txn: RecordingTxn, place: Place, argument: Any) -> None:
         _require(result is (before == given[0]), verb, f"with {given!r} returned {result} for {before!r}")
     elif verb is pncounter.ADD_AND_GET:
         _require(result == after, verb, f"returned {result} for {after}")
-    elif verb is expiry.EXPIRE:
-        _check_deadline(txn, place, given)
     elif verb is DELETE:
         _require(first_live(txn, place.prefix) is None, verb, "left rows behind")
 
@@ -217,11 +218,12 @@ def _merged(before: dict[str, Any], record: dict[str, Any]) -> dict[str, Any]:
 
 
 def _deadline(txn: Txn, scope: bytes) -> int | None:
-    """Return the deadline of the latest write, or None if the scope's register now holds a different value."""
-    _, at, _, checksum = max(siblings(txn.get(expiry.HEAD + scope)), default=(0, None, "", -1))
+    """Return the deadline of the latest write, or None if the scope's register now holds another write."""
+    stamp, at, _, checksum = max(siblings(txn.get(expiry.HEAD + scope)), default=(0, None, "", -1))
     image = txn.get(scope + lwwregister.CODE)
-    payload = None if image is None else kernels.row_latest(image)[3]
-    return at if payload is None or zlib.crc32(payload) == checksum else None
+    written, _, _, payload, original = (0, 0, 0, None, 0) if image is None else kernels.row_latest(image)
+    applies = payload is None or (zlib.crc32(payload), original or written) == (checksum, stamp)
+    return at if applies and at != expiry.NEVER else None
 
 
 def _is_due(txn: Txn, scope: bytes) -> bool:
@@ -229,11 +231,18 @@ def _is_due(txn: Txn, scope: bytes) -> bool:
     return at is not None and at <= txn.now_us()
 
 
-def _check_deadline(txn: Txn, place: Place, seconds: float | None) -> None:
-    scope = expiry.scope_of(place)
-    absent = seconds is None or first_live(txn, scope) is None
-    expected = None if absent else txn.now_us() + round(cast(float, seconds) * 1e6)
+def _expire(txn: RecordingTxn, place: Place, argument: bytes) -> None:
+    """Set a deadline. That changes no data, and nothing at all in a key that is absent or hidden."""
+    scope, seconds, first = expiry.scope_of(place), values.load(argument), len(txn.changes)
+    live = [rowkey for rowkey, image in rows_below(txn, scope) if not kernels.row_dead(image)]
+    exists = not all(any(_is_due(txn, each) for each in expiry.scopes_around(rowkey)) for rowkey in live)
+    expected = _deadline(txn, scope)
+    if exists:
+        expected = None if seconds is None else txn.now_us() + round(seconds * 1e6)
+    expiry.settle(txn, place, expiry.EXPIRE)
+    _require(_run(expiry.EXPIRE, txn, place, argument) is exists, expiry.EXPIRE, f"did not return {exists}")
     _require(_deadline(txn, scope) == expected, expiry.EXPIRE, f"set {_deadline(txn, scope)} instead of {expected}")
+    _require(not _data_changes(txn, first), expiry.EXPIRE, "changed data")
 
 
 def settle(txn: RecordingTxn, place: Place, verb: Verb | None = None) -> None:
@@ -241,23 +250,27 @@ def settle(txn: RecordingTxn, place: Place, verb: Verb | None = None) -> None:
     scopes = [] if verb is DELETE else expiry.scopes_around(place.prefix)
     due, first = [scope for scope in scopes if _is_due(txn, scope)], len(txn.changes)
     expiry.settle(txn, place, verb)
+    for scope in due:
+        if first_live(txn, scope) is not None or _deadline(txn, scope) is not None:
+            raise Violation(f"expiry: {scope!r} is past its deadline and was not removed")
     _check_removals(txn, due, first)
 
 
-def reap(txn: RecordingTxn, scope: bytes, final: bool) -> None:
-    """Remove a key or field if it has expired, as a node's background thread does; if `final`, its deadline too."""
-    due, first = [scope] * _is_due(txn, scope), len(txn.changes)
-    cursor = expiry.reap(txn, scope, None, final)
-    while cursor is not None:
-        cursor = expiry.reap(txn, scope, cursor, final)
-    _check_removals(txn, due, first, final)
+def due_among(txn: Txn, scopes: Iterable[bytes]) -> dict[bytes, int]:
+    """Return the scopes that have expired, with their deadlines."""
+    return {scope: cast(int, _deadline(txn, scope)) for scope in scopes if _is_due(txn, scope)}
 
 
-def _check_removals(txn: RecordingTxn, due: list[bytes], first: int, final: bool = True) -> None:
-    """Check that expiry removed exactly what was due, and that its removals lose to writes of a later millisecond."""
+def check_sweep(txn: RecordingTxn, due: Collection[bytes]) -> None:
+    """Check a step of the sweeper: it has removed only expired rows, and a deadline only with all its rows."""
     for scope in due:
-        if first_live(txn, scope) is not None or (final and _deadline(txn, scope) is not None):
-            raise Violation(f"expiry: {scope!r} is past its deadline and was not removed")
+        if not siblings(txn.get(expiry.HEAD + scope)) and first_live(txn, scope) is not None:
+            raise Violation(f"expiry: {scope!r} has lost its deadline and kept rows")
+    _check_removals(txn, due, 0)
+
+
+def _check_removals(txn: RecordingTxn, due: Collection[bytes], first: int) -> None:
+    """Check that expiry removed only what was due, and that its removals lose to writes of a later millisecond."""
     for rowkey, before, after in _data_changes(txn, first):
         if before is None or not rowkey.startswith(tuple(due)):
             raise Violation(f"expiry: {rowkey!r} was removed before its deadline")

@@ -111,6 +111,7 @@ class SimNode:
         self.name, self.sponsor, self.identity = name, sponsor, identity or name
         self.fixed_address = sponsor is None  # the founder keeps its address, because all nodes use it as a seed
         self.skew = 0.0  # error of the wall clock, in seconds
+        self.latest_wall_ms = 0  # the latest time that the wall clock has shown
         self._rate, self._offset = 1.0, 0.0  # local time = world time * rate + offset
         self.accept_damage = False  # whether the next start sets `accept_damage`
         self.address = cluster.fresh_address()
@@ -557,7 +558,9 @@ class SimNode:
 
     def wall_ms(self) -> int:
         """Return this machine's wall time in milliseconds since the epoch."""
-        return WALL_START_MS + int((self.time() + self.skew) * 1000)
+        now = WALL_START_MS + int((self.time() + self.skew) * 1000)
+        self.latest_wall_ms = max(self.latest_wall_ms, now)
+        return now
 
     def set_rate(self, rate: float) -> None:
         """Change the rate of this machine's clocks without a jump."""

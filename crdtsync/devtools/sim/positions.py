@@ -5,11 +5,13 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from crdtsync.clocks.vector import covers, missing
+from crdtsync.datatypes import notices
 from crdtsync.devtools.sim.history import Clock, History, RowEvent, counter_of
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.world import Violation
 from crdtsync.errors import TokenTooOld
 from crdtsync.kernels import LATEST
+from crdtsync.rows import values
 from crdtsync.rows.keys import SYSTEM, object_prefix
 from crdtsync.storage.feed.changes import LogScan
 
@@ -47,9 +49,20 @@ def check_feed(node: SimReplica, token: Token, history: History) -> bool:
     where = f"{token.bucket} at {node.name}"
     if skipped := {object_prefix(event.row) for event in since if _shows(event, token, history, clock)} - reported:
         raise Violation(f"feed: {where} skips the changes of {sorted(skipped)}")
-    if repeated := reported - {object_prefix(event.row) for event in since}:
+    announced = tuple(scope for event in history.between(token.clock, clock) for scope in _scopes_of(event))
+    if repeated := {head for head in reported if not head.startswith(announced)} - {
+        object_prefix(event.row) for event in since
+    }:
         raise Violation(f"feed: {where} reports {sorted(repeated)}, which did not change after the position")
     return True
+
+
+def _scopes_of(event: RowEvent) -> list[bytes]:
+    """Return the scopes that an event reports as expired or as visible again."""
+    if event.row.startswith(notices.REVIVALS):
+        return [event.row[len(notices.REVIVALS) :]]
+    is_notice = event.row.startswith(notices.NOTICES) and event.payload is not None
+    return notices.scopes_in(values.load(event.payload)[2]) if is_notice else []
 
 
 def _shows(event: RowEvent, token: Token, history: History, clock: Clock) -> bool:

@@ -132,6 +132,8 @@ def finish_run(world: World, cluster: Cluster) -> float:
     plan = cluster.plan
     settled_in = _settle(world, cluster, plan, "no convergence after the faults")
     wait(world, cluster.waiting, ANSWER_MAX, "a wait for a token got no answer")
+    limit = SPARSE_COLLECT_MAX if plan.sparse else SETTLE_MAX
+    wait(world, partial(cluster.extended.sweeps.finish, world.wall_ms()), limit, "expired keys were not removed")
     cluster.check_writable()
     _settle(world, cluster, plan, "no convergence after the final writes")
     _check_idle(world, cluster)

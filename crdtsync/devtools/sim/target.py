@@ -19,6 +19,7 @@ class Target(Protocol):
     plan: Plan
     checkers: Checkers
     operations: int
+    nodes: dict[str, SimNode]
 
     def writable(self) -> list[SimNode]: ...
     def working(self) -> bool: ...

@@ -28,6 +28,8 @@ Storage:
     table       encoding and reading entries of the row table
     entries     sorted key-value pairs for a checkpoint
     blocks      adjacent entries packed into one LMDB value
+    expiry      indexing deadlines, and removing expired keys
+    tombstones  the loops of garbage collection
     sorting     sorting without the GIL
 
 Packing:

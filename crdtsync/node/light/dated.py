@@ -19,10 +19,9 @@ from crdtsync.datatypes import expiry, gset, ledger, lwwregister, orset, pncount
 from crdtsync.datatypes.registry import DELETE, RECORDS
 from crdtsync.datatypes.uploads import RAISED_MAX, Dot, Receipt, Step
 from crdtsync.kernels import LATEST, PRESENCE, VALUES, row_dead, row_kind, row_latest
-from crdtsync.node.local import BoundedTxn
 from crdtsync.rows import times, values
 from crdtsync.rows.keys import MAP, SYSTEM, Place
-from crdtsync.rows.txn import Txn, Verb, arguments_of, first_live, put_value, rows_below, siblings
+from crdtsync.rows.txn import BoundedTxn, Txn, Verb, arguments_of, first_live, put_value, rows_below, siblings
 
 if TYPE_CHECKING:
     from crdtsync.handles.batches import Operation

@@ -255,6 +255,8 @@ class Subscription:
         with self._store.lock:
             bucket = self._local.read(self.bucket)
             rows = [] if bucket is None else bucket.summarized(head, ROWS_MAX + 1)
+            if bucket is not None and (len(rows) <= ROWS_MAX or bucket.deadlines.is_listed(head)):
+                rows = bucket.deadlines.without_listed(head, rows)
             receipt = None if bucket is None else bucket.get(uploads.RECEIPTS + self._sender)
         info = TYPES[head[-1:]]
         found = Object(head[:-2].decode(), info.name, uploads.receipt_of(receipt).applied)

@@ -168,7 +168,7 @@ def info(session: Session, request: Request) -> bytes:
         },
         "Clients": {"connected_clients": len(shared.sessions)},
         "Memory": {"maxmemory": 0, "maxmemory_policy": "noeviction"},
-        "Persistence": {"loading": 0},
+        "Persistence": {"loading": int(shared.node.local.start_gate.is_closed)},
         "Stats": {"total_commands_processed": shared.commands_run},
         "Replication": {"role": "master"},
         "Cluster": {"cluster_enabled": 0},

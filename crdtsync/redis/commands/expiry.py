@@ -39,7 +39,7 @@ def _conditions(arguments: list[bytes]) -> set[bytes]:
 def expire(space: Transaction, request: Request) -> bytes:
     conditions = _conditions(request[3:])
     at = to_deadline(request, to_integer(request[2]), UNITS[request[0].upper()], space.now_ms)
-    head = space.key_to_write(request[1])
+    head = space.key_to_change(request[1])
     if not space.exists(head):
         return ZERO
     present = deadline_ms(space, head)
@@ -53,8 +53,8 @@ def expire(space: Transaction, request: Request) -> bytes:
 
 @EXPIRY.writer("PERSIST", 2)
 def persist(space: Transaction, request: Request) -> bytes:
-    head = space.key_to_write(request[1])
-    if space.deadline(head) is None:
+    head = space.key_to_change(request[1])
+    if space.deadline(head) is None or not space.exists(head):
         return ZERO
     space.set_deadline(head, None)
     return ONE

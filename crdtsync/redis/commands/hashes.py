@@ -216,6 +216,8 @@ def hdel(space: Transaction, request: Request) -> bytes:
         if _text(space, head, field) is not None:
             space.remove(space.field_to_write(head, field))
             removed += 1
+        if not space.exists(scope := space.field(head, field)) and hub_records.entity_of(space, head) is None:
+            space.invalidate(scope)
     return integer(removed)
 
 

@@ -12,6 +12,7 @@ from crdtsync.redis.commands.arguments import RANDOM, syntax_error, to_cursor, t
 from crdtsync.redis.commands.expiry import deadline_ms
 from crdtsync.redis.commands.hashes import fields_in
 from crdtsync.redis.commands.spec import ALL_KEYS, KEY, Group, InMulti, Step, Steps
+from crdtsync.redis.commands.strings import delete_key
 from crdtsync.redis.database import Database
 from crdtsync.redis.keyspace import HASH, SET, Keyspace, Page
 from crdtsync.redis.limits import REPLY_BYTES_MAX
@@ -55,15 +56,16 @@ def _remove_in_steps(database: Database, step: Callable[..., bytes | None]) -> G
 
 
 def _delete_some(key: bytes, space: Transaction, cursor: bytes | None) -> bytes | None:
-    return space.remove_some(space.key(key), cursor)
+    if (cursor := space.remove_some(space.key(key), cursor)) is None:
+        delete_key(space, key)
+    return cursor
 
 
 def _delete_in_steps(session: Session, request: Request) -> Steps:
     removed = 0
     for key in request[1:]:
-        if (yield Step(session.database, partial(exists, request=[request[0], key]))) == ONE:
-            yield from _remove_in_steps(session.database, partial(_delete_some, key))
-            removed += 1
+        removed += (yield Step(session.database, partial(exists, request=[request[0], key]))) == ONE
+        yield from _remove_in_steps(session.database, partial(_delete_some, key))
     return integer(removed)
 
 
@@ -74,9 +76,8 @@ def _delete_in_steps(session: Session, request: Request) -> Steps:
 def delete(space: Transaction, request: Request) -> bytes:
     removed = 0
     for key in request[1:]:
-        if space.exists(space.key(key)):
-            space.remove(space.key_to_write(key))
-            removed += 1
+        removed += space.exists(space.key(key))
+        delete_key(space, key)
     return integer(removed)
 
 
@@ -120,10 +121,10 @@ def flushall(session: Session, request: Request) -> Steps:
     difference="It copies and deletes, so a concurrent write on another node stays under the old name.",
 )  # fmt: skip
 def rename(space: Transaction, request: Request) -> bytes:
+    if not space.exists(space.key(request[1])):
+        raise ErrorReply("no such key")
     source, target = space.key_to_write(request[1]), space.key_to_write(request[2])
     only_if_new = request[0].upper() == b"RENAMENX"
-    if not space.exists(source):
-        raise ErrorReply("no such key")
     if source == target or (only_if_new and space.exists(target)):
         return ZERO if only_if_new else OK
     hub_records.check_replacement(space, source)

@@ -130,7 +130,7 @@ def spop(space: Transaction, request: Request) -> bytes:
     if len(request) > 3:
         raise syntax_error()
     count = to_natural(request[2], "value is out of range, must be positive") if len(request) == 3 else None
-    space.key_to_write(request[1])
+    space.key_to_change(request[1])
     members, protocol = _members(space, request[1]), space.session.protocol
     chosen = list(sample(list(members), 1 if count is None else count))
     for member in chosen:

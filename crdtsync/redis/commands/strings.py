@@ -48,6 +48,15 @@ def _store(space: Transaction, head: bytes, data: bytes, at: int | None = None, 
         space.set_deadline(head, at)
 
 
+def delete_key(space: Transaction, key: bytes) -> None:
+    """Delete a key, even if it is hidden or absent here. Another node may have renewed or set it."""
+    head = space.key_to_delete(key)
+    is_collection = space.type_of(head) in (b"hash", b"set")
+    space.remove(head)
+    if not is_collection and hub_records.entity_of(space, head) is None:
+        space.invalidate(head)
+
+
 def _options(arguments: list[bytes], groups: tuple[tuple[bytes, ...], ...]) -> dict[bytes, bytes]:
     """Parse the options of SET or GETEX. A unit of time has its amount as the value."""
     options, rest = {}, iter(arguments)
@@ -118,7 +127,8 @@ def set_(space: Transaction, request: Request) -> bytes:
         _store(space, space.key_to_write(request[1]), request[2])
         return OK
     options, protocol = _options(request[3:], SET_OPTIONS), space.session.protocol
-    at, head = _deadline(space, request, options), space.key_to_write(request[1])
+    find = space.key_to_change if b"XX" in options else space.key_to_write
+    at, head = _deadline(space, request, options), find(request[1])
     old = protocol.optional(_text(space, head)) if b"GET" in options else None
     if (b"NX" in options and space.exists(head)) or (b"XX" in options and not space.exists(head)):
         return old or protocol.null
@@ -160,16 +170,16 @@ def getset(space: Transaction, request: Request) -> bytes:
 
 @STRINGS.writer("GETDEL", 2, reads=KEY, difference="Two nodes can both return the value.")
 def getdel(space: Transaction, request: Request) -> bytes:
-    head = space.key_to_write(request[1])
-    if (data := _text(space, head)) is not None:
-        hub_records.check_replacement(space, head)
-        space.remove(head)
+    head = space.key(request[1])
+    data = _text(space, head)
+    hub_records.check_replacement(space, head)
+    delete_key(space, request[1])
     return space.session.protocol.optional(data)
 
 
 @STRINGS.writer("GETEX", -2, reads=KEY)
 def getex(space: Transaction, request: Request) -> bytes:
-    options, head = _options(request[2:], GETEX_OPTIONS), space.key_to_write(request[1])
+    options, head = _options(request[2:], GETEX_OPTIONS), space.key_to_change(request[1])
     if (data := _text(space, head)) is not None and options:
         if (at := _deadline(space, request, options)) is not None:
             hub_records.check_expiry(space, head)

@@ -129,8 +129,8 @@ class Leases:
         return found
 
     def any_on(self, bucket: str) -> bool:
-        """Return whether some edge node has a lease on a bucket, which need not exist."""
-        return any(_covers_bucket(lease, bucket) for lease in self.table.values())
+        """Return whether some edge node has a lease on a bucket, which need not exist. Any thread may call this."""
+        return any(_covers_bucket(lease, bucket) for lease in list(self.table.values()))
 
     def behind(self) -> dict[str, list[str]]:
         """Return, for each edge node that delays garbage collection, the buckets in which it does."""

@@ -16,6 +16,7 @@ from __future__ import annotations
 import msgspec
 
 from crdtsync.clocks.vector import Clock, covers
+from crdtsync.datatypes.expiry import restamped
 from crdtsync.datatypes.features import first_need
 from crdtsync.errors import BackupMismatch
 from crdtsync.kernels import CELL, LATEST, cell_reset, latest_set, row_cell, row_dead, row_kind, row_latest
@@ -111,9 +112,9 @@ class BackupMerger:
                 settled.append((key, cell_reset(image, actor, seq)))
             else:
                 merged.rewritten += 1
-                stamp, _, _, value, expiry = row_latest(image)
+                stamp, _, _, value, _ = row_latest(image)
                 stamp = self._core.hybrid.stamp(max(stamp, bucket.stamp_floor))
-                settled.append((key, latest_set(image, actor, seq, stamp, value, expiry)))
+                settled.append((key, latest_set(image, actor, seq, stamp, value, restamped(image))))
         return settled
 
     def _is_ambiguous(self, bucket: Bucket, key: bytes, image: bytes) -> bool:

@@ -19,12 +19,14 @@ import lmdb
 
 from crdtsync.clocks.hybrid import ms_of_stamp
 from crdtsync.clocks.vector import Clock
+from crdtsync.datatypes.expiry import RESERVED
 from crdtsync.errors import StoreDamaged, TokenTooOld
-from crdtsync.kernels import LATEST, LOG_KEY, PrefixFilter, row_context, row_kind, row_latest, row_log_dots
+from crdtsync.kernels import LATEST, LOG_KEY, PrefixFilter, keys_named, row_context, row_kind, row_latest, row_log_dots
 from crdtsync.rows.keys import after_object
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.feed.deletion_log import Deletion
+from crdtsync.storage.feed.expired import rows_reported_by
 from crdtsync.storage.feed.ignored_events import IgnoredEvents, Span
 from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.retired import Rows, walk
@@ -36,8 +38,10 @@ if TYPE_CHECKING:
     from crdtsync.storage.store import Store
 
 WINDOW = 2500  # log entries or rows that one step reads: about a millisecond
+EXPIRED_MAX = 500  # objects of notices after which a step ends
 Object = tuple[list[Row], int, bool]  # rows, their size in bytes, whether they are the complete object
 Entries = tuple[list[int], list[bytes]]  # ascending seqs of one actor, and the row key of each
+EXPIRED: list[Row] = []  # compared by identity: the rows of an object that a notice hides
 SINGLE_ROW = frozenset(b"flv")  # type bytes of the objects whose head is their only row key
 
 
@@ -175,6 +179,8 @@ class LogScan(Scan):
         sources = self._logged(bucket, actor, after, until)
         sources.append(([entry.seq for entry in deleted], [entry.head for entry in deleted]))
         seqs, rowkeys, self._window_end = _merge(sources, until)
+        if bucket.deadlines.used or deleted:
+            seqs, rowkeys = self._with_expired(bucket, seqs, rowkeys)
         objects = self._new_objects(rowkeys)
         origin = Origin(actor, self._store.core.now_ms(), False)
         origins = {entry.head: Origin(actor, entry.ms, entry.exact) for entry in deleted}
@@ -183,6 +189,19 @@ class LogScan(Scan):
         if rowkeys and max(rowkeys)[0]:
             self.scanned += len(rowkeys)
         self.advance(0)
+
+    def _with_expired(self, bucket: Bucket, seqs: list[int], rowkeys: list[bytes]) -> Entries:
+        """Put the rows that notices and revivals report in their place. The window ends early if those are many."""
+        added = 0
+        for at in [at for at in keys_named(rowkeys, {}) if rowkeys[at].startswith(RESERVED)]:
+            at += added
+            reported = rows_reported_by(bucket, rowkeys[at], lambda scope: scope.startswith(self._prefix))
+            rowkeys[at:at], seqs[at:at] = reported, [seqs[at]] * len(reported)
+            added += len(reported)
+            if added > EXPIRED_MAX:
+                self._window_end = seqs[at]
+                return seqs[: at + len(reported)], rowkeys[: at + len(reported)]
+        return seqs, rowkeys
 
     def _is_silent(self, bucket: Bucket, actor: int, after: int) -> bool:
         """A marker's events change no value. But a fold that was handed back is all that is left of lost increments."""
@@ -359,7 +378,7 @@ def origin_of(image: bytes, known: Callable[[int], int], now_ms: int) -> Origin:
 def read_objects(
     store: Store, name: str, heads: Sequence[bytes], rows_max: int, bytes_max: int = READ_BYTES_MAX
 ) -> list[Object]:
-    """Return the rows of each object in `heads`, in order, including tombstones.
+    """Return the rows of each object in `heads`, in order, including tombstones but not what notices hide.
 
     Reads up to `rows_max` rows per object, and starts no further object once it has `bytes_max` bytes. The caller holds
     the store's lock. Raises RowDamaged.
@@ -367,6 +386,17 @@ def read_objects(
     bucket = store.buckets.get(name)
     if bucket is None:
         return [([], 0, True)] * len(heads)
+    objects = _read_stored(store, bucket, heads, rows_max, bytes_max)
+    if (deadlines := bucket.deadlines).used and deadlines.has_notices():
+        for at, (rows, size, is_complete) in enumerate(objects):
+            if deadlines.is_listed(heads[at]):
+                objects[at] = EXPIRED, size, True
+            else:
+                objects[at] = deadlines.without_listed(heads[at], rows), size, is_complete
+    return objects
+
+
+def _read_stored(store: Store, bucket: Bucket, heads: Sequence[bytes], rows_max: int, bytes_max: int) -> list[Object]:
     if SINGLE_ROW.issuperset(map(itemgetter(-1), heads)) and any(
         layer is not None and not layer.loose.keys().isdisjoint(heads) for layer in (bucket.active, bucket.frozen)
     ):

@@ -18,11 +18,10 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, NamedTuple
 
-from crdtsync.clocks.hybrid import ms_of_stamp
 from crdtsync.clocks.vector import Clock, covers, join
+from crdtsync.datatypes.notices import REVIVALS
 from crdtsync.errors import StoreDamaged
-from crdtsync.kernels import LATEST, row_kind, row_latest, row_log_dots
-from crdtsync.rows.keys import SYSTEM, object_prefix
+from crdtsync.kernels import tombstones_logged
 from crdtsync.rows.packed import Row
 from crdtsync.storage.actors import PRIVATE
 from crdtsync.storage.table.encoding import DELETIONS, META, decode_meta, encode_meta, flat, unflat
@@ -40,7 +39,7 @@ class Deletion(NamedTuple):
     """One entry, under the event (actor, `seq`)."""
 
     seq: int
-    head: bytes  # row key prefix of the object
+    head: bytes  # row key prefix of the object, or the row key of a revival
     ms: int  # when it was deleted if `exact`, else when it was collected
     exact: bool
 
@@ -89,10 +88,10 @@ class UnsavedDeletions(NamedTuple):
         pairs = {}
         for name, by_actor in self.added:
             for actor, entries in by_actor.items():
-                expired = horizons[name].get(actor, 0)
+                expired, start = horizons[name].get(actor, 0), entry_key(name, actor, 0)[:-8]
                 for entry in entries:
                     if entry.seq > expired:
-                        key = entry_key(name, actor, entry.seq)
+                        key = start + entry.seq.to_bytes(8)
                         pairs[key] = encode_meta(key, entry[1:])
         changes.put(DELETIONS, list(pairs.items()))
         changes.put(META, [(MARK, encode_meta(MARK, self.buckets))])
@@ -287,20 +286,7 @@ class DeletionLog:
 
 def entries_of(rows: Iterable[Row], now_ms: int) -> dict[int, list[Deletion]]:
     """Return the entries for tombstones collected at `now_ms`: for each object, the last event of each actor."""
-    last: dict[tuple[int, bytes], Deletion] = {}
-    for rowkey, image in rows:
-        if rowkey.startswith(SYSTEM):
-            continue
-        head, exact = object_prefix(rowkey), row_kind(image) == LATEST
-        ms = ms_of_stamp(row_latest(image)[0]) if exact else now_ms
-        for actor, seq in row_log_dots(image):
-            known = last.get((actor, head))
-            if known is None or known.seq < seq:
-                last[actor, head] = Deletion(seq, head, ms, exact)
-    entries: dict[int, list[Deletion]] = {}
-    for (actor, _), entry in last.items():
-        entries.setdefault(actor, []).append(entry)
-    return {actor: sorted(some) for actor, some in entries.items()}
+    return tombstones_logged(rows, now_ms, REVIVALS, Deletion)
 
 
 def entry_key(name: str, actor: int, seq: int) -> bytes:

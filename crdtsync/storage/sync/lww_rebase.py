@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from crdtsync.datatypes.expiry import HEAD, restamped
 from crdtsync.kernels import LATEST, latest_set, row_kind, row_latest
 from crdtsync.rows.packed import Row
 from crdtsync.storage.core import Core
@@ -47,7 +48,8 @@ class LwwRebase:
     def _rewrite(self, bucket: str, rows: list[Row]) -> None:
         def ops(txn: Txn) -> None:
             for key, image in rows:
-                stamp, _, _, value, expiry = row_latest(image)
+                stamp, _, _, value, _ = row_latest(image)
+                expiry = restamped(image) if txn.get(HEAD + key[:-1]) else 0  # rows without one pack better
                 actor, seq = txn.next_event()
                 txn.put(key, latest_set(image, actor, seq, txn.stamp(stamp), value, expiry))
 

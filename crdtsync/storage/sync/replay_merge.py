@@ -24,6 +24,7 @@ from functools import reduce
 
 from crdtsync.clocks.hybrid import lifted
 from crdtsync.clocks.vector import covers, join
+from crdtsync.datatypes.expiry import restamped
 from crdtsync.kernels import (
     CELL,
     LATEST,
@@ -139,7 +140,7 @@ class ReplayMerge:
 
     def _restamp(self, key: bytes, image: bytes) -> None:
         """Lift an unsent write above the collected tombstones, which other servers may still hold."""
-        stamp, actor, seq, value, expiry = row_latest(image)
+        stamp, actor, seq, value, _ = row_latest(image)
         theirs, floor = self._fresh.get(key), self._fresh.stamp_floor
         if value is None or not self._answers_for(actor):
             return
@@ -150,7 +151,7 @@ class ReplayMerge:
             # RULE: a restamp does not outlive its original, which reached the cluster another way and was deleted
             self._write(key, lambda row, *dot: latest_set(row, dot[0], dot[1], stamp + 1, None), image)
         elif stamp <= floor and (theirs is None or self._wins(image, theirs)):
-            above = lifted(stamp, floor)
+            above, expiry = lifted(stamp, floor), restamped(image)
             dot = self._write(key, lambda row, *dot: latest_set(row, dot[0], dot[1], above, value, expiry), image)
             if dot is not None:
                 self._notes.put({(dot[0], key): [(dot[1], *origin)]})

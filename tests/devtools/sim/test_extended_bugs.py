@@ -15,6 +15,8 @@ from crdtsync.devtools.sim import __main__ as program
 from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.plan import Plan, basic, draw
 from crdtsync.devtools.sim.stock import StockAudit
+from crdtsync.replication.gc import GarbageCollector
+from crdtsync.rows.txn import siblings
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.txn import Txn
 
@@ -63,9 +65,14 @@ def stamp_expiry_by_the_wall_clock(patch: Patch) -> None:
 
 def expire_by_the_earliest_deadline(patch: Patch) -> None:
     def earliest(image: bytes | None) -> Any:
-        return min((expiry.Deadline(*payload) for payload in expiry.siblings(image)), default=None)
+        return min((expiry.Deadline(*payload) for payload in siblings(image)), default=None)
 
     patch.setattr(expiry, "deadline_of", earliest)
+
+
+def remove_at_the_deadline(patch: Patch) -> None:
+    holders_of = GarbageCollector.holders_of
+    patch.setattr(GarbageCollector, "holders_of", lambda *given: holders_of(*given)._replace(is_alone=True))
 
 
 def forget_deadlines_at_a_restart(patch: Patch) -> None:
@@ -113,6 +120,7 @@ BUGS: tuple[Any, ...] = (
         "expiry: .* before its deadline|index",
         marks=pytest.mark.long,
     ),
+    (remove_at_the_deadline, draw, 15, "expiry: .* had renewed in time"),
     (forget_deadlines_at_a_restart, many_power_cuts, 10, "index: .* deadlines"),
     (keep_a_summary_after_an_earlier_count, mostly_extended, 20, "index: .* ledger"),
     (let_the_last_write_win, draw, 3, "operation: .*register.set"),

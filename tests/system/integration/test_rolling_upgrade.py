@@ -1,4 +1,4 @@
-"""A three-node cluster of the first release is upgraded one node at a time, while the other two take writes."""
+"""A three-node cluster of an earlier release is upgraded one node at a time, while the other two take writes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import crdtsync
-from tests.system.integration.released import Released, unpack_release
+from tests.system.integration.released import COMMIT, Released, unpack_release
 from tests.system.integration.waiting import until
 
 SECONDS = 60.0
@@ -24,13 +24,19 @@ WRITE = (
     "[node.pncounter('rounds').increment(1), node.orset('all').add('{name}{n}'), node.orset('last').add('{name}{n}'),"
     " node.orset('last').discard('{name}{previous}'), node.lwwregister('{name}').set({n})] and None"
 )
+# With expiry: renew one key, let another expire, and take away the deadline of a third.
+EXPIRE = (
+    "[node.orset('login').add('{name}{n}'), node.expire('login', 1000), node.lwwregister('brief{n}').set(1, ttl=0.2),"
+    " node.map('kept:{name}{n}').update({{'a': 1}}, ttl=1000), node.expire('kept:{name}{n}', None)] and None"
+)
 READ = "[node.pncounter('rounds').value, sorted(node.orset('all').value), sorted(node.orset('last').value)]"
 
 
 class Member:
     """One directory, opened by the released version in a subprocess or by this one, and the writes that returned."""
 
-    def __init__(self, path: Path, source: Path) -> None:
+    def __init__(self, path: Path, source: Path, has_expiry: bool) -> None:
+        self._writes = (WRITE, EXPIRE) if has_expiry else (WRITE,)
         self.name, self.path, self.written = path.name, path, 0
         self.old: Released | None = Released(source)
         self.node: crdtsync.Node | None = None
@@ -47,7 +53,8 @@ class Member:
     def write(self) -> None:
         with self._lock:
             if self.running():
-                self(WRITE.format(name=self.name, n=self.written + 1, previous=self.written))
+                for write in self._writes:
+                    self(write.format(name=self.name, n=self.written + 1, previous=self.written))
                 self.written += 1
 
     def stop(self, gracefully: bool) -> None:
@@ -91,10 +98,11 @@ def writing(members: list[Member]) -> Iterator[Any]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("gracefully", [True, False], ids=["closed", "killed"])
-def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: bool) -> None:
-    source = unpack_release(tmp_path)
+@pytest.mark.parametrize("commit", [COMMIT, "178cee52"])
+def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: bool, commit: str) -> None:
+    source = unpack_release(tmp_path, commit)
     with ExitStack() as stack:
-        members = [Member(tmp_path / name, source) for name in "abc"]
+        members = [Member(tmp_path / name, source, commit != COMMIT) for name in "abc"]
         for member in members:
             stack.callback(member.stop, gracefully=False)
         for member in members:
@@ -115,11 +123,17 @@ def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: 
                     member(f"node.wait_for({other('node.token()')!r}, {SECONDS})")
             more_writes()
 
+        if commit != COMMIT:
+            deadlines = "len(node.local.store.buckets.get('default').deadlines)"
+            until(lambda: all(member(deadlines) == 1 for member in members), SECONDS)
         until(lambda: len({member("node.digest()") for member in members}) == 1, SECONDS)
         everything = sorted(f"{member.name}{n + 1}" for member in members for n in range(member.written))
         for member in members:
             assert member(READ) == [len(everything), everything, [f"{m.name}{m.written}" for m in members]]
             assert [member(f"node.lwwregister({m.name!r}).value") for m in members] == [m.written for m in members]
+            if commit != COMMIT:
+                assert sorted(member("node.get('login')")) == everything and member("node.ttl('login')") > 800
+                assert [len(list(member(f"node.keys({each!r})"))) for each in ("brief", "kept")] == [0, len(everything)]
             status = member("node.status()")
             assert status["cluster"] == cluster and not status["rescue"]
             assert {(each["state"], each["epoch"]) for each in status["members"].values()} == {("member", 1)}

@@ -1,0 +1,64 @@
+"""A member that starts again serves remote clients only once it has what it missed."""
+
+import pytest
+
+import crdtsync
+from crdtsync.errors import CrdtsyncError
+from crdtsync.redis import serve_redis
+from crdtsync.replication.replica import Replica
+from tests.node.test_edge import NOBODY, SERVER, site  # noqa: F401
+from tests.redis.wire import NULL, Wire
+from tests.system.integration.waiting import until
+
+
+@pytest.fixture
+def start_west(site):  # noqa: F811
+    """Return a function that starts a member which has missed a logout."""
+    east, west = site.server(), site.open("west", listen=NOBODY, join=SERVER)
+    east.lwwregister("login").set("ada")
+    west.wait_for(east.token(), 30)
+    west.close()
+    east.delete("login")
+    return lambda **settings: site.open("west", listen=NOBODY, **settings)
+
+
+def withhold_rows(monkeypatch):
+    monkeypatch.setattr(Replica, "_read", lambda *given: None)
+    monkeypatch.setattr(Replica, "takes", lambda *given: False)
+
+
+def test_the_first_read_waits_for_what_was_missed(start_west):
+    west = start_west()
+    with serve_redis(west, "127.0.0.1:0") as server, Wire(server.address) as wire:
+        assert wire("GET", "login") == NULL
+    assert west.health().ready
+
+
+def test_a_node_that_stays_behind_says_so(start_west, monkeypatch):
+    withhold_rows(monkeypatch)
+    west = start_west()
+    west.local.start_gate.close(0)
+    assert west.status()["catching_up"] and "catching up" in west.health().reasons[0]
+    with serve_redis(west, "127.0.0.1:0") as server, Wire(server.address) as wire:
+        assert "LOADING" in str(wire("GET", "login"))
+    with crdtsync.serve(west, serve="127.0.0.1:0") as server, crdtsync.connect(server.address, timeout=0.5) as client:
+        with pytest.raises(CrdtsyncError, match="catching up"):
+            client.get("login")
+        monkeypatch.undo()
+        until(lambda: west.health().ready, 30)
+    assert west.get("login") is None
+
+
+def test_it_serves_and_warns_after_a_time_without_progress(start_west, monkeypatch, caplog):
+    withhold_rows(monkeypatch)
+    monkeypatch.setattr(Replica, "open_scan", lambda *given: None)
+    west = start_west(join_timeout=0.5)
+    until(lambda: west.health().ready, 30)
+    assert "stale" in caplog.text and west.get("login") == "ada"
+
+
+def test_it_serves_and_warns_if_no_member_answers(site, start_west, caplog):  # noqa: F811
+    site.opened[0].close()
+    west = start_west(connect_timeout=600)
+    until(lambda: west.health().ready, 30)
+    assert "has reached no other member" in caplog.text
