@@ -105,6 +105,7 @@ class Peer:
         self.lacks: frozenset[str] = frozenset()  # features that this node has and the peer does not
         self.link: Link | None = None  # the ready link
         self.detector = FailureDetector(heartbeat_interval, now)
+        self.rows_wasted: dict[str, int] = {}  # by bucket, in the deltas to it that were cut since the last whole one
         self.skew_ms = 0
         self.skews: deque[int] = deque(maxlen=SKEW_SAMPLES)  # recent samples of its clock's lead, in ms
         self.last_announce: Announce | None = None  # kept for relaying its identity and member list

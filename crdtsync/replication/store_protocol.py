@@ -64,6 +64,7 @@ class Buckets(Protocol):
     def synced_clock(self, bucket: str) -> Clock: ...  # the durable events
     def floor(self, bucket: str) -> Clock: ...  # the GC horizon
     def stamp_floor(self, bucket: str) -> int: ...  # the greatest timestamp of a collected register
+    def row_counts(self, bucket: str) -> dict[str, int]: ...  # "rows" has those of the row table
     def damaged(self, bucket: str) -> Sequence[bytes]: ...  # keys of quarantined rows; nothing is served while any
 
 

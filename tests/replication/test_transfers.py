@@ -48,6 +48,29 @@ def test_stalled_transfer_times_out_and_is_requested_again() -> None:
     cluster.until(cluster.equal, 60.0)
 
 
+@pytest.mark.parametrize("outage", [0.1, 12.0])
+def test_a_join_ends_over_a_line_that_is_cut_again_and_again(outage: float) -> None:
+    cluster, (server,) = mesh(1, part_bytes=4096)
+    for number in range(600):
+        server.add(f"k{number}", "x" * 1000)
+    cluster.run(1.0)
+    cuts: list[float] = []
+    chunks = iter(range(1, 10**6))
+
+    def cut_sometimes(one: object, two: object, message: m.Message) -> bool:
+        if isinstance(message, m.Part) and next(chunks) % 35 == 0:
+            cuts.append(cluster.now)
+            cluster.at(0.0, lambda: cluster.cut("n0", "new"))
+            cluster.at(outage, cluster.heal)
+        return False
+
+    cluster.lose = cut_sometimes
+    joiner = cluster.node("new", join=(server.address,))
+    joiner.start()
+    cluster.until(lambda: joiner.engine.state == "member" and cluster.equal(), 200.0)
+    assert len(cuts) > 2 and server.engine.ctx.counters["rows_sent"] <= 1.5 * 600
+
+
 def collect_parts(server: Node, link: int) -> list[m.Part]:
     """Act as the reader of one pull and return all its chunks."""
     parts: list[m.Part] = []

@@ -335,13 +335,17 @@ class Bootstrap:
         elif peer.link is not None and peer.state == states.MEMBER:  # a sponsor that was itself removed serves nothing
             self.sponsor_seen = ctx.now
             self._pull_pending(peer, mine.epoch)
-        elif ctx.now - self.sponsor_seen > SPONSOR_TIMEOUT:
+        elif ctx.now - self.sponsor_seen > SPONSOR_TIMEOUT and not self._is_only_cut_off():
             log.warning("%s: sponsor %s is unreachable; restarting the join", ctx.store.node, self.sponsor)
             ctx.counters["sponsors_lost"] += 1
             self.refused[self.sponsor] = ctx.now + SPONSOR_TIMEOUT
             self._restart()
         else:
             self.dialer.seek(self.sponsor)
+
+    def _is_only_cut_off(self) -> bool:
+        """Return whether a restart would lose a staged snapshot while no other node could sponsor this one."""
+        return bool(self.ctx.store.staging.names()) and not self.ctx.ready_peers()
 
     def _pull_pending(self, sponsor: Peer, epoch: int) -> None:
         ctx = self.ctx

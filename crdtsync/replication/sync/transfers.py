@@ -4,7 +4,8 @@
 
 A delta too large to read at once is served as a snapshot transfer (a scan). Its rows are read from durable state in key
 order, chunk by chunk, and staged on the receiver's disk. It can resume at (last key, T0) from any member whose durable
-vector covers T0, and a delta from T0 completes it.
+vector covers T0, and a delta from T0 completes it. A smaller delta cannot resume. After it has been cut, a snapshot
+replaces it if the peer has nothing, or once the cuts have wasted as many rows as the bucket has.
 
 The data in flight to one peer, pushes included, is kept far below the queue size at which the transport closes a link.
 A node never pulls more buckets from one peer than a peer serves concurrently. A transfer of at least `BULK` bytes keeps
@@ -59,7 +60,7 @@ class ServedPull:
         self.source: OutgoingDelta | OutgoingSnapshot | None = None  # set once the transfer is open
         self.allowed = window  # chunks below this number may be sent
         self.under_way: dict[int, int] = {}  # number of an unacknowledged chunk -> bytes of its rows
-        self.bytes = 0  # of rows, in all chunks sent
+        self.rows = self.bytes = 0  # in all chunks sent
         self.fragments = FragmentBuffer()  # reassembles sent fragments, to check them for a peer with fewer features
         self.moved_at = now
 
@@ -327,7 +328,7 @@ class Transfers:
         shared = _meet(pull.clock, ctx.store.buckets.clock(pull.bucket))
         served = ServedPull(link, peer, pull, shared, ctx.settings.credit_parts, ctx.now)
         if pull.scan_from is None:
-            served.reading = self._reading(pull, peer)
+            served.reading = self._reading(pull, served)
         else:
             served.source = ctx.replica.open_scan(pull.bucket, pull.scan_from, pull.scan_clock, pull.transfer)
             if served.source is None:
@@ -338,14 +339,23 @@ class Transfers:
         if self._may_run(served, self._has_room()):
             self._run_slice(served)
 
-    def _reading(self, pull: Pull, peer: Peer) -> DeltaRead:
+    def _reading(self, pull: Pull, served: ServedPull) -> DeltaRead:
         """Return the read for a pull, sharing an existing one if it gives the same delta."""
         # RULE: never exceed the receiver's limit. It would reject the delta, pull again and get the same one.
         own = self.ctx.settings.transfer_bytes_max
-        limit = min(own, peer.transfer_bytes_max or own)
-        readings = (served.reading for served in self.served.values() if served.reading is not None)
+        limit = min(own, served.peer.transfer_bytes_max or own)
+        if self._must_resume(served):
+            limit = min(limit, self.ctx.settings.part_bytes * self.ctx.settings.credit_parts)
+        readings = (other.reading for other in self.served.values() if other.reading is not None)
         same = (reading for reading in readings if reading.serves(pull.bucket, pull.clock, limit))
         return next(same, None) or DeltaRead(self.ctx.replica, pull.bucket, pull.clock, limit)
+
+    def _must_resume(self, served: ServedPull) -> bool:
+        """Return whether earlier cuts call for a transfer that can resume."""
+        wasted = served.peer.rows_wasted.get(served.bucket, 0)
+        if not wasted or served.scan_clock:
+            return False
+        return not served.needs_room or wasted >= self.ctx.store.buckets.row_counts(served.bucket)["rows"]
 
     def served_bytes(self, peer: Peer | None = None) -> int:
         """Return the bytes of rows held in memory for one peer or for all. A shared delta counts once."""
@@ -471,7 +481,7 @@ class Transfers:
         ctx.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
         ctx.send(served.link, part)
         served.under_way[part.number] = part.rows.size()
-        served.bytes += part.rows.size()
+        served.rows, served.bytes = served.rows + part.rows.count, served.bytes + part.rows.size()
         if source.done:
             served.reading = None
             if served.bytes < BULK:
@@ -494,6 +504,10 @@ class Transfers:
             served.reading.defer()  # no other transfer shares the read
         if isinstance(served.source, OutgoingSnapshot):
             served.source.close()
+        elif served.parts > self.ctx.settings.credit_parts and served.under_way and served.bytes >= BULK:
+            served.peer.rows_wasted[served.bucket] = served.peer.rows_wasted.get(served.bucket, 0) + served.rows
+        elif served.done:
+            served.peer.rows_wasted.pop(served.bucket, None)
         return True
 
     def on_credit(self, link: Link, credit: Credit) -> None:
