@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from crdtsync.replication import messages as m
@@ -69,6 +71,22 @@ def test_a_join_ends_over_a_line_that_is_cut_again_and_again(outage: float) -> N
     joiner.start()
     cluster.until(lambda: joiner.engine.state == "member" and cluster.equal(), 200.0)
     assert len(cuts) > 2 and server.engine.ctx.counters["rows_sent"] <= 1.5 * 600
+
+
+def test_a_large_delta_may_take_long_to_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.replication.sync.transfers.READ_EVENTS_PER_SECOND", 1)
+    monkeypatch.setattr("crdtsync.replication.sync.transfers.SLICE_PAUSE", 0.5)
+    cluster, server, reader = behind()
+    answering = server.engine.ctx.replica.answering
+
+    def slowly(*given: Any) -> Any:
+        yield from [None] * 50
+        return (yield from answering(*given))
+
+    monkeypatch.setattr(server.engine.ctx.replica, "answering", slowly)
+    heal(cluster)
+    cluster.until(cluster.equal, 60.0)
+    assert not reader.engine.ctx.counters["transfer_timeouts"]
 
 
 def collect_parts(server: Node, link: int) -> list[m.Part]:

@@ -35,6 +35,7 @@ class CatchUp:
         ahead = [name for name, clocks in self._goals.items() if self._lacks(clocks)]
         if ahead or self._unheard:
             patience = ctx.settings.join_timeout if ctx.ready_links() else ctx.settings.connect_timeout
+            patience += max((asked.read_seconds for asked in self._transfers.asked.values()), default=0)
             if ctx.now < self._moved_at + patience:
                 return
         if ahead:

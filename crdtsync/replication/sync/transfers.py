@@ -43,6 +43,9 @@ SLICE_DELAY_MAX = 0.005  # maximum seconds that a time slice is delayed in favou
 # equals credit_parts chunks of one transfer. On a slow link gRPC's keepalive pings queue behind this data, and a late
 # reply closes the link.
 IN_FLIGHT_DIVISOR = 32
+# A sender is silent while it reads a delta. A requester that gave up before a busy sender was done would ask for a
+# larger delta each time, and never catch up.
+READ_EVENTS_PER_SECOND, READ_SECONDS_MAX = 5000, 300
 STAGED_OVER = 4  # multiple of transfer_bytes_max above which an incoming delta is rejected as invalid
 
 
@@ -93,7 +96,10 @@ class RequestedPull:
         self.ahead: dict[int, Part] = {}  # chunks that arrived out of order, within the window
         self.heard = peer.announce_seq  # the sender's latest heartbeat when the pull began
         self.scan = False  # whether the sender replied with a snapshot
-        self.moved_at = self.began = now
+        self.began = now
+        lacking = sum(max(seq - pull.clock.get(actor, 0), 0) for actor, seq in peer.clock.get(pull.bucket, {}).items())
+        self.read_seconds = min(lacking // READ_EVENTS_PER_SECOND, READ_SECONDS_MAX)  # allowed for the first chunk
+        self.moved_at = now + self.read_seconds
 
     @property
     def in_memory(self) -> int:
