@@ -15,10 +15,13 @@ leave that one free. A writer that has not heard of the deadline can still take 
 
 from __future__ import annotations
 
+import re
 import zlib
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, cast
+
+from msgspec import DecodeError, msgpack
 
 from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.removal import DELETE, DELETE_STEP, remove_some
@@ -48,6 +51,8 @@ NAME = "deadline"
 CODE = b"E"
 BOUND = "\0"  # before the node's name in a deadline that belongs to a write
 SETTLED_MAX = 10_000  # the most expired rows that a write removes inline
+PLAIN_BYTES_MAX = 500
+_PLAIN_ROWKEY = re.compile(re.escape(HEAD) + rb"[\x01-\x7f]+\x00")
 Get = Callable[[bytes], bytes | None]  # looks up an encoded row by its key
 
 
@@ -226,6 +231,18 @@ def check(tail: bytes, payloads: list[Any]) -> None:
         raise ValueError("malformed deadline row")
     if any(type(payload) is not list or list(map(type, payload)) != [int, int, str, int] for payload in payloads):
         raise ValueError("malformed deadline row")
+    if not all(-(2**63) <= number < 2**64 for stamp, at, _, checksum in payloads for number in (stamp, at, checksum)):
+        raise ValueError("a number of a deadline is out of range")
+
+
+def is_plain_row(rowkey: bytes, image: bytes) -> bool:
+    """Return True only for a valid row with the deadline of a whole key. This is much quicker than the full check."""
+    if image[0] != VALUES or not _PLAIN_ROWKEY.fullmatch(rowkey) or len(image) > PLAIN_BYTES_MAX:
+        return False
+    try:
+        return all(msgpack.encode(decode_deadline(payload)) == payload for payload in row_payloads(image))
+    except (DecodeError, ValueError):
+        return False
 
 
 EXPIRE = Verb("expire", expire, VALUE, writes=False)

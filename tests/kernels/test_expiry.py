@@ -7,6 +7,7 @@ import pytest
 
 from crdtsync.clocks.stability import Holders
 from crdtsync.datatypes import expiry, lwwregister, pncounter
+from crdtsync.kernels import values_set
 from crdtsync.kernels.pure import expiry as pure_expiry
 from crdtsync.kernels.pure import tombstones as pure_tombstones
 from crdtsync.rows import values
@@ -43,6 +44,13 @@ def history(seed):
         index = repr((bucket.expiring, bucket.deadlines.by_due, bucket.deadlines.scheduled, len(bucket.deadlines)))
         states.append((rows_of(store), done, logged, index, dict(bucket.floor), bucket.stamp_floor))
     return states
+
+
+@pytest.mark.parametrize("payload", [[1, 2, "a"], [1, 2, "a", 3, 4], [1, True, "a", 3], [1, 2**70, "a", 3], "text"])
+def test_a_deadline_that_the_index_could_not_read_is_refused(payload):
+    assert not expiry.is_plain_row(expiry.HEAD + b"k\0", values_set(None, 0, 1, values.encode(payload)))
+    with pytest.raises(ValueError, match="deadline"):
+        expiry.check(b"\1k\0", [payload])
 
 
 @pytest.mark.parametrize("seed", range(3))

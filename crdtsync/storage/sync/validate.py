@@ -11,6 +11,7 @@ import msgspec
 from crdtsync.clocks.hybrid import STAMP_LAST
 from crdtsync.clocks.vector import Clock
 from crdtsync.config import Config
+from crdtsync.datatypes.expiry import is_plain_row
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.errors import BadTransfer
 from crdtsync.kernels import (
@@ -101,7 +102,8 @@ def check_part(part: PackedRows, config: Config) -> ValidatedChunk:
         if needs_check:
             rows = staged.rows
             for number in needs_check:
-                check_row(*rows[number], config)
+                if not is_plain_row(*rows[number]):
+                    check_row(*rows[number], config)
         if not ascending and len(set(keys_unpack(part.count, part.keys, len(part.actors)))) != part.count:
             raise ValueError("a row appears twice")
     except (ValueError, OverflowError) as error:
