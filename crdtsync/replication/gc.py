@@ -99,7 +99,8 @@ class GarbageCollector:
         heard_ms = min((0 if last is None else last.wall_ms for last in heartbeats), default=sys.maxsize)
         lead_ms = max([0, *(-peer.skew_ms for peer in peers if peer is not None and peer.link is not None)])
         is_alone = not names and not ctx.replica.leases.any_on(bucket)
-        return Holders(names, is_alone, 1000 * heard_ms, 1000 * lead_ms, ctx.replica.frontiers.get(bucket, {}))
+        stable = {} if is_alone else ctx.store.buckets.expand(bucket, ctx.replica.frontiers.get(bucket, {}))
+        return Holders(names, is_alone, 1000 * heard_ms, 1000 * lead_ms, stable)
 
     def on_dropped(self, bucket: str) -> None:
         """Discard what is known about a bucket that has been deleted here."""

@@ -71,6 +71,7 @@ class Deadlines:
         self.notices: dict[bytes, Notice] = {}  # by row key
         # By notice, the hidden scopes that may be visible again, with the version vector from before that, if known.
         self.changed: dict[bytes, dict[bytes, Clock | None]] = {}
+        self.is_swept = False  # whether a sweeper takes those; an edge node has none, and must forget them itself
         self.demanded: set[bytes] = set()  # large expired scopes that a write is waiting for
         self.observers: WeakSet[Observer] = WeakSet()
         # From `deadlines_note`: a scope, its old deadline and notice, and whether it was renewed while unlisted.
@@ -100,7 +101,8 @@ class Deadlines:
 
     def _note_notice(self, rowkey: bytes, image: bytes | None) -> None:
         self._unread.pop(rowkey, None)
-        self.changed.pop(rowkey, None)
+        if not self.is_swept:  # the node that ends a notice may have seen the changes in another order
+            self.changed.pop(rowkey, None)
         if (ended := self.notices.pop(rowkey, None)) is not None:
             for scope in filter(self.listed.__contains__, ended.scopes):
                 if self.listed[scope] is ended:
@@ -118,7 +120,7 @@ class Deadlines:
         if self.demanded or NO_NOTICE in self.changed:
             for scope, *_ in replaced:
                 self.demanded.discard(scope)
-                if self.of(scope) is None:  # this bounds them on an edge node, where no sweeper takes them
+                if not self.is_swept and self.of(scope) is None:
                     self.changed.get(NO_NOTICE, {}).pop(scope, None)
         if self.observers:
             self._tell([scope for scope, *_ in replaced])

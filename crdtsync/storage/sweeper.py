@@ -20,9 +20,9 @@ from crdtsync.clocks.stability import Holders
 from crdtsync.clocks.vector import Clock
 from crdtsync.datatypes import expiry, lwwregister, notices
 from crdtsync.datatypes.removal import STEP_BYTES
-from crdtsync.kernels import row_covered, row_dead, scopes_remove
+from crdtsync.kernels import row_dead, scopes_remove
 from crdtsync.rows.txn import BoundedTxn, first_live, remove_if_live, rows_below
-from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.bucket import Bucket, is_beyond
 from crdtsync.storage.core import Core
 from crdtsync.storage.deadlines import Notice
 from crdtsync.storage.txn import Txn
@@ -47,6 +47,7 @@ class Sweeper:
     def __init__(self, core: Core, bucket: Bucket) -> None:
         self._core, limits = core, core.config.cluster
         self.bucket, self._deadlines = bucket, bucket.deadlines
+        self._deadlines.is_swept = True
         self._batch_max = limits.batch_bytes_max
         self._step_bytes = min(STEP_BYTES, limits.batch_bytes_max // 4)
         self._notice_bytes = min(NOTICE_BYTES, self._step_bytes, limits.value_bytes_max)
@@ -203,4 +204,4 @@ def _has_other_types(txn: BoundedTxn, scope: bytes) -> bool:
 def _has_rows_from(txn: Txn, scope: bytes, clock: Clock | None) -> bool:
     """Return whether a scope has a live row that has not changed since `clock`. None stands for the present."""
     live = (image for _, image in rows_below(txn, scope) if not row_dead(image))
-    return any(clock is None or row_covered(image, clock) for image in live)
+    return any(clock is None or not is_beyond(image, clock) for image in live)

@@ -59,6 +59,8 @@ class Sweeps:
                     found = ((scope, it) for scopes in held.expiring.values() for scope, it in scopes.items())
                     if scopes := [scope for scope, it in found if it.due <= 1000 * until_ms]:
                         left = f"{scopes} in {bucket} at {node.name}"
+                    elif not node.edge and held.deadlines.changed:
+                        left = f"revivals in {bucket} at {node.name}"
         return left
 
     def check_mirrors(self) -> None:

@@ -145,3 +145,10 @@ def test_the_basic_option_leaves_the_extended_workload_out(capsys: pytest.Captur
     assert program.main(["--seed", "2", "--basic", "--trace"]) == 0
     trace = capsys.readouterr().out
     assert run(2, plan=basic(2)).trace_hash in trace and "boundedcounter" not in trace
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [9_000_008, 47_310_090, 47_310_121])
+def test_seeds_that_found_faults_in_expiry(seed: int) -> None:
+    verdict = run(seed)
+    assert verdict.ok, verdict.summary()
