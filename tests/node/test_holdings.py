@@ -158,9 +158,8 @@ def test_keys_expire_in_one_bucket_while_another_is_being_dropped(split: Split) 
     split.isolate("a")
     node.bucket("moves").lwwregister("k").set(1, ttl=0.2)
     split.begin("a", "keep")
-    before = node.status()["counters"].get("keys_expired", 0)
     node.bucket("keep").lwwregister("k").set(1, ttl=0.2)
-    until(lambda: node.status()["counters"].get("keys_expired", 0) > before, "the expiry")
+    until(lambda: node.status()["buckets"]["keep"]["expired_keys"] == 1, "the expiry")
     assert node.bucket("moves").get("k") is None
 
 

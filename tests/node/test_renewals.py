@@ -107,6 +107,7 @@ def test_the_feed_hides_a_field_of_a_large_record(pair):
 
 def test_an_expiry_is_reported_once(pair):
     a, b = pair
+    b._maintenance.stop()  # on a slow machine it would remove the keys as well
     a.update_many({f"k{number}": {"a": 1} for number in range(1200)})
     pair.partition(0)
     with a.watch(records=True) as watcher, a.consumer("c", records=True, batch_size=70, snapshot=False) as consumer:
