@@ -19,10 +19,11 @@ cdef class Lane:
     cdef readonly list delays  # s from change to arrival, of the latter
     cdef readonly Py_ssize_t applied, unchanged
     cdef readonly bytearray created  # for each event of the page, NO_LINK if the lane has created its record
+    cdef readonly bytearray amended  # the same if it is the first update of a record that the page has created
 
     def __cinit__(self, ColumnReader columns not None, Py_ssize_t events):
         self.columns, self.keys, self.edited_keys, self.delays = columns, [], [], []
-        self.created = bytearray(events)
+        self.created, self.amended = bytearray(events), bytearray(events)
 
 
 @cython.final
@@ -159,6 +160,8 @@ cdef class Express:
             lane.applied += 1
         if snapshot.has_created:
             lane.created[number] = NO_LINK
+        elif outcome is APPLIED and lane.reader.has_amended():
+            lane.amended[number] = NO_LINK
         if not (snapshot.own or self.is_scan):
             lane.delays.append(snapshot.received - snapshot.time)
         if not (self.is_scan or (snapshot.own and outcome is UNCHANGED)):

@@ -84,6 +84,10 @@ cdef class SettledReader:
             return self.create(snapshot)
         return self.update(snapshot) if self.records.load(snapshot.key) else None
 
+    cdef bint has_amended(self) noexcept:
+        """Whether the last record is one version past a new one, and no other system has it yet."""
+        return self.row.link_count == 1 and self.row.version == self.version_min + VERSION_STEP
+
     cdef bint validates(self, Snapshot snapshot) except -1:
         if self.is_valid is None:
             return True

@@ -156,16 +156,17 @@ cdef class SettledWriter:
 
     def confirm_page(self, dict rows not None, double now):
         """Note that the system has stored them unchanged. Returns the keys of those that it leaves."""
-        return [key for key, packed in rows.items() if not self.share_answer(packed, now)]
+        return [key for key, packed in rows.items() if not self.share_answer(packed, now, True)]
 
-    cdef bint share_answer(self, bytes packed, double now) except -1:
+    cdef bint share_answer(self, bytes packed, double now, bint is_original) except -1:
+        """An answer after the echo ends the creation, which needs the record's fields unless all are original."""
         cdef Row row = self.row
         cdef Span rest = span_of(packed)
         cdef SharedLinks shared = self.records.shared
         if shared is None or not (self.records.may_share and row.read_head(packed, &rest) and shared.add_to(row)):
             return False
         cdef int link = row.find_link(self.link_name)
-        if link < 0 or not self.confirm_creation(link):
+        if link < 0 or not (is_original or row.links[link].creation == SENT) or not self.confirm_creation(link):
             return False
         row.links[link].synced = Time(now, False)
         return shared.store(&row.links[link], row.links[link].version)
@@ -181,7 +182,7 @@ cdef class SettledWriter:
             item, result = items[index], results[index]
             is_plain = item.intent is creations and result.event is None and result.status == "ok"
             packed = rows.get(item.write.key) if is_plain else None
-            if packed is None or not self.share_answer(packed, now):
+            if packed is None or not self.share_answer(packed, now, False):
                 left.append(index)
         return left
 

@@ -145,12 +145,29 @@ def test_an_answer_reads_only_the_records_that_have_changed_since_the_plan(hub, 
     items, loaded, load = hub.writer.plan(KEYS).items, [], EntityWork.load
     hub.read("a", 2, ["1"], 2)
     hub.read("a", 3, ["2"], 1)  # which moves the link into the record's row, under the same version
-    hub.read("b", 1, ["3"], 1, own=True)
     monkeypatch.setattr(EntityWork, "load", lambda records, keys: loaded.extend(keys) or load(records, keys))
     hub.writer.confirm(items, [Result()] * len(items), Counter())
     assert loaded == ["1", "2"]
     assert all(link.exists for link in hub.links())
     assert hub.deliver(KEYS) == {"1": {"x": 2}}
+
+
+@pytest.mark.parametrize("echo_first", [False, True])
+def test_records_that_their_page_also_updates_share_their_links_until_the_creation_ends(echo_first):
+    with crdtsync.open(None) as node:
+        hub = Hub(node)
+        events = [Event("", {"id": key, "x": x}, time=1000.0 + x, version=x, type="t") for key in KEYS for x in (1, 2)]
+        Intake(hub.pipeline, "a").apply(events, Origin("stream", 2000))
+        before, items = hub.rows(), hub.writer.plan(KEYS).items
+        steps = [
+            lambda: hub.writer.confirm(items, [Result()] * len(items), Counter()),
+            lambda: hub.read("b", 3, KEYS, 2, own=True),
+        ]
+        steps.pop(echo_first)()
+        assert hub.rows() == before
+        steps.pop()()
+        assert all(link.written["x"].seen == 1002 and not link.pending for link in hub.links())
+        assert Hub(node).deliver(KEYS) == {}
 
 
 def test_the_results_of_a_part_of_a_batch_answer_only_that_part(hub):

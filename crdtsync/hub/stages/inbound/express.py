@@ -26,6 +26,7 @@ from crdtsync.hub.stages.mapping.stage import FlowMapping
 from crdtsync.hub.store import codec, compiled, state
 from crdtsync.hub.store.logs.change_log import PAGE_BYTES_MAX
 from crdtsync.hub.store.records import shared_links
+from crdtsync.hub.store.records.merged import VERSION_STEP
 from crdtsync.hub.store.records.shared_links import Page
 from crdtsync.hub.store.records.work import EntityWork, Work
 
@@ -95,6 +96,7 @@ class Express:
         for way, lane in used:
             if lane.reader is not None:
                 _share_links(work, way.flow, Page(lane.reader.version_min, page_id), lane.created)
+                _share_links(work, way.flow, Page(lane.reader.version_min + VERSION_STEP, page_id), lane.amended)
         if left and any(records.created_batches for records in work.entities.values()):
             work.flush()
         counts = [

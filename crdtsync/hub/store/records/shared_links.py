@@ -3,6 +3,7 @@
 A creation in a two-way system is noted before it is sent, with its response, and with its echo.  All three say the same
 of many records.  So a page of events that creates many records also gets a row of *shared links*.  That has the few
 states which their links go through, and for each event one byte that says in which of them its record is.
+The records that the page has also updated once, as an order that is paid at once, have a second such row.
 
 A record's row names the page and the event in its correlation id, and one rule gives the shared row its meaning:
 
