@@ -32,7 +32,7 @@ class Hub:
         self.writer = TwoWay(self.pipeline, self.pipeline.routes["b.item"])
 
     def read(self, system, version, keys, x, own=False, **more):
-        more = {"own": own, "type": "insert", "transaction": str(version)} | more
+        more = {"own": own, "type": "insert" if version == 1 else "update", "transaction": str(version)} | more
         events = [Event("", {"id": key, "x": x}, x is None, "", 1000.0 + version, version, **more) for key in keys]
         Intake(self.pipeline, system).apply(events, Origin("stream", 2000))
 
