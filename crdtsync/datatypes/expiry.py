@@ -18,7 +18,7 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Callable, Sequence
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, cast
 
 from msgspec import DecodeError, msgpack
@@ -27,7 +27,7 @@ from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.removal import DELETE, DELETE_STEP, remove_some
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import BatchTooLarge, Overloaded
-from crdtsync.kernels import VALUES, row_dead, row_latest, row_payloads
+from crdtsync.kernels import VALUES, row_dead, row_latest, row_live_dots, row_payloads, values_set
 from crdtsync.kernels.pure.expiry import HEAD as HEAD
 from crdtsync.kernels.pure.expiry import NEVER as NEVER
 from crdtsync.kernels.pure.expiry import RESERVED as RESERVED
@@ -37,6 +37,7 @@ from crdtsync.rows import times, values
 from crdtsync.rows.keys import Place, parse
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import (
+    ROW_BYTES,
     VALUE,
     Txn,
     Verb,
@@ -44,12 +45,14 @@ from crdtsync.rows.txn import (
     put_value,
     remove_below,
     remove_if_live,
+    remove_row,
     rows_below,
 )
 
 NAME = "deadline"
 CODE = b"E"
 BOUND = "\0"  # before the node's name in a deadline that belongs to a write
+RESTARTS = RESERVED + b"ms"  # + scope: a tombstone which says that a write has started the expired scope afresh
 SETTLED_MAX = 10_000  # the most expired rows that a write removes inline
 PLAIN_BYTES_MAX = 500
 _PLAIN_ROWKEY = re.compile(re.escape(HEAD) + rb"[\x01-\x7f]+\x00")
@@ -169,6 +172,28 @@ def settle(txn: Txn, place: Place, verb: Verb | None = None) -> None:
                 txn.remove_later(scope)
                 raise Overloaded(f"The key {place.name!r} has expired and is being removed.", hint="Try again.")
             remove_below(txn, HEAD + scope)
+            if deadline.at <= txn.now_us():
+                put_tombstone(txn, RESTARTS + scope)
+
+
+def put_tombstone(txn: Txn, rowkey: bytes) -> tuple[int, int]:
+    """Write an event without content to a reserved row, and return its dot."""
+    actor, seq = txn.next_event()
+    txn.put(rowkey, values_set(txn.get(rowkey), actor, seq, None))
+    return actor, seq
+
+
+def remove_older(txn: Txn, scope: bytes, clock: dict[int, int], after: bytes, bytes_max: int) -> bytes | None:
+    """Remove the rows and deadlines of a scope that hold no write beyond `clock`, from the row key `after` on.
+
+    Returns where to continue once about `bytes_max` bytes are written, or None when done.
+    """
+    for rowkey, image in chain(rows_below(txn, HEAD + scope, after), rows_below(txn, scope, after)):
+        if not row_dead(image) and all(seq <= clock.get(actor, 0) for actor, seq in row_live_dots(image)):
+            remove_row(cast(Txn, _ExpiryTxn(txn, writing=False)), rowkey, image)
+            if (bytes_max := bytes_max - len(rowkey) - len(image) - ROW_BYTES) < 0:
+                return rowkey
+    return None
 
 
 def _remove_inline(txn: Txn, scope: bytes) -> bool:

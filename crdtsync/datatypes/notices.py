@@ -12,8 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from crdtsync.datatypes.expiry import NEVER, RESERVED
-from crdtsync.kernels import values_set
+from crdtsync.datatypes.expiry import NEVER, RESERVED, put_tombstone
 from crdtsync.rows import values
 from crdtsync.rows.keys import NAME_MAX, name_of
 from crdtsync.rows.txn import Txn, put_value, siblings
@@ -58,15 +57,9 @@ def revival_key(scope: bytes) -> bytes:
 
 def put_revival(txn: Txn, scope: bytes) -> None:
     """Make the feed report the key that contains a scope."""
-    _put_tombstone(txn, revival_key(scope))
+    put_tombstone(txn, revival_key(scope))
 
 
 def put_fence(txn: Txn) -> tuple[int, int]:
     """Write a fence, and return its dot."""
-    return _put_tombstone(txn, FENCES + b"\0")
-
-
-def _put_tombstone(txn: Txn, rowkey: bytes) -> tuple[int, int]:
-    actor, seq = txn.next_event()
-    txn.put(rowkey, values_set(txn.get(rowkey), actor, seq, None))
-    return actor, seq
+    return put_tombstone(txn, FENCES + b"\0")

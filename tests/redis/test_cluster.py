@@ -95,7 +95,6 @@ def test_concurrent_commands(crdtsync_cluster, wire_to):
 
 
 @pytest.mark.long
-@pytest.mark.xfail(strict=True, reason="a write to a hidden key removes only the expired rows that its node has seen")
 def test_a_window_of_a_rate_limit_ends_on_both_sides_of_a_partition(crdtsync_cluster, wire_to):
     cluster = crdtsync_cluster(2)
     one, other = (wire_to(node) for node in cluster)
