@@ -24,13 +24,13 @@ from crdtsync.hub.kit.row_locks import BLOCKERS_MAX, Locked, RowLocks
 LOOKS_MAX = 20  # at the rows of one table that others hold
 LOOK_PAUSE = 0.002  # s
 QUEUE_SECONDS = 2
-MARIADB_SKIPS_LOCKED = (10, 6)
+IN_TRANSACTION = "SELECT 1 FROM DUAL WHERE @@in_transaction"
 
 
 def lock_rows(schema: Schema, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
     """See `CanTransact.lock_rows`."""
     tables = [(each, schema.tables.get(each.flow.resource)) for each in wanted]
-    if wanted:  # with 0, MariaDB's SKIP LOCKED fails
+    if wanted and queues:
         schema.db.wait_for_rows(QUEUE_SECONDS)
     for each, table in tables:
         if table is not None and table.has_transactions and table.columns.keys() >= set(sql.key_columns(each.flow)):
@@ -52,10 +52,9 @@ class _TableLocks:
 
     def take(self, *, queues: bool) -> None:
         """Raises Locked.  If the user may not lock the table, or a key does not fit it, the writes will show that."""
-        server = self._db.server
         try:
-            if queues or (server.is_mariadb and server.version < MARIADB_SKIPS_LOCKED):
-                self._select(self._names, self._mode if queues else f"{self._mode} NOWAIT")
+            if queues:
+                self._select(self._names, self._mode)
             elif held := self._take_free():
                 raise self._locked(f"another transaction holds a row of {self._table.label}", held)
         except (pymysql.MySQLError, values.Unfit, UnicodeError) as error:
@@ -64,16 +63,43 @@ class _TableLocks:
             if error_number(error) not in DENIED and not refusals.blames_the_row(error):
                 raise
 
-    def _take_free(self) -> set[Key]:
+    def _take_free(self) -> list[Key]:
         """Return the keys of the rows that others still hold after a short while."""
-        skipping = f"{self._mode} SKIP LOCKED"
-        held = self._names.keys() - self._select(self._names, skipping)
-        held &= self._select(held, "")  # the others have no row
+        take = self._take_by_halves if self._db.server.is_mariadb else self._take_by_skipping
+        held = take(list(self._names))
         for _ in range(LOOKS_MAX):
-            if not (held := held - self._select(held, skipping)):
+            if not (held and (held := take(held))):
                 break
             time.sleep(LOOK_PAUSE)
-        return held
+        return held[:1] if self._db.server.is_mariadb else held
+
+    def _take_by_skipping(self, keys: list[Key]) -> list[Key]:
+        """Lock the rows that are free, and return the keys of the others."""
+        skipped = set(keys) - self._select(keys, f"{self._mode} SKIP LOCKED")
+        return list(skipped & self._select(skipped, ""))  # the others have no row
+
+    def _take_by_halves(self, keys: list[Key]) -> list[Key]:
+        """Lock rows up to the first that is held, and return the keys from that one on.
+
+        MariaDB's SKIP LOCKED queues for a moment before it skips, which is enough for a deadlock.  NOWAIT does not.
+        """
+        if self._try_all(keys):
+            return []
+        start, end = 0, len(keys)  # the rows before `start` are locked, and one before `end` was held
+        while end - start > 1:
+            middle = (start + end) // 2
+            start, end = (middle, end) if self._try_all(keys[start:middle]) else (start, middle)
+        return keys[start:]
+
+    def _try_all(self, keys: list[Key]) -> bool:
+        try:
+            self._select(keys, f"{self._mode} NOWAIT")
+        except pymysql.MySQLError as error:
+            # With `innodb_rollback_on_timeout`, the refusal has ended the transaction.
+            if error_number(error) not in LOCKED or not list(self._db.raw_rows(IN_TRANSACTION)):
+                raise
+            return False
+        return True
 
     def _select(self, keys: Collection[Key], locking: str) -> set[Key]:
         select = f"SELECT {self._format.sql} FROM {self._key.table_by_index} WHERE"

@@ -52,7 +52,7 @@ class Updates:
             assignments.append(f"{quote(name)} = {value}")
         assignments += [f"{quote(name)} = {quote(name)}" for name in self._kept if name not in names]
         where = self._key.among(branches) if self._is_unique else self._key.identical(keys[0])
-        return f"UPDATE {self._table.sql} SET {', '.join(assignments)} WHERE ({where})"
+        return f"UPDATE {self._key.table_by_index} SET {', '.join(assignments)} WHERE ({where})"
 
 
 def adds_exactly(column: Column) -> bool:
