@@ -154,3 +154,15 @@ def test_rows_that_are_never_free_do_not_starve_the_hub(sites, habits):
             stopping.set()
     assert [client.exception() for client in clients] == [None] * len(habits)
     assert not any(worker["failures"] for worker in running.workers().values())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("sites", SERVERS, indirect=True)
+def test_a_delivery_of_most_rows_does_not_meet_the_lock_of_another(sites, given_way):
+    office, branch, _ = sites
+    with session(branch) as run:
+        run("BEGIN")
+        run("UPDATE a SET ours = 1 WHERE id = 25")
+        office.run("UPDATE a SET theirs = 1 WHERE id != 25")
+        until(lambda: branch.rows("SELECT sum(theirs) FROM a")[0][0] == 49)
+    assert given_way == []

@@ -26,6 +26,14 @@ class KeyColumns:
         # The server would scan a small table, and a locking read would then meet the locks of other rows.
         is_primary = any(each.sql == "`PRIMARY`" and set(each.columns) == set(names) for each in table.indexes)
         self.table_by_index = f"{table.sql} FORCE INDEX (PRIMARY)" if is_primary else table.sql
+        # It would also scan the whole index if that had all selected columns, so a read names one more.
+        others = [name for name, column in table.columns.items() if name not in names and not column.generated]
+        self._beyond_index = f"LENGTH({quote(others[0])})" if is_primary and others else "0"
+
+    def selects(self, columns: str, keys: Iterable[Key], locking: str) -> Iterator[str]:
+        """Yield queries that touch only the rows of the keys.  Each row has a last value without meaning."""
+        for condition in self.any_of(keys):
+            yield f"SELECT {columns}, {self._beyond_index} FROM {self.table_by_index} WHERE {condition} {locking}"
 
     def of_row(self, row: Mapping[str, Any]) -> Key:
         return tuple([row[name] for name in self.names])

@@ -102,8 +102,8 @@ class _TableLocks:
         return True
 
     def _select(self, keys: Collection[Key], locking: str) -> set[Key]:
-        select = f"SELECT {self._format.sql} FROM {self._key.table_by_index} WHERE"
-        rows = [row for some in self._key.any_of(keys) for row in self._db.raw_rows(f"{select} {some} {locking}")]
+        selects = self._key.selects(self._format.sql, keys, locking)
+        rows = [row[:-1] for select in selects for row in self._db.raw_rows(select)]
         return {self._key.of_row(self._format.parse(row)) for row in rows}
 
     def _locked(self, reason: str, keys: Collection[Key]) -> Locked:
