@@ -29,7 +29,7 @@ def plain_value(code: bytes, rows: list[Row], skip: int) -> Any:
 
 
 class ReportedExpiries:
-    """The objects that a reader has last seen expire, so that it need not be told of their removal too."""
+    """The objects that a reader has last seen expire, so that their removal is not reported as well."""
 
     def __init__(self, most: int) -> None:
         self.heads: set[tuple[str, bytes]] = set()  # with their buckets

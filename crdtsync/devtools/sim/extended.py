@@ -41,7 +41,7 @@ LOGINS = (
     *(top(name, MAP).inside("user", lwwregister.CODE) for name in ("cart", "wishes")),
 )
 LOGIN_TTLS = (0.2, 0.3, 0.5, 1.0, 5.0, None)
-LOGIN_SHARE = 0.1  # of visits that write their login anew
+LOGIN_SHARE = 0.1  # of visits that write their login again
 
 
 def _both(name: str) -> tuple[Place, ...]:

@@ -1,6 +1,6 @@
 """Expiry as the change feed sees it: a key is absent from its notice on, and is reported again for its revival.
 
-The feed does not go by the clock. A reader's position is a version vector, so whatever it is told needs an event.
+The feed does not go by the clock. A reader's position is a version vector, so each report needs an event.
 """
 
 from __future__ import annotations
