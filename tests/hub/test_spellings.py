@@ -2,10 +2,13 @@
 
 import pytest
 
-from crdtsync.hub import Result
+import crdtsync
+from crdtsync.hub import Result, parse
 from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
+from crdtsync.hub.store.records.spellings import Spellings
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 from tests.hub.renaming import Postgres
@@ -32,6 +35,22 @@ def test_spellings_have_one_plain_form(key, spelled):
 def test_other_keys_have_other_plain_forms():
     keys = ["1", "10", "100", "-1", "1.01", "A-1", "A1", "A-01", "1/0"]
     assert len(set(map(plain_form, keys))) == len(keys)
+
+
+def test_the_keys_of_a_large_backlog_are_noted_until_they_are_answered():
+    keys = [f"k{number}".ljust(state.KEY_BYTES_MAX, "x") for number in range(9000)]
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse("[entities.item]" + system("a") + flow("a", "both")))
+
+        def call(method, argument):
+            with pipeline.work() as work:
+                return method(Spellings(work, pipeline.routes["a.item"]), argument)
+
+        call(Spellings.creating, keys)
+        call(Spellings.created, keys[:2000])
+        assert call(Spellings.guess, [keys[0].upper(), keys[-1].upper()]) == {keys[-1].upper(): keys[-1]}
+        call(Spellings.created, keys)
+        assert not list(node.keys(state.SPELLINGS))
 
 
 class Shouting(fakes.Log):

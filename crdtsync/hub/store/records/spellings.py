@@ -7,10 +7,11 @@ being created are stored before they are sent.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain, zip_longest
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.store import state
@@ -18,6 +19,7 @@ from crdtsync.hub.store.records.stored import read_merged
 from crdtsync.hub.store.records.work import Work
 
 UNANSWERED_MAX = 5000  # creations that are remembered beside those of the present batch
+KEYS_IN_A_ROW = 4000  # so many of the longest keys fit into one value of the store
 
 
 class Spellings:
@@ -74,16 +76,32 @@ class Spellings:
     # -- creations under way
 
     def creating(self, keys: list[str]) -> None:
-        unanswered = self._work.cached(self._creating) or []
-        self._work.early[self._creating] = [*unanswered[-UNANSWERED_MAX:], *keys]
+        self._work.early |= self._as_rows([*self._unanswered()[-UNANSWERED_MAX:], *keys])
 
     def created(self, keys: Iterable[str]) -> None:
-        answered, creating = set(keys), self._work.cached(self._creating) or ()
-        self._work.late[self._creating] = [key for key in creating if key not in answered] or None
+        answered = set(keys)
+        self._work.late |= self._as_rows([key for key in self._unanswered() if key not in answered])
+
+    def _row_key(self, number: int) -> str:
+        return f"{self._creating}{number or ''}"
+
+    def _stored_rows(self) -> list[list[str]]:
+        rows: list[list[str]] = []
+        while keys := self._work.cached(self._row_key(len(rows))):
+            rows.append(keys)
+        return rows
+
+    def _unanswered(self) -> list[str]:
+        return list(chain.from_iterable(self._stored_rows()))
+
+    def _as_rows(self, keys: list[str]) -> dict[str, list[str] | None]:
+        """Return the rows that store these keys in place of the present ones.  None deletes a row."""
+        pairs = zip_longest(chunks(keys, KEYS_IN_A_ROW), self._stored_rows())
+        return {self._row_key(number): some for number, (some, _) in enumerate(pairs)}
 
     def guess(self, spelled: Iterable[str]) -> dict[str, str]:
         """For each of these keys that looks like just one that is being created, that one."""
-        creating = self._work.cached(self._creating) if self._is_written else None
+        creating = self._unanswered() if self._is_written else None
         if not creating or not (unknown := set(spelled).difference(creating)):
             return {}
         alike = grouped(set(creating), plain_form)
