@@ -122,9 +122,10 @@ class Mover:
                     Places(work, self._route).delivered(*self.freed.popitem())
 
     def _next_keys(self, places: Places) -> list[str]:
-        echoed = [key for key in self._unechoed if places.get(key).move is None]
-        self._unechoed.difference_update(echoed)
-        self.notice(echoed)
+        moves = ((key, places.get(key).move) for key in self._unechoed)
+        ended = [key for key, move in moves if move is None or self._will_have_no_echo(move)]
+        self._unechoed.difference_update(ended)
+        self.notice(ended)
         if not self._agenda and self._review is None and self._clock.monotonic() > self._next_review:
             self._review = places.all_keys()
         if not self._agenda and self._review is not None:
@@ -180,12 +181,15 @@ class Mover:
     def _repeat(self, work: Work, key: str, move: Move) -> Item | None:
         if not move.answered:
             return self._item(work, key, move.to)
-        patience = SILENCE_SECONDS if self._route.rules.history else ECHO_SECONDS
-        if self._clock.time() > move.answered + patience and self._source.has_read_until(move.answered):
+        if self._will_have_no_echo(move):
             self._finish(work, key, move.to)  # there was no row, or the event was lost
         else:
             self._unechoed.add(key)
         return None
+
+    def _will_have_no_echo(self, move: Move) -> bool:
+        patience = SILENCE_SECONDS if self._route.rules.history else ECHO_SECONDS
+        return 0 < move.answered < self._clock.time() - patience and self._source.has_read_until(move.answered)
 
     def _is_deleted(self, work: Work, key: str) -> bool:
         merged = work.record(self._flow.entity, key).merged
