@@ -245,6 +245,8 @@ class Engine:
         self.holdings.notice()
         if self.catch_up.is_pending:
             self.catch_up.check()
+        if self.catch_up.is_alone:
+            self.catch_up.warn_if_still_alone()
         self.gossip.credits_unsent = self.gossip.credited_bytes = 0
         effects, self.ctx.effects = self.ctx.effects, []
         return effects

@@ -61,4 +61,4 @@ def test_it_serves_and_warns_if_no_member_answers(site, start_west, caplog):  # 
     site.opened[0].close()
     west = start_west(connect_timeout=600)
     until(lambda: west.health().ready, 30)
-    assert "has reached no other member" in caplog.text
+    until(lambda: "has reached no other member" in caplog.text, 30)

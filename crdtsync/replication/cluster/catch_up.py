@@ -14,6 +14,8 @@ from crdtsync.replication.links.dialer import Dialer
 from crdtsync.replication.messages import Clock
 from crdtsync.replication.sync.transfers import Transfers
 
+ALONE_SECONDS = 3.0  # after its start, when a member that has reached no other warns of that
+
 
 class CatchUp:
     """Follows the start of one member. Call `check` after every event while `is_pending`."""
@@ -24,6 +26,7 @@ class CatchUp:
         self._goals: dict[str, dict[str, Clock]] = {}  # by member and bucket
         self._started_at = self._moved_at = ctx.now
         self._taken = transfers.taken
+        self.is_alone = False  # it serves without having reached a member, and has not warned of that yet
         self.is_pending = bool(self._unheard) and ctx.state in (states.MEMBER, states.STARTING_OVER)
 
     def check(self) -> None:
@@ -40,10 +43,18 @@ class CatchUp:
                 return
         if ahead:
             log.warning("%s: cannot catch up with %s, and serves data that is stale", ctx.store.node, ", ".join(ahead))
-        elif not self._goals and any(not is_worker(name) for name in self._others()):
-            log.warning("%s: has reached no other member, and serves data that may be stale", ctx.store.node)
+        self.is_alone = not self._goals and any(not is_worker(name) for name in self._others())
         self.is_pending = False
         ctx.notify("caught_up")
+
+    def warn_if_still_alone(self) -> None:
+        """Call it after every event while `is_alone`. Members that start together get time to find each other."""
+        ctx = self.ctx
+        if ctx.ready_links():
+            self.is_alone = False
+        elif ctx.now >= self._started_at + ALONE_SECONDS:
+            log.warning("%s: has reached no other member, and serves data that may be stale", ctx.store.node)
+            self.is_alone = False
 
     def _others(self) -> set[str]:
         return set(filter(self.ctx.is_member, self.ctx.store.identity.members())) - {self.ctx.store.node}
