@@ -18,7 +18,7 @@ from tests import laws
 pytest.importorskip("psycopg2")
 
 from crdtsync.hub.connectors.postgres import pgoutput, values
-from crdtsync.hub.connectors.postgres.database import Relation
+from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.postgres.rows import NUMBER_MAX, Source
 from crdtsync.hub.connectors.postgres.settings import Options
 

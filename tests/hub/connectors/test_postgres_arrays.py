@@ -14,7 +14,7 @@ pytest.importorskip("psycopg2")
 
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import rowsets
-from crdtsync.hub.connectors.postgres.database import Column
+from crdtsync.hub.connectors.postgres.relations import Column
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.store import compiled
 

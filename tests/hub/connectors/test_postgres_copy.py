@@ -18,7 +18,8 @@ pytest.importorskip("psycopg2")
 
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import copying, writer
-from crdtsync.hub.connectors.postgres.database import Column, Transaction
+from crdtsync.hub.connectors.postgres.database import Transaction
+from crdtsync.hub.connectors.postgres.relations import Column
 from crdtsync.hub.kit import packed
 from crdtsync.hub.kit.json_null import JSON_NULL, JsonText
 from crdtsync.hub.kit.spelling import EMPTY_KEY, joined_key

@@ -3,7 +3,8 @@
 | module        | job                                                       |
 |---------------|-----------------------------------------------------------|
 | `settings`    | the keys of the hub file                                  |
-| `database`    | connections, and what the catalog says about a table      |
+| `database`    | connections and transactions                              |
+| `relations`   | what the catalog says about a table                       |
 | `fence`       | keeps out a node that has lost its role                   |
 | `delivery_numbers` | commits and fences the numbers of deliveries         |
 | `poolers`     | refuses a pooler that shares sessions                     |

@@ -7,7 +7,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from crdtsync.hub.connectors.postgres import rules
-from crdtsync.hub.connectors.postgres.database import Database, column_names_sql, table_name, unavailable_on_error
+from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
+from crdtsync.hub.connectors.postgres.relations import column_names_sql, table_name
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import VALIDATION, SchemaWriter
 from crdtsync.hub.connectors.sql import ddl, quote, quoted

@@ -12,14 +12,8 @@ from psycopg2.errors import InsufficientPrivilege
 
 from crdtsync.hub.connectors.postgres import details, guards, migrations, rules
 from crdtsync.hub.connectors.postgres.alterations import PostgresAlterations
-from crdtsync.hub.connectors.postgres.database import (
-    OTHER_KINDS,
-    Database,
-    column_names_sql,
-    table_name,
-    tree_sql,
-    unavailable_on_error,
-)
+from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
+from crdtsync.hub.connectors.postgres.relations import OTHER_KINDS, column_names_sql, table_name, tree_sql
 from crdtsync.hub.connectors.postgres.schema import extensions, queries, reading
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter

@@ -13,10 +13,11 @@ from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import identity, old_rows
 from crdtsync.hub.connectors.postgres.advice import Advisor, needing
-from crdtsync.hub.connectors.postgres.database import Database, Relation, table_name
+from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.fence import grant_for_own_table
 from crdtsync.hub.connectors.postgres.ids import sequence_problems
 from crdtsync.hub.connectors.postgres.publication import Publication, identity_fix, identity_fixes, obstacles
+from crdtsync.hub.connectors.postgres.relations import Relation, table_name
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
 from crdtsync.hub.connectors.sql import checks, hub_marks, quote, quoted
 from crdtsync.hub.connectors.sql.delivery_numbers import unnumbered, writes_counters

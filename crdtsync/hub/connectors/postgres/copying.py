@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.connectors.postgres.database import Column, Relation
+from crdtsync.hub.connectors.postgres.relations import Column, Relation
 from crdtsync.hub.connectors.sql import quoted
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.packed import first_of_new_rows

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from crdtsync.hub.connectors.postgres.database import Database, table_name, tree_sql
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.relations import table_name, tree_sql
 from crdtsync.hub.connectors.sql import ddl
 from crdtsync.hub.connectors.sql.formula_reader import Spelling
 from crdtsync.hub.kit.catalogue import TableDefinition

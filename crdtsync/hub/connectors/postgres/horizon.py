@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.postgres.database import Database, Relation, tree_sql
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.relations import Relation, tree_sql
 from crdtsync.hub.kit.waiting import looks
 
 WRITERS = f"""

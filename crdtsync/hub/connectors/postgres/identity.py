@@ -12,9 +12,10 @@ from typing import Any
 from psycopg2 import errors
 
 from crdtsync.hub.connectors.postgres import shapes
-from crdtsync.hub.connectors.postgres.database import PROCESS, WITHHELD, Database, table_name
+from crdtsync.hub.connectors.postgres.database import PROCESS, WITHHELD, Database
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
+from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE
 from crdtsync.hub.kit.identities import Identity, Mark

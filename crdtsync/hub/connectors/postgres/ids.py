@@ -21,7 +21,8 @@ from crdtsync.hub.connector import Problem, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import Drawn, Numbering
 from crdtsync.hub.connectors.postgres.advice import Advisor
-from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Transaction, table_name, unavailable_on_error
+from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Transaction, unavailable_on_error
+from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.rows import version_at
 from crdtsync.hub.kit.packed import column_values, plain_numbers
 from crdtsync.hub.spec import Flow

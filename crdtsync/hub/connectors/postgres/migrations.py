@@ -6,7 +6,8 @@ from collections.abc import Collection, Mapping, Sequence
 from operator import itemgetter
 from typing import NamedTuple
 
-from crdtsync.hub.connectors.postgres.database import Database, table_name
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.shapes import Attribute
 from crdtsync.hub.kit.migrations import TableIdentity
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import psycopg2
 
-from crdtsync.hub.connectors.postgres.database import Database, Relation
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.relations import Relation
 
 # SQLSTATEs: no such table, function, other object or schema; several functions have the name.
 UNKNOWN_NAMES = ("42P01", "42883", "42704", "3F000", "42725")

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.postgres.database import Database, Relation
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.spec import Flow
 
 OWNS = "SELECT bool_and(pg_has_role(relowner, 'USAGE')) FROM pg_class WHERE oid = ANY (%s::oid[])"

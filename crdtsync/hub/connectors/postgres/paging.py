@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from crdtsync.hub.connectors.postgres.database import Database, Relation
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.sql import quote
 
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it

@@ -16,8 +16,9 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import old_rows
-from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Relation, explain
+from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, explain
 from crdtsync.hub.connectors.postgres.position import Server
+from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.postgres.rows import Source
 from crdtsync.hub.kit.hub_objects import REPLICA_IDENTITY_OF, SLOT, HubObject, Inventory
 from crdtsync.hub.spec import Flow

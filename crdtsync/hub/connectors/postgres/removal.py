@@ -15,7 +15,7 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres import guards
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
-from crdtsync.hub.connectors.postgres.database import Database, table_name, tree_sql
+from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.lineage import Lineage
 from crdtsync.hub.connectors.postgres.publication import (
     ENTRY,
@@ -25,6 +25,7 @@ from crdtsync.hub.connectors.postgres.publication import (
     Publication,
     entry,
 )
+from crdtsync.hub.connectors.postgres.relations import table_name, tree_sql
 from crdtsync.hub.connectors.postgres.sequences import PostgresSequences
 from crdtsync.hub.connectors.postgres.user_triggers import LOCK_SECONDS, PostgresTriggers
 from crdtsync.hub.connectors.sequences import lagging_sequences, move_past_rows

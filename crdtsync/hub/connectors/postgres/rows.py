@@ -15,7 +15,7 @@ from typing import Any
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.connectors.postgres.database import Relation
+from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.sql.table_sources import TableSource
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.spec import Flow

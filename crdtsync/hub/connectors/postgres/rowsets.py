@@ -17,7 +17,8 @@ from uuid import UUID
 
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.connectors.postgres.database import Column, Database, Relation
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.relations import Column, Relation
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.json_null import EXACT_FORMS, JSON_NULL
 from crdtsync.hub.store import compiled

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from crdtsync.hub.connectors.postgres.database import Database, table_name
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.sql import ddl, quote
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.rules import Rule

@@ -12,7 +12,8 @@ from typing import Any, Literal, NamedTuple
 import psycopg2
 from psycopg2 import errors
 
-from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, table_name, unavailable_on_error
+from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, unavailable_on_error
+from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.sequences import Busy, Limit, Place, Position, Sequence, Sequences, highest_row_sql
 from crdtsync.hub.connectors.series import SteppedSequences
 from crdtsync.hub.connectors.sql import quote

@@ -13,7 +13,8 @@ import msgspec
 from msgspec import Struct
 
 from crdtsync.hub.connector import Gap
-from crdtsync.hub.connectors.postgres.database import Database, tree_sql
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.relations import tree_sql
 from crdtsync.hub.connectors.postgres.rows import Source
 
 # The parameter is in a subquery, or the server would plan the query again for each value.

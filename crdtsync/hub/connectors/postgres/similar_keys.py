@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 
 from crdtsync.hub.connector import Result, Write
-from crdtsync.hub.connectors.postgres.database import Column, Relation
+from crdtsync.hub.connectors.postgres.relations import Column, Relation
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.kit.packed import column_values, plain_numbers
 

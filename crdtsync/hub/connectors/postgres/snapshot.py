@@ -11,8 +11,9 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Event, Page, Range, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import paging
-from crdtsync.hub.connectors.postgres.database import Database, Relation, tree_sql
+from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.horizon import Horizon
+from crdtsync.hub.connectors.postgres.relations import Relation, tree_sql
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
 from crdtsync.hub.connectors.sql import literal, quote

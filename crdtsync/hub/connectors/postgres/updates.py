@@ -14,7 +14,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.connectors.postgres.database import Column, Relation
+from crdtsync.hub.connectors.postgres.relations import Column, Relation
 from crdtsync.hub.connectors.postgres.rowsets import RowSet
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.kit import jsontext, stand_ins

@@ -11,7 +11,8 @@ import psycopg2
 from psycopg2 import errors
 
 from crdtsync.hub.connectors.postgres import guards
-from crdtsync.hub.connectors.postgres.database import Database, Transaction, explain, table_name, unavailable_on_error
+from crdtsync.hub.connectors.postgres.database import Database, Transaction, explain, unavailable_on_error
+from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.tokens import find, tokens
 from crdtsync.hub.connectors.sql.trigger_bodies import Body, Name, body_of

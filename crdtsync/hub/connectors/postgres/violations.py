@@ -8,7 +8,8 @@ from typing import NamedTuple
 import psycopg2
 
 from crdtsync.hub.connector import Write
-from crdtsync.hub.connectors.postgres.database import Database, Relation, Transaction, column_names_sql, rows_sql
+from crdtsync.hub.connectors.postgres.database import Database, Transaction
+from crdtsync.hub.connectors.postgres.relations import Relation, column_names_sql, rows_sql
 from crdtsync.hub.connectors.postgres.rowsets import Rows, row_sets
 from crdtsync.hub.connectors.sql import quote
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from crdtsync.hub.connectors.postgres.database import Database, Relation, table_name
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.relations import Relation, table_name
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.spec import Flow
 

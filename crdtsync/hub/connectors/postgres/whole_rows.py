@@ -14,17 +14,8 @@ import psycopg2
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.connectors.postgres.database import (
-    Database,
-    Relation,
-    Transaction,
-    column_names_sql,
-    reason_of,
-    refusal,
-    rows_sql,
-    tree_sql,
-    unavailable_on_error,
-)
+from crdtsync.hub.connectors.postgres.database import Database, Transaction, reason_of, refusal, unavailable_on_error
+from crdtsync.hub.connectors.postgres.relations import Relation, column_names_sql, rows_sql, tree_sql
 from crdtsync.hub.connectors.postgres.rowsets import row_sets
 from crdtsync.hub.connectors.postgres.snapshot import ESTIMATE
 from crdtsync.hub.connectors.sql import quote
