@@ -4,6 +4,7 @@ coordinator     starts one worker process per airport, kills one, partitions ano
 process         the coordinator's handle on a worker process
 worker          the worker process: one node and one replay, controlled through JSON lines
 network, proxy  the TCP proxies that partition the nodes
+line            a proxy with the delay and rate of a long line, which counts round trips for tests and benchmarks
 flights         reads the input file
 replay          writes each flight to the node as one batch
 replica_values  reads the results back from a replica

@@ -12,7 +12,7 @@ import socket
 import struct
 import threading
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, Self, TypeVar
 
 T = TypeVar("T")
 
@@ -68,7 +68,7 @@ class Proxy:
         """Reset everything and stop listening."""
         self._run(self._close())
 
-    def __enter__(self) -> Proxy:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *exc: object) -> None:
@@ -130,15 +130,18 @@ class Proxy:
         target = await self._read_connect_target(reader, connection) if self.connect else self.target
         await self._open[TO_TARGET].wait()
         host, _, port = target.rpartition(":")
-        far_reader, far_writer = await asyncio.open_connection(host, int(port))
+        far_reader, far_writer = await self._dial(host, int(port))
         connection.far = far_writer
         if self._is_cut:
             return
         if self.connect:
             connection.near.write(b"HTTP/1.1 200 Connection established\r\n\r\n")
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._forward(reader, far_writer, TO_TARGET))
-            group.create_task(self._forward(far_reader, connection.near, FROM_TARGET))
+            group.create_task(self._forward(reader, Lane(connection, TO_TARGET, far_writer)))
+            group.create_task(self._forward(far_reader, Lane(connection, FROM_TARGET, connection.near)))
+
+    async def _dial(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        return await asyncio.open_connection(host, port)
 
     async def _read_connect_target(self, reader: asyncio.StreamReader, connection: Connection) -> str:
         """Read a CONNECT request and return its target."""
@@ -148,35 +151,54 @@ class Proxy:
             raise ValueError(f"{method} is not CONNECT")
         return target
 
-    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, direction: str) -> None:
+    async def _forward(self, reader: asyncio.StreamReader, lane: Lane) -> None:
         """Forward one direction of a connection in order, subject to the delay and the black hole."""
         queue: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(CHUNKS_IN_FLIGHT)
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._drain(queue, writer, direction))
-            try:
-                while chunk := await reader.read(CHUNK_BYTES):
-                    await queue.put((asyncio.get_running_loop().time() + self._delay, chunk))
-            except OSError:
-                pass  # forward a reset as EOF, after the buffered data
+            group.create_task(self._drain(queue, lane))
+            while chunk := await self._receive(reader, lane):
+                await queue.put((self._arrival_time(lane), chunk))
             await queue.put((0.0, b""))
 
-    async def _drain(
-        self, queue: asyncio.Queue[tuple[float, bytes]], writer: asyncio.StreamWriter, direction: str
-    ) -> None:
+    async def _receive(self, reader: asyncio.StreamReader, lane: Lane) -> bytes:
+        try:
+            return await reader.read(self._chunk_bytes())
+        except OSError:
+            return b""  # forward a reset as EOF, after the buffered data
+
+    def _chunk_bytes(self) -> int:
+        return CHUNK_BYTES
+
+    def _arrival_time(self, lane: Lane) -> float:
+        """Return when the chunk that was just received reaches the other end."""
+        return asyncio.get_running_loop().time() + self._delay
+
+    async def _drain(self, queue: asyncio.Queue[tuple[float, bytes]], lane: Lane) -> None:
         now = asyncio.get_running_loop().time
         try:
             while True:
                 due, chunk = await queue.get()
                 if due > now():
                     await asyncio.sleep(due - now())
-                await self._open[direction].wait()
+                await self._open[lane.direction].wait()
                 if not chunk:
-                    writer.write_eof()
+                    lane.writer.write_eof()
                     return
-                writer.write(chunk)
-                await writer.drain()
+                await self._send(chunk, lane)
         except OSError:
-            writer.transport.abort()
+            lane.writer.transport.abort()
+
+    async def _send(self, chunk: bytes, lane: Lane) -> None:
+        lane.writer.write(chunk)
+        await lane.writer.drain()
+
+
+class Lane(NamedTuple):
+    """One direction of a connection, and the socket that it writes to."""
+
+    connection: Connection
+    direction: str
+    writer: asyncio.StreamWriter
 
 
 class Connection:
