@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, Protocol, TypeVar
@@ -163,6 +163,13 @@ class Catalogue(Protocol):
     def table(self, name: str) -> TableDefinition | None:
         """None if there is no such table."""
 
+    def one_look(self) -> AbstractContextManager[None]:
+        """Within it, the connector may read all its flows' tables at the first question, and remember the answers.
+
+        It does not connect, and may be nested.  The code inside must not change the schema, or wait for a change.
+        """
+        return nullcontext()
+
     def create_tables(self, tables: Sequence[TableDefinition]) -> None:
         """Create those that are missing, with their keys and foreign keys.  They may refer to each other in a cycle."""
 
@@ -247,3 +254,14 @@ class Catalogue(Protocol):
     def one_change(self) -> AbstractContextManager[None]:
         """Others see the objects that are created inside at once, if the database can.  A refusal undoes only one."""
         return nullcontext()
+
+
+def one_look(catalogue: Catalogue | None) -> AbstractContextManager[None]:
+    """Return `Catalogue.one_look`.  A system may have no catalogue, and a user's own may lack that method."""
+    return getattr(catalogue, "one_look", nullcontext)()
+
+
+def tables_named(catalogue: Catalogue, names: Iterable[str]) -> dict[str, TableDefinition | None]:
+    """Return `Catalogue.table` for each name.  The tables of flows take one request together."""
+    with one_look(catalogue):
+        return {name: catalogue.table(name) for name in names}

@@ -22,6 +22,7 @@ from crdtsync.hub.config.risks import risks
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.messengers import Message, Messenger
 from crdtsync.hub.connectors.standard_webhooks import key_of
+from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.runtime.leases.settings import coordinator_for
@@ -237,7 +238,10 @@ def _system(
     if config.flows and not config.flows_of(name):
         found.append(Problem("No flow uses this system.", warning=True))
     try:
-        with closing(new_connector(config, name)) as connector:
+        with (
+            closing(new_connector(config, name)) as connector,
+            one_look(connector.catalogue() if connect and connector.can("catalogue") else None),
+        ):
             found += connector.validate()
             checks = chain(_connected(connector), id_problems(config, connector), related_tables(config, connector))
             for problem in (

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
@@ -13,6 +14,7 @@ from crdtsync.hub.config.ids import holds_rows, id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Event, Page, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.operations.plan import kinds
 from crdtsync.hub.operations.plan.local_ids import PlannedTables
@@ -109,6 +111,13 @@ class Systems:
 
     def plan_tables(self, name: str) -> Iterator[dict[str, Any]]:
         """The tables that a start would create, or add columns to.  Flows then write the columns that they would."""
+        models = {flow.table_like for flow in self[name].flows if flow.table_like and not flow.dry_run}
+        with ExitStack() as looks:
+            for database in (self[each].inner for each in (name, *models) if self[each].inner.can("catalogue")):
+                looks.enter_context(one_look(database.catalogue()))
+            yield from self._plan_tables(name)
+
+    def _plan_tables(self, name: str) -> Iterator[dict[str, Any]]:
         connector, scopes = self[name], defaultdict[str, Scope](Scope)
         flows = [flow for flow in connector.flows if flow.outbound and not flow.dry_run]
         if declared.declaring_flows(self._config, name):

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.alterations import is_rule
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
+from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition, one_look
 from crdtsync.hub.schema.migrations.models import TableModel
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
@@ -54,17 +54,18 @@ class Reading:
         """Tables without flows matter only with `new_tables`, or if one of them may be a flow's under a new name."""
         self._unreadable, failure = set(), None
         tables = self._all_tables() if self._is_followed else {}
-        for resource in dict.fromkeys(flow.resource for flow in self._flows):
-            try:
-                table = tables.get(resource) or self._catalogue.table(resource)
-                self._names[resource] = table.name if table else self._spelled_before(resource)
-                self._unreadable.discard(self._names[resource])
-                tables |= {table.name: table} if table else {}
-            except Unavailable as error:
-                self._names[resource], failure = self._spelled_before(resource), error
-                self._unreadable.add(self._names[resource])
-        if not self._is_followed:
-            tables |= self._left_by_flows() | self._possible_successors(tables)
+        with one_look(self._catalogue):
+            for resource in dict.fromkeys(flow.resource for flow in self._flows):
+                try:
+                    table = tables.get(resource) or self._catalogue.table(resource)
+                    self._names[resource] = table.name if table else self._spelled_before(resource)
+                    self._unreadable.discard(self._names[resource])
+                    tables |= {table.name: table} if table else {}
+                except Unavailable as error:
+                    self._names[resource], failure = self._spelled_before(resource), error
+                    self._unreadable.add(self._names[resource])
+            if not self._is_followed:
+                tables |= self._left_by_flows() | self._possible_successors(tables)
         if failure is not None and not tables:
             raise failure
         if self._unreadable and tables:

@@ -14,7 +14,7 @@ import msgspec
 
 from crdtsync.hub.config.columns import declared_table
 from crdtsync.hub.config.ids import column_of, path_of
-from crdtsync.hub.kit.catalogue import Catalogue, ForeignKey, TableDefinition
+from crdtsync.hub.kit.catalogue import Catalogue, ForeignKey, TableDefinition, tables_named
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import typed_like_parent
 from crdtsync.hub.spec import Flow, HubConfig
@@ -30,7 +30,7 @@ def declaring_flows(config: HubConfig, system: str) -> list[Flow]:
 def missing_tables(config: HubConfig, store: State, system: str, catalogue: Catalogue) -> list[TableDefinition]:
     """Those that a start creates."""
     flows = declaring_flows(config, system)
-    found = {flow.resource: catalogue.table(flow.resource) for flow in flows}
+    found = tables_named(catalogue, (flow.resource for flow in flows))
     missing = {flow.resource: flow for flow in flows if not (found[flow.resource] or Known.load(store, flow).columns)}
     tables = {name: table for name, table in found.items() if table is not None}
     tables |= {name: declared_table(flow) for name, flow in missing.items()}

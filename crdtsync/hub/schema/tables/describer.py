@@ -13,7 +13,7 @@ from crdtsync.hub.config import described
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.counters import note_references
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
+from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition, one_look
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.schema.tables import uncopied
@@ -85,7 +85,8 @@ def describe_tables(
     config: HubConfig, store: State, catalogue: Catalogue, flows: list[Flow]
 ) -> list[tuple[Flow, TableDefinition]]:
     """Returns the tables that exist."""
-    tables = [(flow, table) for flow in flows if (table := catalogue.table(flow.resource))]
+    with one_look(catalogue):
+        tables = [(flow, table) for flow in flows if (table := catalogue.table(flow.resource))]
     for flow, table in tables:
         note_references(config, store, flow, table)
         before = described.load(store, flow.entity)

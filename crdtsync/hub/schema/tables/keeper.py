@@ -6,7 +6,7 @@ import logging
 import math
 from collections import defaultdict
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -19,7 +19,15 @@ from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.kit.catalogue import Catalogue, Column, ObjectId, SchemaRefused, TableDefinition
+from crdtsync.hub.kit.catalogue import (
+    Catalogue,
+    Column,
+    ObjectId,
+    SchemaRefused,
+    TableDefinition,
+    one_look,
+    tables_named,
+)
 from crdtsync.hub.kit.data_versions import data_version
 from crdtsync.hub.operations import actions
 from crdtsync.hub.runtime.lifecycle import conditions
@@ -333,12 +341,12 @@ class TableKeeper:
 
     def _read_tables(self, catalogue: Catalogue, flows: Sequence[Flow]) -> dict[str, TableDefinition]:
         """Those that exist, by their resource."""
-        return self._take_all(flows, {flow.resource: catalogue.table(flow.resource) for flow in flows})
+        return self._take_all(flows, tables_named(catalogue, (flow.resource for flow in flows)))
 
     def _definitions(self, catalogue: Catalogue) -> dict[str, TableDefinition | None]:
         """Of all its tables.  They are read again after any commit, since the schema's version misses some changes."""
         if not (version := data_version(catalogue, self._pipeline.clock)) or version != self._last_read[0]:
-            self._last_read = version, {flow.resource: catalogue.table(flow.resource) for flow in self._flows}
+            self._last_read = version, tables_named(catalogue, (flow.resource for flow in self._flows))
         return self._last_read[1]
 
     def _take_all(self, flows: Sequence[Flow], found: dict[str, TableDefinition | None]) -> dict[str, TableDefinition]:
@@ -372,8 +380,8 @@ class TableKeeper:
         config, likenesses, unsettled = self._pipeline.config, [], set()
         renames = Renames(config, self._store, self._tracker, copies.catalogue, self._before_rename)
         is_outdated = self._has_outdated_names()
-        for flow in flows:
-            likeness, reader, table = self._likeness(flow), config.model_of(flow), tables.get(flow.resource)
+        for flow, likeness in zip(flows, self._likenesses(flows), strict=True):
+            reader, table = config.model_of(flow), tables.get(flow.resource)
             assert reader is not None
             is_held = any(flow.entity in self._holds.of(name).held for name in (flow.system, flow.table_like))
             is_unknown = is_unnoted(self._store, reader, likeness.model if likeness else None)
@@ -524,17 +532,26 @@ class TableKeeper:
         return self._model_systems[flow.table_like].catalogue()
 
     def _likeness(self, flow: Flow) -> Likeness | None:
-        """None if the model is missing, which the flow that reads it reports."""
-        model_flow = self._pipeline.config.model_of(flow)
-        assert model_flow is not None
-        try:
-            model = self._model_catalogue(flow).table(model_flow.resource)
-        except Unavailable as error:
-            raise Unavailable(f"The tables of {flow.table_like} cannot be looked at. {error}") from None
-        if model is None or not model.columns:
-            return None
-        self._let_write(model_flow, model)
-        return Likeness.of(self._pipeline.config, flow, model_flow, model)
+        return self._likenesses([flow])[0]
+
+    def _likenesses(self, flows: Sequence[Flow]) -> list[Likeness | None]:
+        """A flow has None if its model is missing, which the flow that reads it reports."""
+        found: list[Likeness | None] = []
+        with ExitStack() as looks:
+            for flow in flows:
+                model_flow = self._pipeline.config.model_of(flow)
+                assert model_flow is not None
+                try:
+                    looks.enter_context(one_look(catalogue := self._model_catalogue(flow)))
+                    model = catalogue.table(model_flow.resource)
+                except Unavailable as error:
+                    raise Unavailable(f"The tables of {flow.table_like} cannot be looked at. {error}") from None
+                if model is None or not model.columns:
+                    found.append(None)
+                else:
+                    self._let_write(model_flow, model)
+                    found.append(Likeness.of(self._pipeline.config, flow, model_flow, model))
+        return found
 
     def _let_write(self, model_flow: Flow, model: TableDefinition) -> None:
         """Rows with a model's new column may come back to it before its own keeper has noticed that column."""
@@ -633,7 +650,9 @@ class TableKeeper:
         config, catalogue, models = self._pipeline.config, copies.catalogue, self._model_systems
         fitted: list[Likeness] = []
         for name, model in models.items():
-            fitted += without_triggers([self._fitted(each) for each in missing if each.flow.table_like == name], model)
+            with one_look(model.catalogue()):
+                own = [self._fitted(each) for each in missing if each.flow.table_like == name]
+            fitted += without_triggers(own, model)
         planned = new_tables(fitted, present, tables | self._parents(copies, fitted, present, tables))
         self._note_creation(missing, is_exact=False)
         large = self._large(catalogue, missing)

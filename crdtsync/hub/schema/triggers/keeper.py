@@ -16,6 +16,7 @@ from collections.abc import Collection
 from crdtsync.hub.config.checks import StoredNotes
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.kit.hub_objects import GUARD, RULE_GUARD, HubObject
 from crdtsync.hub.kit.triggers import KEPT_COLUMNS, GuardRefused, Trigger
 from crdtsync.hub.operations.pending import Drain
@@ -105,7 +106,8 @@ class TriggerKeeper:
         """Returns for how many seconds the outcome holds, unless a trigger changes."""
         system = self._system
         try:
-            verdicts, computed = self._survey.verdicts(connector), self._computed_only_here(connector)
+            with one_look(connector.catalogue()):
+                verdicts, computed = self._survey.verdicts(connector), self._computed_only_here(connector)
         except Unavailable as error:
             # The guards of an earlier start are as good as any guess.
             self._holds = {"": str(error)} if system.guard_triggers and not self._notes.get(JUDGED) else self._holds

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import cache
 
 from crdtsync.hub.config.checks import StoredNotes, connector_can, new_connector
 from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.kit.catalogue import TableDefinition, one_look
 from crdtsync.hub.kit.triggers import Trigger
 from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
 from crdtsync.hub.safety.identity.checks import known_connector
@@ -92,6 +92,9 @@ class Origin:
             return bool(self.failure or self._connected().count(flow, 1))
         return True
 
+    def one_look(self) -> AbstractContextManager[None]:
+        return one_look(self._connector.catalogue() if self._connector else None)
+
     def side(self, coming: Sequence[Trigger]) -> Side:
         """`coming`: triggers that the hub copies to it with their tables, unless it has those."""
         is_hidden = bool(self.reading.lacking_privilege) or self.reading.version is UNREAD
@@ -165,10 +168,16 @@ class Survey:
 
         `after_copies`: as they will be once the hub has copied the triggers to new databases.
         """
-        triggers, self._copying, self.is_provisional = self.reading.triggers, [], False
-        if not triggers:
+        self._copying, self.is_provisional = [], False
+        if not self.reading.triggers:
             return []
-        side = Side(self._system, self.reading.flows, triggers, cache(connector.catalogue().table))
+        with ExitStack() as looks:
+            for origin in self.origins:
+                looks.enter_context(origin.one_look())
+            return self._verdicts(connector, after_copies=after_copies)
+
+    def _verdicts(self, connector: Connector, *, after_copies: bool) -> list[Verdict]:
+        side = Side(self._system, self.reading.flows, self.reading.triggers, cache(connector.catalogue().table))
         others = [each.side(self._copied_to(each.name) if after_copies else ()) for each in self.origins]
         others += self._unread_sides
         chosen = self._config.systems[self._system].triggers

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.sql import key_columns
+from crdtsync.hub.kit.catalogue import tables_named
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
@@ -18,9 +19,12 @@ def note_generated_keys(store: State, connector: Connector) -> list[Flow]:
 
     Returns the flows whose key several rows may share.
     """
-    ambiguous = []
-    for flow in connector.flows if connector.can("catalogue") else ():
-        if flow.inbound and not flow.movements and (table := connector.catalogue().table(flow.resource)) is not None:
+    if not connector.can("catalogue"):
+        return []
+    flows, ambiguous = [flow for flow in connector.flows if flow.inbound and not flow.movements], []
+    tables = tables_named(connector.catalogue(), (flow.resource for flow in flows))
+    for flow in flows:
+        if (table := tables[flow.resource]) is not None:
             columns = {name.lower() for name in key_columns(flow)}
             is_generated = any(column.generated and column.name in key_columns(flow) for column in table.columns)
             if is_generated != store.rows.get(_key(flow)):

@@ -9,7 +9,7 @@ from typing import Any
 from crdtsync.hub.config.ids import column_of, has_local_ids, listed_entities, path_of
 from crdtsync.hub.connector import Connector, Write
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.kit.catalogue import TableDefinition, one_look
 from crdtsync.hub.kit.cycles import cycles_in_need
 from crdtsync.hub.kit.spelling import key_text
 from crdtsync.hub.spec import Flow, HubConfig
@@ -55,7 +55,8 @@ class Tables:
     def __init__(self, config: HubConfig, flows: Sequence[Flow], connector: Connector) -> None:
         """Raises Unavailable.  A table that is missing has only the references of its entity."""
         catalogue = connector.catalogue() if connector.can("catalogue") else None
-        definitions = {flow.name: catalogue.table(flow.resource) if catalogue else None for flow in flows}
+        with one_look(catalogue):
+            definitions = {flow.name: catalogue.table(flow.resource) if catalogue else None for flow in flows}
         by_entity = grouped(flows, lambda flow: flow.entity)
         by_table = grouped(flows, lambda flow: found.name if (found := definitions[flow.name]) else "")
         self._tables = {
