@@ -18,7 +18,7 @@
 | `cascades`, `referrers`                            | work out what foreign keys do, which is not logged         |
 | `lineage`                                          | tells a restart from a purged log, a failover or a restore |
 | `watch`, `replication`                             | the tables that are followed; the stream                   |
-| `snapshot`, `whole_rows`                           | scans and checksums; saves whole rows, and puts them back  |
+| `snapshot`, `paging`, `whole_rows`                 | scans and checksums; saves whole rows, and puts them back  |
 | `writer`, `renames`, `history`, `refusals`         | writes                                                     |
 | `updates`, `inserter`                              | update rows in sets; insert rows that the server numbers   |
 | `deferring`                                        | checks the foreign keys of rows that need each other       |
@@ -64,6 +64,7 @@ from crdtsync.hub.connectors.mysql.ids import MySQLNumbering
 from crdtsync.hub.connectors.mysql.inserter import Inserter
 from crdtsync.hub.connectors.mysql.marks import Marks
 from crdtsync.hub.connectors.mysql.multisets import MultisetWriter
+from crdtsync.hub.connectors.mysql.paging import Pager
 from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.mysql.renames import Renamer
 from crdtsync.hub.connectors.mysql.replication import Replication
@@ -102,6 +103,7 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         self._marks, self._epochs = Marks(self._schema, self._mark), identity.Epochs(self._schema)
         self._numbers = MySQLNumbers(self._db)
         self._deferred = DeferredChecks(self._schema)
+        self._pagers: dict[str, Pager] = {}  # by resource
 
     def check(self) -> list[Problem]:
         with unavailable_on_error():
@@ -190,7 +192,8 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         self._apart.db.close()
 
     def _snapshot(self, flow: Flow) -> Snapshot:
-        return Snapshot(self._db, flow, self._schema.source(flow.resource), self._offset_for(flow))
+        pager = self._pagers.setdefault(flow.resource, Pager(self._db))
+        return Snapshot(self._db, flow, self._schema.source(flow.resource), self._offset_for(flow), pager)
 
     @contextmanager
     def _writer(self, kind: type[AnyWriter], flow: Flow) -> Iterator[AnyWriter]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from crdtsync.hub.connectors.mysql.database import Database, Ignoring, quote, table_name
-from crdtsync.hub.connectors.mysql.snapshot import TIMED_OUT
+from crdtsync.hub.connectors.mysql.paging import TIMED_OUT
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import zlib
-from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import closing
+from functools import partial
 from typing import Any
 
 from crdtsync.hub.connector import Event, Page, Range, Unavailable
@@ -14,7 +14,8 @@ from crdtsync.hub.connectors.mysql import horizon, values
 from crdtsync.hub.connectors.mysql.charsets import WITH_ASCII
 from crdtsync.hub.connectors.mysql.database import Database, Ignoring, quote
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
-from crdtsync.hub.connectors.mysql.results import RawRow, size_of
+from crdtsync.hub.connectors.mysql.paging import TIMED_OUT, Pager
+from crdtsync.hub.connectors.mysql.results import RawRow
 from crdtsync.hub.connectors.mysql.rows import Source, version_at
 from crdtsync.hub.connectors.mysql.tables import Column, Relation, condition
 from crdtsync.hub.connectors.sql import literal
@@ -23,9 +24,7 @@ from crdtsync.hub.spec import Flow
 
 PAGE_ROWS = 5000
 RANGE_ROWS = 1000  # verification reads all of a range again if one of its rows has changed
-PAGE_BYTES = 4 << 20  # a page ends with the row that reaches it
 UNORDERED = ("enum", "set", "float", "bit")  # these are not compared with a constant as they are sorted
-TIMED_OUT = (1969, 3024)  # error numbers
 # The types of the keys that the server can assign to partitions, beside the integers.
 REGULAR = ("uuid", "date")
 TEXTS = ("char", "varchar", "tinytext", "text", "mediumtext", "longtext")
@@ -60,7 +59,7 @@ def estimated_rows(db: Database, table: Relation) -> int | None:
 class Snapshot:
     """`offset` is that of the versions, or None for a table that is only written to, which needs no binary log."""
 
-    def __init__(self, db: Database, flow: Flow, source: Source, offset: int | None) -> None:
+    def __init__(self, db: Database, flow: Flow, source: Source, offset: int | None, pager: Pager) -> None:
         self._db, self._source, self._table, self._offset = db, source, source.table, offset
         options, columns = flow.options, source.table.columns
         history = options.mode == "history"
@@ -74,7 +73,7 @@ class Snapshot:
             order = list(dict.fromkeys([first, *order]))
         self._order = KeyColumns(source.table, order)
         self._order_by = f"ORDER BY {source.table.quoted(order)}" if order else ""
-        self._limit, self._is_keyless = PAGE_ROWS, flow.is_keyless
+        self._pager, self._is_keyless = pager, flow.is_keyless
         self._visible: int | None = None  # the transactions that the last page could see
         digest = f"SHA2(CONCAT_WS(',', {', '.join(map(_hashed, columns.values()))}), 256)"
         self._hash = f"CAST(CONV(LEFT({digest}, 15), 16, 10) AS UNSIGNED)"
@@ -115,16 +114,9 @@ class Snapshot:
         return False  # the rows may have become huge, and reading them splits the range
 
     def _page(self, columns: str, after: Key | None, until: Key | None, most: int) -> tuple[list[RawRow], bool]:
-        """The rows that fit, and whether more may follow.  Large rows lower the number that it asks for next."""
-        limit = min(self._limit, most)
-        rows = self._db.raw_row_groups(self._select(columns, after, until, limit), self._source.format.compiled)
-        page, is_cut = next(_pages(rows))
-        if is_cut and len(page) < limit:
-            self._db.close()  # which is cheaper than receiving the rest
-        else:
-            deque(rows, 0)  # to the end of the result
-        self._limit = len(page) if is_cut else min(2 * limit, PAGE_ROWS)
-        return page, is_cut or len(page) == limit
+        """Return the rows that fit, and whether more may follow."""
+        select = partial(self._select, columns, after, until)
+        return self._pager.read(select, most, self._source.format.compiled)
 
     def _read_at_once(self) -> Iterator[list[Event]]:
         version = self._version()
@@ -132,7 +124,7 @@ class Snapshot:
             db.run([f"SET {'max_statement_time' if db.server.is_mariadb else 'max_execution_time'} = 0"])
             select = f"SELECT {self._source.format.sql} FROM {self._table.sql} WHERE {self._filter} {self._order_by}"
             rows = db.raw_row_groups(select, self._source.format.compiled)
-            yield from (self._events(page, version) for page, _ in _pages(rows) if page)
+            yield from (self._events(page, version) for page in self._pager.split(rows, PAGE_ROWS))
 
     def _select(self, columns: str, after: Key | None, until: Key | None, limit: int) -> str:
         conditions = [self._filter]
@@ -185,27 +177,6 @@ def _hashed(column: Column) -> str:
     value = f"CAST({values.selection(column)} AS BINARY)"
     is_short = column.type in values.PARSERS or (column.type != "json" and 0 < (column.length or 0) <= 255)
     return f"IFNULL({f'HEX({value})' if is_short else f'SHA2({value}, 256)'}, '-')"
-
-
-def _pages(groups: Iterator[tuple[list[RawRow], int]]) -> Iterator[tuple[list[RawRow], bool]]:
-    """Pages of rows, each with whether it has reached PAGE_BYTES.  The last one may be empty."""
-    page: list[RawRow] = []
-    size = 0
-    for rows, group_bytes in groups:
-        if size + group_bytes < PAGE_BYTES and len(page) + len(rows) <= PAGE_ROWS:
-            page += rows
-            size += group_bytes
-            if len(page) == PAGE_ROWS:
-                yield page, False
-                page, size = [], 0
-            continue
-        for row in rows:
-            page.append(row)
-            size += size_of(row)
-            if size >= PAGE_BYTES or len(page) == PAGE_ROWS:
-                yield page, size >= PAGE_BYTES
-                page, size = [], 0
-    yield page, False
 
 
 def share_filter(flow: Flow, table: Relation) -> ShareFilter:

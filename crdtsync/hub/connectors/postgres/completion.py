@@ -35,11 +35,12 @@ def complete(
     )
     if pending:
         await_visibility(db, {int(event.transaction) for event in events if id(event) in pending})
+    pager = paging.Pager(db)
     while pending:
         ready = len(events)
         for resource, source in wanted.items():
             places = [n for n in range(ready) if id(events[n]) in pending and events[n].resource == resource]
-            done = _fill(db, source, [events[place] for place in places]) if places else 0
+            done = _fill(db, pager, source, [events[place] for place in places]) if places else 0
             pending -= {id(events[place]) for place in places[:done]}
             ready = places[done] if done < len(places) else ready
         if pending:
@@ -67,7 +68,7 @@ def await_visibility(db: Database, xids: set[int]) -> None:
     )
 
 
-def _fill(db: Database, source: Source, events: list[Event]) -> int:
+def _fill(db: Database, pager: paging.Pager, source: Source, events: list[Event]) -> int:
     """Complete as many of the first events as fit into a page, and return their number."""
     table = source.table
     names = [name for name in table.columns if name in source.used and any(name not in e.data for e in events)]
@@ -79,7 +80,7 @@ def _fill(db: Database, source: Source, events: list[Event]) -> int:
     rest = f"{wanted} CROSS JOIN LATERAL (SELECT * FROM {table.rows} t WHERE {same} LIMIT 1) t"
     page = paging.page_sql(columns, paging.size_sql(table, names), rest, "v.n", len(events))
     try:
-        rows, is_full = paging.read_page(db, paging.aliases(len(columns)), page, len(events))
+        rows, is_full = pager.read(paging.aliases(len(columns)), page, len(events))
     except (errors.UndefinedTable, errors.UndefinedColumn, psycopg2.DataError):
         return len(events)  # a migration has changed the table since, which is reported as a gap
     except errors.InsufficientPrivilege:

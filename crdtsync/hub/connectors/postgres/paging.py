@@ -1,22 +1,29 @@
-"""SQL that reads rows in pages of a bounded number and size."""
+"""Reads rows in pages that are bounded in number, in size and in time."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+import time
+from collections.abc import Iterator, Sequence
 from typing import Any
+
+from psycopg2 import errors
 
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.kit.pace import Pace
 
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
+FEW_ROWS = 32
+VALUE_BYTES = 8  # assumed of each value, beside its text if it can be long
+UNLIMITED = "SET LOCAL statement_timeout = 0"
 COMPRESSION = 32  # assumed of a compressed value whose real size would show only by unpacking it
 TEXTS = ("text", "bytea", "character", "character varying")  # `octet_length` does not unpack these
 
 
-def size_sql(table: Relation, names: Iterable[str]) -> str:
+def size_sql(table: Relation, names: Sequence[str]) -> str:
     """About the bytes in some columns of a row `t`, up to a page's.  It reads no value that is stored out of line."""
-    terms = ["0::int8"]
+    terms = [f"{VALUE_BYTES * len(names)}::int8"]
     for name in names:
         column, value = table.columns[name], f"t.{quote(name)}"
         if column.type.partition("(")[0] in TEXTS:
@@ -41,32 +48,64 @@ def page_sql(values: Sequence[str], size: str, rest: str, order: str, limit: int
     return f"({select}) page ({aliases(len(values))}, size, through)"
 
 
-def read_page(db: Database, columns: str, page: str, limit: int) -> tuple[list[Any], bool]:
-    """Some columns, as text, of the rows of `page_sql` that fit.  Also whether the page is full, so more may follow.
+def without_time_limit(select: str) -> str:
+    """Return a request in which only the server's work has the time limit, and the rows may take as long as they need.
 
-    Each row ends with the column `through`.
+    `statement_timeout` also counts the time on the line.  So a first statement takes the locks and finds the rows, but
+    sends none.  TCP's keepalive ends a connection on which nothing arrives any more.
     """
-    rows = db.texts(f"SELECT {columns}, through FROM {page} WHERE through - size < {PAGE_BYTES}")
-    return rows, len(rows) == limit or bool(rows and int(rows[-1][-1]) >= PAGE_BYTES)
+    return f"SELECT count(*) FROM ({select}) found; {UNLIMITED}; {select}"
 
 
-def read_by_cursor(
-    db: Database, values: Sequence[str], size: str, rest: str, order: str, limit: int
-) -> Iterator[list[Any]]:
-    """Pages of `SELECT values FROM rest`, from a copy that the server keeps.  `order` may be empty."""
-    order_by = f"ORDER BY {order}" if order else ""
-    ahead = f"sum({size}) OVER ({order_by} ROWS BETWEEN 1 FOLLOWING AND {limit} FOLLOWING)"
-    select = f"SELECT {', '.join(values)}, {size}, coalesce({ahead}, 0) FROM {rest} {order_by}"
-    db.query(f"CLOSE ALL; DECLARE scan CURSOR WITH HOLD FOR SELECT * FROM ({select}) rows ({aliases(len(values))})")
-    page: list[Any] = []
-    page_bytes, count = 0, 1
-    while rows := db.texts(f"FETCH {count} FROM scan"):
-        page += [row[:-2] for row in rows]
-        page_bytes += sum(int(row[-2]) for row in rows)
-        if len(page) == limit or page_bytes >= PAGE_BYTES:
+class Pager:
+    """Reads pages that fit the line.  Use it outside transactions."""
+
+    def __init__(self, db: Database) -> None:
+        self._db, self._pace = db, Pace(db.settings.timeout, PAGE_BYTES)
+
+    def read(self, columns: str, page: str, limit: int) -> tuple[list[Any], bool]:
+        """Return some columns, as text, of the rows of `page_sql` that fit, and whether more may follow.
+
+        Each row ends with the column `through`.
+        """
+        pace, size_max, started = self._pace, self._pace.size, time.monotonic()
+        select = f"SELECT {columns}, through FROM {page} WHERE through - size < {size_max}"
+        try:
+            rows = self._db.texts(without_time_limit(select) if pace.has_timed_out else select)
+        except errors.QueryCanceled:
+            if pace.has_timed_out:
+                raise
+            pace.note_timeout()
+            return self.read(columns, page, limit)
+        size = int(rows[-1][-1]) if rows else 0
+        pace.note(size, time.monotonic() - started)
+        return rows, len(rows) == limit or size >= size_max
+
+    def read_by_cursor(
+        self, values: Sequence[str], size: str, rest: str, order: str, limit: int
+    ) -> Iterator[list[Any]]:
+        """Yield pages of `SELECT values FROM rest`, from a copy that the server keeps.  `order` may be empty.
+
+        Each row tells the size of the next few rows and of a whole page of them, so that no FETCH brings too much.
+        """
+        db, pace, order_by = self._db, self._pace, f"ORDER BY {order}" if order else ""
+        steps = (min(FEW_ROWS, limit), limit)
+        ahead = (
+            f"coalesce(sum({size}) OVER ({order_by} ROWS BETWEEN 1 FOLLOWING AND {n} FOLLOWING), 0)" for n in steps
+        )
+        select = f"SELECT {', '.join([*values, size, *ahead])} FROM {rest} {order_by}"
+        db.query(f"CLOSE ALL; DECLARE scan CURSOR WITH HOLD FOR SELECT * FROM ({select}) rows ({aliases(len(values))})")
+        page: list[Any] = []
+        page_bytes, count, started = 0, 1, time.monotonic()
+        while rows := db.texts(f"{UNLIMITED}; FETCH {count} FROM scan"):  # the server has done its work
+            page += [row[:-3] for row in rows]
+            page_bytes += (fetched := sum(int(row[-3]) for row in rows))
+            pace.note(fetched, time.monotonic() - started)
+            if len(page) == limit or page_bytes >= pace.size:
+                yield page
+                page, page_bytes = [], 0
+            fitting = (step for step, total in zip(steps, rows[-1][-2:], strict=True) if int(total) < pace.size)
+            count, started = min(max(fitting, default=1), limit - len(page)), time.monotonic()
+        db.query("CLOSE scan")
+        if page:
             yield page
-            page, page_bytes = [], 0
-        count = limit - len(page) if page_bytes + int(rows[-1][-1]) < PAGE_BYTES else 1
-    db.query("CLOSE scan")
-    if page:
-        yield page

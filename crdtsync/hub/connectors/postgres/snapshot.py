@@ -58,7 +58,7 @@ class Snapshot:
         options = flow.options
         history = options.mode == "history"
         self._source, self._names = Source(flow.resource, table, flows), list(table.columns)
-        self._horizon = Horizon(db, table)
+        self._horizon, self._pager = Horizon(db, table), paging.Pager(db)
         self._share = share_filter(flow, table)
         is_current = f"t.{quote(options.current_column)}" if history else "true"
         self._rows = f"{table.rows} t WHERE {is_current} AND {self._share.sql}"
@@ -74,18 +74,18 @@ class Snapshot:
         self._hash = f"hashtextextended(ROW({self._columns})::text, 0)"
 
     def scan(self, position: Any) -> Iterator[Page]:
-        db, total = self._db, self._db.one(ESTIMATE, self.table.oid)
+        total = self._db.one(ESTIMATE, self.table.oid)
         self._require_all_rows()
         yield from (Page() for _ in self._await_horizon())
         if not self._resumable:  # an interrupted scan starts again
-            for rows in paging.read_by_cursor(db, self._values, self._size, self._rows, self._order_sql, PAGE_ROWS):
+            for rows in self._pager.read_by_cursor(self._values, self._size, self._rows, self._order_sql, PAGE_ROWS):
                 yield Page(self._events(rows, packs=True), total=total)
             return
         last, is_full = position if position and list(position) == self._order else None, True
         while is_full:
             if not self._source.outbox:
                 self._advance_horizon()
-            rows, is_full = paging.read_page(db, self._columns, self._page(last, None, PAGE_ROWS), PAGE_ROWS)
+            rows, is_full = self._pager.read(self._columns, self._page(last, None, PAGE_ROWS), PAGE_ROWS)
             if not is_full:
                 self._require_all_rows()
             last = self._key(rows[-1]) if rows else last
@@ -120,7 +120,7 @@ class Snapshot:
     def _read_between(self, first: Key | None, last: Key | None) -> Range:
         self._advance_horizon()
         page = self._page(first, last, RANGE_ROWS)
-        rows, is_full = paging.read_page(self._db, f"{self._columns}, {self._hash}", page, RANGE_ROWS)
+        rows, is_full = self._pager.read(f"{self._columns}, {self._hash}", page, RANGE_ROWS)
         end = self._key(rows[-1]) if is_full else last
         checksum = self._checksum(len(rows), sum(int(row[-2]) for row in rows))
         return Range(end and [self._layout(self._order), end], checksum, self._events([row[:-2] for row in rows]))

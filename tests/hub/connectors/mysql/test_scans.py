@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtsync.hub.connectors.mysql import snapshot
+from crdtsync.hub.connectors.mysql import paging, snapshot
 from tests.hub.connectors.mysql.support import flow
 
 ROWS = "('b', 2, 'x'), ('A', 2, 'x'), ('b', 1, 'x'), ('é', 1, 'x'), ('Z', 3, 'x')"
@@ -39,7 +39,7 @@ def test_a_scan_has_each_row_once(site, columns, resumes):
 
 
 def test_large_rows_make_short_pages(site, monkeypatch):
-    monkeypatch.setattr(snapshot, "PAGE_BYTES", 100)
+    monkeypatch.setattr(paging, "PAGE_BYTES", 100)
     site.run("CREATE TABLE items (id int PRIMARY KEY, c text); INSERT INTO items VALUES (3, ''), (4, ''), (5, '')")
     site.run("INSERT INTO items VALUES (1, REPEAT('x', 100)), (2, REPEAT('x', 100))")
     pages = pages_of(site.connector(flow("items")))
