@@ -192,6 +192,12 @@ cdef class Shortcuts:
             self.rows.put(b"\0", rowkey, image, values_set(image, self.rows.actor, self.rows.next_seq(), payload))
         return 0
 
+    cdef int put_restart(self, bytes head) except -1:
+        """Like `expiry.put_restart`, for an expired key that is being replaced."""
+        cdef bytes rowkey = _expiry.Restart(head, 0, self.rows.txn.now_us()).rowkey, image = self.rows.get(rowkey)
+        self.rows.put(b"\0", rowkey, image, values_set(image, self.rows.actor, self.rows.next_seq(), None))
+        return 0
+
     # -- strings and counters
 
     cdef bytes get(self, bytes key, bytes null):
@@ -217,7 +223,10 @@ cdef class Shortcuts:
         parse_or_empty(image := first_image(rows), &row)
         if row.latest.stamp >= STAMP_MAX:
             return None
-        cdef bint is_timed = self.deadlines_in(head) != UNTIMED
+        cdef Deadlines deadlines = self.deadlines_in(head)
+        cdef bint is_timed = deadlines != UNTIMED
+        if deadlines == UNUSUAL:
+            self.put_restart(head)
         cdef uint64_t stamp = self.put_register(head, joined(head, b"l"), image, payload, is_timed)
         if at_us or is_timed:
             self.put_deadline(head, at_us, stamp, payload)

@@ -9,6 +9,9 @@ deadline is void. A deadline from release 0.5 or older belongs to the value inst
 
 Taking a deadline away writes the deadline NEVER, so that it wins over concurrent ones. The sweeper removes that row.
 
+A client's write to an expired scope, or its deletion, leaves a `Restart`. For that, the other nodes remove the expired
+rows that the writer had not seen: see `storage/sync/leftovers.py`.
+
 The removal of a register takes the timestamp right after that of the expired value, so writes to a key with a deadline
 leave that one free. A writer that has not heard of the deadline can still take it, and the actor id then decides.
 """
@@ -18,8 +21,8 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Callable, Sequence
-from itertools import chain, islice
-from typing import Any, cast
+from itertools import islice
+from typing import Any, NamedTuple, cast
 
 from msgspec import DecodeError, msgpack
 
@@ -27,7 +30,7 @@ from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.removal import DELETE, DELETE_STEP, remove_some
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import BatchTooLarge, Overloaded
-from crdtsync.kernels import VALUES, row_dead, row_latest, row_live_dots, row_payloads, values_set
+from crdtsync.kernels import VALUES, row_dead, row_latest, row_payloads, values_set
 from crdtsync.kernels.pure.expiry import HEAD as HEAD
 from crdtsync.kernels.pure.expiry import NEVER as NEVER
 from crdtsync.kernels.pure.expiry import RESERVED as RESERVED
@@ -37,7 +40,6 @@ from crdtsync.rows import times, values
 from crdtsync.rows.keys import Place, parse
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import (
-    ROW_BYTES,
     VALUE,
     Txn,
     Verb,
@@ -45,18 +47,44 @@ from crdtsync.rows.txn import (
     put_value,
     remove_below,
     remove_if_live,
-    remove_row,
     rows_below,
 )
 
 NAME = "deadline"
 CODE = b"E"
 BOUND = "\0"  # before the node's name in a deadline that belongs to a write
-RESTARTS = RESERVED + b"ms"  # + scope: a tombstone which says that a write has started the expired scope afresh
+RESTARTS = RESERVED + b"ms"  # the start of the row key of a `Restart`
 SETTLED_MAX = 10_000  # the most expired rows that a write removes inline
 PLAIN_BYTES_MAX = 500
 _PLAIN_ROWKEY = re.compile(re.escape(HEAD) + rb"[\x01-\x7f]+\x00")
+_RESTART_ROWKEY = re.compile(re.escape(RESTARTS) + rb"(\d{1,20}) (\d{1,20}) (.+\x00)", re.DOTALL)
 Get = Callable[[bytes], bytes | None]  # looks up an encoded row by its key
+
+
+class Restart(NamedTuple):
+    """Says that whatever expires within a scope between two times has ended, and cannot be renewed any more.
+
+    It is stored in the key of a tombstone, so garbage collection removes it once every holder has it.
+    """
+
+    scope: bytes
+    first: int  # microseconds since 1970
+    last: int
+
+    @property
+    def rowkey(self) -> bytes:
+        return b"%b%d %d %b" % (RESTARTS, self.first, self.last, self.scope)
+
+
+def read_restart(rowkey: bytes) -> Restart | None:
+    """Decode the row key of a restart, or return None if it is none."""
+    found = _RESTART_ROWKEY.fullmatch(rowkey)
+    return None if found is None else Restart(found[3], int(found[1]), int(found[2]))
+
+
+def put_restart(txn: Txn, restart: Restart) -> None:
+    """Tell the other nodes that a scope has ended."""
+    put_tombstone(txn, restart.rowkey)
 
 
 def deadline_of(image: bytes | None) -> Deadline | None:
@@ -147,7 +175,7 @@ def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
     elif verb.replaces:
         persist(txn, scope)
     if verb is DELETE:
-        remove_below(txn, HEAD + place.prefix)
+        _end_deadlines(txn, place.prefix)
     result = verb.run(cast(Txn, _ExpiryTxn(txn, writing=True)), place, argument)
     deadline = deadline_of(txn.get(HEAD + scope)) if place.code == lwwregister.CODE else None
     if deadline is not None and is_void(deadline, txn.get, scope):  # carry the deadline over to the new write
@@ -171,9 +199,27 @@ def settle(txn: Txn, place: Place, verb: Verb | None = None) -> None:
             if not _remove_inline(txn, scope):
                 txn.remove_later(scope)
                 raise Overloaded(f"The key {place.name!r} has expired and is being removed.", hint="Try again.")
-            remove_below(txn, HEAD + scope)
-            if deadline.at <= txn.now_us():
-                put_tombstone(txn, RESTARTS + scope)
+            _end_deadlines(txn, scope)
+            if deadline.at <= txn.now_us() and (verb is None or _needs_own_deadline(verb, place, scope)):
+                put_deadline(txn, scope, NEVER)  # or an old deadline that is still on its way would hide the new write
+
+
+def _needs_own_deadline(verb: Verb, place: Place, scope: bytes) -> bool:
+    """Return whether an operation writes data that other nodes' deadlines apply to. A register makes them void."""
+    return verb.writes and place.prefix != scope + lwwregister.CODE
+
+
+def _end_deadlines(txn: Txn, prefix: bytes) -> None:
+    """Remove the deadlines under a prefix whose data goes too. Rows that expire elsewhere must not return."""
+    now = txn.now_us()
+    for rowkey, image in rows_below(txn, HEAD + prefix):
+        if (deadline := deadline_of(image)) is None:
+            continue
+        remove_if_live(txn, rowkey)
+        if deadline.at <= now:
+            put_restart(txn, Restart(rowkey[len(HEAD) :], 0, now))
+        elif deadline.at != NEVER and deadline.checksum == -1:  # an unseen write of a register has its own deadline
+            put_restart(txn, Restart(rowkey[len(HEAD) :], deadline.at, deadline.at))
 
 
 def put_tombstone(txn: Txn, rowkey: bytes) -> tuple[int, int]:
@@ -181,19 +227,6 @@ def put_tombstone(txn: Txn, rowkey: bytes) -> tuple[int, int]:
     actor, seq = txn.next_event()
     txn.put(rowkey, values_set(txn.get(rowkey), actor, seq, None))
     return actor, seq
-
-
-def remove_older(txn: Txn, scope: bytes, clock: dict[int, int], after: bytes, bytes_max: int) -> bytes | None:
-    """Remove the rows and deadlines of a scope that hold no write beyond `clock`, from the row key `after` on.
-
-    Returns where to continue once about `bytes_max` bytes are written, or None when done.
-    """
-    for rowkey, image in chain(rows_below(txn, HEAD + scope, after), rows_below(txn, scope, after)):
-        if not row_dead(image) and all(seq <= clock.get(actor, 0) for actor, seq in row_live_dots(image)):
-            remove_row(cast(Txn, _ExpiryTxn(txn, writing=False)), rowkey, image)
-            if (bytes_max := bytes_max - len(rowkey) - len(image) - ROW_BYTES) < 0:
-                return rowkey
-    return None
 
 
 def _remove_inline(txn: Txn, scope: bytes) -> bool:

@@ -24,7 +24,7 @@ from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.node.operations import OperationRunner
 from crdtsync.node.sessions import Sessions
 from crdtsync.node.start_gate import StartGate
-from crdtsync.replication.peers import JOINING, LEAVING, LEFT, STARTING_OVER
+from crdtsync.replication.peers import JOINING, LEAVING, LEFT, MEMBER, STARTING_OVER
 from crdtsync.rows.keys import Place, check_bucket
 from crdtsync.rows.txn import BoundedTxn
 from crdtsync.storage.deadlines import Unexpired
@@ -64,6 +64,7 @@ class LocalReplica:
         self.write_refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for writes; see `refuse_writes`
         self.engine: Engine | None = None  # its state, read under the store lock, decides whether writes are allowed
         store.core.writer.batches = CURRENT
+        store.leftovers.may_write = self._may_write
         self.written: Callable[[], None] | None = None  # called after every write; see `on_write`
 
     def refuse_writes(self, refusal: Callable[[], CrdtsyncError]) -> None:
@@ -72,7 +73,10 @@ class LocalReplica:
 
     def on_write(self, written: Callable[[], None]) -> None:
         """Call `written` after every write."""
-        self.written = self.store.core.writer.after_write = written
+        self.written = self.store.core.writer.after_write = self.store.leftovers.on_written = written
+
+    def _may_write(self, bucket: str) -> bool:
+        return self.engine is not None and self.engine.ctx.state == MEMBER and self.holdings.writable(bucket)
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
         """Count and log an error, only once, and return it for the caller to raise."""

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import math
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import expiry
-from crdtsync.errors import CrdtsyncError
 from crdtsync.node.local import LocalReplica
-from crdtsync.node.restarts import remove_leftovers
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.sweeper import Sweeper
 
@@ -37,9 +34,7 @@ class Reaper:
             self._alarm.ring()
 
     def needed(self, bucket: Bucket) -> bool:
-        """Return whether the bucket has a deadline or a notice. From now on, the restarts in it are followed."""
-        if (engine := self._local.engine) is not None and bucket.deadlines.used:
-            bucket.deadlines.is_swept, engine.ctx.replica.on_applied = True, self._on_applied
+        """Return whether the bucket has a deadline or a notice."""
         return bucket.deadlines.has_work()
 
     def run(self, bucket: Bucket) -> float:
@@ -53,8 +48,6 @@ class Reaper:
             return PAUSE_US / 1e6
         if name not in self._sweepers or self._sweepers[name].bucket is not bucket:
             self._sweepers[name] = Sweeper(self._store.core, bucket)
-        if bucket.deadlines.restarted:
-            self._remove_leftovers(bucket)
         self._planned[name] = 0
         for _ in range(STEPS_MAX):
             if not self._step(self._sweepers[name]):
@@ -66,21 +59,6 @@ class Reaper:
             due, now = bucket.deadlines.next_due(), self._store.core.hybrid.now_us()
             self._planned[name] = due if due > now + PAUSE_US else 0
         return max(due - now, PAUSE_US) / 1e6
-
-    def _on_applied(self, name: str) -> None:
-        """Remove leftovers before any reader sees them. The next sweep retries a failure, and has the rows pushed."""
-        bucket = self._store.core.named.get(name)
-        if bucket is not None and bucket.deadlines.restarted:
-            with suppress(CrdtsyncError):
-                self._remove_leftovers(bucket)
-            self._alarm.ring()
-
-    def _remove_leftovers(self, bucket: Bucket) -> None:
-        with self._store.lock:
-            self._local.check_writable()
-            self._local.check_membership()
-            if self._store.core.named.get(bucket.name) is bucket and self._local.holdings.writable(bucket.name):
-                remove_leftovers(self._store, bucket)
 
     def _step(self, sweeper: Sweeper) -> bool:
         engine, name = self._local.engine, sweeper.bucket.name

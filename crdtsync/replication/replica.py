@@ -161,7 +161,6 @@ class Replica:
         self.frontiers: dict[str, Clock] = {}  # bucket -> stable version vector at the last collection
         self.heard: dict[str, int] = {}  # node -> latest incarnation seen
         self.last_applied = ApplyResult()
-        self.on_applied: Callable[[str], None] | None = None  # gets the bucket before the lock is released
         self.leases = Leases(store)
         self.alone: Holding | None = None  # the holding of a store that has no member record
         self._roster, self._placement = Roster({}), Placement({})
@@ -334,8 +333,6 @@ class Replica:
             if store.replay.hand_backs.excludes(bucket, part.target, part.floor):
                 return False
             applied = store.applier.apply_next(bucket, part.rows, part.base, part.target, part.floor, part.stamp_floor)
-            if applied is not None and self.on_applied is not None:
-                self.on_applied(bucket)
         if applied is not None:
             self.last_applied = applied
         return applied is not None
@@ -434,8 +431,6 @@ class Replica:
                 self.announced.pop(bucket, None)
             elif staged.scan_clock is None:
                 self.last_applied = store.applier.apply(bucket, staged.rows, *claim)
-                if self.on_applied is not None:
-                    self.on_applied(bucket)
             else:
                 self.last_applied = store.installer.finish(bucket, staged.rows, *claim)
         except BadTransfer:

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from weakref import WeakSet
 
 from crdtsync.clocks.vector import Clock
-from crdtsync.datatypes.expiry import NEVER, RESERVED, RESTARTS, Deadline, Get, is_void, scopes_around
+from crdtsync.datatypes.expiry import NEVER, RESERVED, Deadline, Get, is_void, scopes_around
 from crdtsync.datatypes.notices import NOTICES, read_notice
 from crdtsync.kernels import (
     CELL,
@@ -72,8 +72,6 @@ class Deadlines:
         # By notice, the hidden scopes that may be visible again, with the version vector from before that, if known.
         self.changed: dict[bytes, dict[bytes, Clock | None]] = {}
         self.is_swept = False  # whether a sweeper takes those; an edge node has none, and must forget them itself
-        # The scopes that a write has started afresh, with their deadline and the version vector from before that.
-        self.restarted: dict[bytes, tuple[int, Clock]] = {}
         self.demanded: set[bytes] = set()  # large expired scopes that a write is waiting for
         self.observers: WeakSet[Observer] = WeakSet()
         # From `deadlines_note`: a scope, its old deadline and notice, and whether it was renewed while unlisted.
@@ -89,28 +87,17 @@ class Deadlines:
 
         `clock` is the bucket's version vector before the change.
         """
-        others, restarts = [], []
+        others = []
         for at in deadlines_note(self, keys, images if type(images) is list else list(images), positions):
             if keys[at].startswith(NOTICES):
                 self._note_notice(keys[at], images[at])
-            elif keys[at].startswith(RESTARTS) and images[at] is not None:
-                restarts.append(keys[at][len(RESTARTS) :])
             elif not keys[at].startswith(RESERVED):
                 others.append(at)
         if len(others) < len(positions):
             self.used = True
-            if restarts and self.is_swept:
-                self._note_restarts(restarts, dict(clock))
             if self.replaced:
                 self._note_replaced(dict(clock))
         return others
-
-    def _note_restarts(self, scopes: list[bytes], clock: Clock) -> None:
-        replaced = {scope: old for scope, old, _, _ in self.replaced}
-        for scope in scopes:
-            old = replaced.get(scope) or self.unlisted.get(scope) or (self.of(scope) if scope in self.listed else None)
-            if old is not None and not is_void(old, self._get, scope):
-                self.restarted[scope] = old.at, clock
 
     def _note_notice(self, rowkey: bytes, image: bytes | None) -> None:
         self._unread.pop(rowkey, None)
@@ -199,6 +186,10 @@ class Deadlines:
         """Return the deadline of a key or field, even if it is void."""
         return self.by_name.get(_name(scope), {}).get(scope)
 
+    def scopes_within(self, prefix: bytes) -> list[bytes]:
+        """Return the scopes with a deadline that are a given key or field, or lie within it."""
+        return [scope for scope, _ in self._within(prefix)]
+
     def first_of(self, scopes: list[bytes]) -> int:
         """Return the earliest deadline in force among `scopes`, or NEVER."""
         found = ((scope, self.of(scope)) for scope in scopes)
@@ -222,7 +213,7 @@ class Deadlines:
 
     def has_work(self) -> bool:
         """Return whether a sweeper has anything to do, now or later."""
-        return bool(self.count or self.notices or self._unread or self.changed or self.restarted)
+        return bool(self.count or self.notices or self._unread or self.changed)
 
     # -- what notices hide from the feed
 

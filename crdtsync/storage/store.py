@@ -33,6 +33,7 @@ from crdtsync.storage.recovery import Recovery
 from crdtsync.storage.retirements import Retirements
 from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.delta_reader import DeltaReader
+from crdtsync.storage.sync.leftovers import Leftovers
 from crdtsync.storage.sync.lww_rebase import LwwRebase
 from crdtsync.storage.sync.packing import Packer
 from crdtsync.storage.sync.page_spool import PageSpool
@@ -77,7 +78,8 @@ class Store:
 
         self.packer = packer = Packer(core.actors, core.config)
         self.deltas = DeltaReader(core, catalog, packer)
-        self.applier = applier = DeltaApplier(core, catalog, identity)
+        self.leftovers = Leftovers(core, writes)
+        self.applier = applier = DeltaApplier(core, catalog, identity, self.leftovers)
         self.staging = staging = SnapshotStaging(core, catalog, identity, applier, checkpointer)
         self.resync = Resync(core, staging, packer)
         self.replay = replay = Replay(core, catalog, identity, staging)

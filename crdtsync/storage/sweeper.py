@@ -188,6 +188,8 @@ class Sweeper:
         if (cursor := expiry.reap(txn, scope, cursor if begun_for is deadline else None)) is not None:
             self._cursors = {scope: (deadline, cursor)}
             return False
+        if is_expired and scope in self._deadlines.demanded:  # the other nodes have not been waited for
+            expiry.put_restart(txn, expiry.Restart(scope, 0, txn.now_us()))
         self._deadlines.demanded.discard(scope)
         self.removed += is_expired
         if not is_expired and deadline is not None and deadline.at != expiry.NEVER and _has_other_types(txn, scope):

@@ -179,21 +179,3 @@ def test_a_write_that_gets_a_new_timestamp_keeps_its_deadline(pair):
     until(lambda: b.state == "member" and b.rescue.names(), 30)
     b.rescue.replay(*b.rescue.names())
     assert b.ttl("k") > 900
-
-
-@pytest.mark.parametrize("ttl", [None, 1000])
-def test_a_key_that_starts_afresh_gets_nothing_that_expired_elsewhere(pair, ttl):
-    a, b = pair
-    b.map("k").pncounter("hits").increment(2)
-    pair.wait_converged()
-    pair.partition(0)
-    b.map("k").pncounter("hits").increment(5)
-    b.map("k").update({"old": 1})
-    for node in pair:
-        node.expire("k", 0)
-    until(lambda: listed(b), 30)
-    a.map("k").pncounter("hits").increment()
-    a.expire("k", ttl)
-    pair.heal()
-    pair.wait_converged()
-    assert a.get("k") == b.get("k") == {"hits": 1} and (b.ttl("k") is None) == (ttl is None)

@@ -8,6 +8,7 @@ from crdtsync.config import Config
 from crdtsync.devtools.sim.checkers import Checkers
 from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.extended import LAST_EXTENDED, ExtendedWorkload
+from crdtsync.devtools.sim.leftovers import LeftoverAudit
 from crdtsync.devtools.sim.network import Network
 from crdtsync.devtools.sim.node import SimNode, Written
 from crdtsync.devtools.sim.pages import PageWorkload
@@ -41,6 +42,7 @@ class Cluster:
     def __init__(self, world: World, plan: Plan) -> None:
         self.world, self.plan = world, plan
         self.network = Network(world, plan.weather.without_faults())
+        self.endings = LeftoverAudit()
         self.checkers = Checkers(world)
         self.sessions = Sessions(world, self)
         self.extended, self.pages = ExtendedWorkload(self), PageWorkload(self)

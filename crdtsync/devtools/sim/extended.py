@@ -179,7 +179,7 @@ class ExtendedWorkload:
         return _checked(verb.name, place, argument, partial(self._run, node, bucket, verb))
 
     def _run(self, node: SimNode, bucket: str, verb: Verb, txn: RecordingTxn, place: Place, argument: Any) -> None:
-        first = len(txn.changes)
+        first, ended = len(txn.changes), _ended_by(verb, txn, place)
         try:
             if TYPES.get(place.code) is cursor.TYPE:
                 verb.run(txn, place, _encoded(verb, argument))
@@ -189,7 +189,9 @@ class ExtendedWorkload:
             self._needs[node.name, bucket, place] = error.amount
             raise
         if verb is expiry.EXPIRE and len(txn.changes) > first:
-            cast(Txn, txn.txn).on_commit = partial(self._note_renewals, node, bucket)
+            _on_commit(txn, partial(self._note_renewals, node, bucket))
+        if ended:
+            _on_commit(txn, partial(self.cluster.endings.note, node.replica, bucket, ended))
         if place in AUDITED and len(txn.changes) > first:
             image = txn.changes[-1][2]
             if not row_dead(image):  # a tombstone only ends a reservation, which adds and sells nothing
@@ -253,6 +255,25 @@ class ExtendedWorkload:
             for bucket in self.cluster.plan.buckets:
                 for place in AUDITED:
                     self._submit(node, bucket, _checked("hand_over", place, heirs[0], rights.hand_over))
+
+
+def _ended_by(verb: Verb, txn: RecordingTxn, place: Place) -> list[bytes]:
+    """Return the expired scopes that an operation will delete or write afresh."""
+    if verb is expiry.EXPIRE or TYPES.get(place.code) is cursor.TYPE:
+        return []
+    return list(models.due_among(txn, [place.prefix] if verb is DELETE else expiry.scopes_around(place.prefix)))
+
+
+def _on_commit(recording: RecordingTxn, call: Callable[[Txn], None]) -> None:
+    """Add to the calls that follow a transaction's commit."""
+    earlier = cast(Txn, recording.txn).on_commit
+
+    def both(txn: Txn) -> None:
+        if earlier is not None:
+            earlier(txn)
+        call(txn)
+
+    cast(Txn, recording.txn).on_commit = both
 
 
 def _booking(verb: Verb, place: Place, argument: Any) -> Booking:

@@ -12,6 +12,7 @@ from crdtsync.devtools.sim.checkers import Checkers
 from crdtsync.devtools.sim.disk import SimCrash, SimDisk
 from crdtsync.devtools.sim.fast_path import FastPath
 from crdtsync.devtools.sim.history import Change
+from crdtsync.devtools.sim.leftovers import LeftoverAudit, record_removals
 from crdtsync.devtools.sim.network import Network, SimTransport
 from crdtsync.devtools.sim.plan import Patterns, Plan
 from crdtsync.devtools.sim.replays import ReplayRecorder
@@ -69,6 +70,7 @@ class Host(Protocol):
     world: World
     plan: Plan
     checkers: Checkers
+    endings: LeftoverAudit
     totals: Counter[str]
     ahead: float
 
@@ -182,6 +184,7 @@ class SimNode:
             return
         self.replica.started()
         record_marker_events(self.replica, self.cluster.checkers)
+        self._attach_leftovers()
         if self.edge:
             ReplayRecorder(self.replica, self.cluster.checkers).attach()
         self.cluster.sessions.started(self)
@@ -207,6 +210,13 @@ class SimNode:
         self._step(lambda: None)
         self._every(FLUSH_EVERY, self.store.flush)
         self._every(CHECKPOINT_EVERY, self._checkpoint)
+
+    def _attach_leftovers(self) -> None:
+        record_removals(self.replica, self.cluster.checkers)
+        self.store.leftovers.may_write, self.store.leftovers.on_written = self.accepts, self._push_soon
+
+    def _push_soon(self) -> None:
+        self.world.after(0.0, lambda: self._step(lambda: self.engine.local(self.time())))
 
     def power_off(self) -> None:
         """Cut the power. Unsynced data may be lost."""
@@ -322,6 +332,7 @@ class SimNode:
     def _act(self, action: Callable[[], None]) -> None:
         action()
         self.cluster.checkers.step(self.replica)
+        self.cluster.endings.check(self.replica, self.accepts)
         self.driver.apply(self.engine.take_effects())
         self._schedule_wakeup()
 
@@ -465,7 +476,7 @@ class SimNode:
         """Notify the engine, and record how far ahead the clock that may have stamped the write was."""
         self.cluster.ahead = max(self.cluster.ahead, (self.wall_ms() - self.world.wall_ms()) / 1000)
         if self._concurrent:  # the engine's thread may be the one that waits for the disk
-            self.world.after(0.0, lambda: self._step(lambda: self.engine.local(self.time())))
+            self._push_soon()
         else:
             self.engine.local(self.time())
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from crdtsync.devtools.sim.checkers import Checkers
+from crdtsync.devtools.sim.leftovers import LeftoverAudit
 from crdtsync.devtools.sim.node import SimNode, Written
 from crdtsync.devtools.sim.plan import Plan
 from crdtsync.devtools.sim.workload import Operation
@@ -18,6 +19,7 @@ class Target(Protocol):
     world: World
     plan: Plan
     checkers: Checkers
+    endings: LeftoverAudit
     operations: int
     nodes: dict[str, SimNode]
 

@@ -20,6 +20,7 @@ from crdtsync.storage.conflicts import Conflict
 from crdtsync.storage.core import Core
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.equivocation import contradiction
+from crdtsync.storage.sync.leftovers import Leftovers
 from crdtsync.storage.sync.validate import (
     Columns,
     ValidatedChunk,
@@ -51,8 +52,8 @@ class Joined(msgspec.Struct):
 class DeltaApplier:
     """Joins remote rows into a bucket. Snapshots, repairs and backups use its lower-level methods too."""
 
-    def __init__(self, core: Core, catalog: Catalog, identity: Identity) -> None:
-        self._core, self._catalog, self._identity = core, catalog, identity
+    def __init__(self, core: Core, catalog: Catalog, identity: Identity, leftovers: Leftovers) -> None:
+        self._core, self._catalog, self._identity, self.leftovers = core, catalog, identity, leftovers
         self.conflicts: deque[Conflict] = deque(maxlen=core.config.conflicts_kept)
 
     def has_room(self) -> bool:
@@ -168,6 +169,8 @@ class DeltaApplier:
             incoming = [row for chunk in chunks for row in zip(*chunk, strict=True)]
             ordinary, repaired = self._split_repairs(bucket, incoming, target)
             chunks = [columns_of(ordinary)]
+        if received and bucket.expiring and self.leftovers.are_possible(bucket):
+            self.leftovers.before_delta(bucket, chunks := list(chunks))
         results: list[Joined] = []
         for keys, images in chunks:
             results.append(self.preview(bucket, keys, images, strict))

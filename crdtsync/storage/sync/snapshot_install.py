@@ -72,6 +72,7 @@ class SnapshotInstaller:
             return self._applier.apply(bucket, staged, target, floor, stamp_floor)
         try:
             with self._core.errors:
+                self._applier.leftovers.before_snapshot(hidden, staged)
                 self._staging.complete(hidden, staged, target, floor, stamp_floor)
             return self._install(hidden)
         except (BadTransfer, RowDamaged):  # another snapshot brings a quarantined row again
@@ -196,6 +197,7 @@ class SnapshotInstaller:
                 self._applier.join(live, [], {}, {}, hidden.stamp_floor)  # writes from now on need no restamp
                 merge = ReplayMerge(core, self._replay, self._writes, self._applier, self._staging, hidden)
             handed_back = not mark.get("read_only") and self._hand_back(hidden, merge)
+            self._applier.leftovers.before_replay(hidden)
             before = self._install_replaying(hidden, live, merge, handed_back)
         except CrdtsyncError:
             with suppress(CrdtsyncError):  # the next attempt drops it then

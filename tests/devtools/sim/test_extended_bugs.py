@@ -18,6 +18,7 @@ from crdtsync.devtools.sim.stock import StockAudit
 from crdtsync.replication.gc import GarbageCollector
 from crdtsync.rows.txn import siblings
 from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.sync.leftovers import Leftovers
 from crdtsync.storage.txn import Txn
 
 pytestmark = pytest.mark.skipif(
@@ -75,6 +76,15 @@ def remove_at_the_deadline(patch: Patch) -> None:
     patch.setattr(GarbageCollector, "holders_of", lambda *given: holders_of(*given)._replace(is_alone=True))
 
 
+def keep_leftovers_in_a_snapshot(patch: Patch) -> None:
+    patch.setattr(Leftovers, "before_snapshot", lambda *arguments: None)
+
+
+def keep_leftovers_on_edge_nodes(patch: Patch) -> None:
+    are_possible = Leftovers.are_possible
+    patch.setattr(Leftovers, "are_possible", lambda it, held: are_possible(it, held) and not it._core.config.is_edge)
+
+
 def forget_deadlines_at_a_restart(patch: Patch) -> None:
     patch.setattr(Bucket, "load_indexes", lambda self: None)
 
@@ -99,6 +109,14 @@ def mostly_extended(seed: int) -> Plan:
     return msgspec.structs.replace(draw(seed), extended=0.8)
 
 
+def many_snapshots(seed: int) -> Plan:
+    return msgspec.structs.replace(mostly_extended(seed), long_transfers=True)
+
+
+def with_edge_nodes(seed: int) -> Plan:
+    return msgspec.structs.replace(draw(seed, ["edges"]), extended=0.8)
+
+
 def many_power_cuts(seed: int) -> Plan:
     """Return a plan with fast messages, frequent power cuts and no fault that would excuse an overdraft."""
     plan = mostly_extended(seed)
@@ -121,6 +139,8 @@ BUGS: tuple[Any, ...] = (
         marks=pytest.mark.long,
     ),
     (remove_at_the_deadline, draw, 15, "expiry: .* had renewed in time"),
+    pytest.param(keep_leftovers_in_a_snapshot, many_snapshots, 20, "expiry: .* has ended", marks=pytest.mark.long),
+    pytest.param(keep_leftovers_on_edge_nodes, with_edge_nodes, 20, "expiry: .* has ended", marks=pytest.mark.long),
     (forget_deadlines_at_a_restart, many_power_cuts, 10, "index: .* deadlines"),
     (keep_a_summary_after_an_earlier_count, mostly_extended, 20, "index: .* ledger"),
     (let_the_last_write_win, draw, 3, "operation: .*register.set"),
