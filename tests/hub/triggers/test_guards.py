@@ -128,7 +128,7 @@ def test_postgres_keeps_conditions_states_and_comments_of_every_sort(database, t
     guarded = shop.definitions()
     set_all(triggers, is_wanted=True)
     assert shop.run(STATES) == states and shop.definitions() == guarded
-    shop.run(postgres_guards.ANNOUNCEMENT, "INSERT INTO sale VALUES ('x', 'lamp', 2)")
+    shop.run(f"SET {postgres_guards.SETTING} = on", "INSERT INTO sale VALUES ('x', 'lamp', 2)")
     assert shop.run(STOCK) == [(100,)]
     sell(shop, 2)
     assert shop.run(STOCK) == [(95,)]

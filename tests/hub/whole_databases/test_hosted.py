@@ -208,7 +208,7 @@ def test_a_proxy_that_gives_each_client_a_session_is_fenced_without_a_warning(po
         proxy.start()
         stack.callback(proxy.kill)
         frozen, successor = (stack.enter_context(connector_for(dsn, token)) for token in (1, 2))
-        assert frozen.check_fence() == [] and frozen.db.connection.info.backend_pid == 2**30
+        assert frozen.check_fence() == [] and frozen.db.session.connection.info.backend_pid == 2**30
         with pytest.raises(Unavailable), frozen.transaction():
             rename(frozen, "stale")
             successor.catalogue().table("customer")

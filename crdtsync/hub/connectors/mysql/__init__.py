@@ -2,7 +2,7 @@
 
 | modules                                            | job                                                        |
 |----------------------------------------------------|------------------------------------------------------------|
-| `settings`, `database`                             | the keys of the hub file; connections and transactions     |
+| `settings`, `sessions`, `database`                 | the keys of the hub file; connections and transactions     |
 | `tables`, `schema`                                 | what the server says about a table                         |
 | `catalogue`, `fitting`, `ids`                      | describe and create tables, in shared terms; local ids     |
 | `sequences`                                        | reads and sets MariaDB's sequences, for ranges             |
@@ -209,8 +209,8 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
             if writer.db is self._apart.db:
                 writer.db.fence.require_term()  # at the commit it would be too late
                 self._numbers.sender.delegate()
-                self._marks.put_in_session(writer.db, flow.resource)
-                yield writer
+                with self._marks.in_session(writer.db, flow.resource):
+                    yield writer
                 return
             with nullcontext() if self._db.in_transaction else self.transaction():
                 self._marks.put(flow.resource)

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
 
-import msgspec
 import pymysql
 
 from crdtsync.hub.connectors.mysql import services
@@ -13,7 +11,6 @@ from crdtsync.hub.connectors.mysql.database import Database, error_number, error
 from crdtsync.hub.connectors.mysql.refusals import QUOTED_VALUE
 from crdtsync.hub.kit.catalogue import SchemaRefused
 
-SECONDS_MAX = 86_400  # an index on a large table takes far longer than a write may
 # While a statement waits for a table's lock, all of the table's users wait behind it.
 SHORT_WAIT = "SET lock_wait_timeout = 2"
 OUTAGES = (1040, 1053, 1290, 1317, 1836, 1927)  # errors: too many connections, read-only, or a shutdown
@@ -24,8 +21,7 @@ OF_THE_CLIENT = range(2000, 3000)
 
 def alter(db: Database, statements: Sequence[str]) -> None:
     """In a session of their own, whose settings they may change.  Raises SchemaRefused or Unavailable."""
-    with unavailable_on_error(), closing(db.another()) as session:
-        session.settings = msgspec.structs.replace(db.settings, timeout=SECONDS_MAX)
+    with unavailable_on_error(), db.apart(is_unhurried=True) as session:  # an index on a large table takes long
         session.run([SHORT_WAIT])
         try:
             for statement in statements:

@@ -26,6 +26,7 @@ KIND_AT, SIZE_AT, FLAGS_AT = 4, 9, 17
 PACKET_MAX = 0xFFFFFF  # a packet of this size is continued in the next
 RECEIVE_BYTES = 1 << 18
 HEARTBEAT_SECONDS = 0.5
+UNREAD_SECONDS = 3600  # for which the hub may leave the log unread.  The session holds no lock
 COM_BINLOG_DUMP, COM_BINLOG_DUMP_GTID = 0x12, 0x1E
 STOP_AT_END, THROUGH_GTID = 1, 4  # their flags
 CANNOT_SEND_LOG = 1236  # an error number
@@ -101,7 +102,8 @@ class BinaryLog:
     """It has a connection of its own.  Unless it `follows` the log, the server stops at the present end."""
 
     def __init__(self, db: Database, after: GtidSet, *, follows: bool = True) -> None:
-        self._db, self._timeout = db.another(), max(db.settings.timeout, 4 * HEARTBEAT_SECONDS)
+        self._db, self._timeout = db, max(db.settings.timeout, 4 * HEARTBEAT_SECONDS)
+        self._session = db.open_for_log(is_stream=follows)
         self._chunks: list[bytes] = []  # received, and not yet cut into events
         self._missing = 0  # bytes, before the next packet is complete
         self._heard = time.monotonic()
@@ -114,7 +116,7 @@ class BinaryLog:
         self._poll.register(self._socket, select.POLLIN)
 
     def close(self) -> None:
-        self._db.close()
+        self._db.close_apart(self._session)
 
     def _request(self, after: GtidSet, flags: int) -> socket.socket:
         replica = 1 << 31 | secrets.randbits(31)  # the server drops an earlier connection with the same id
@@ -128,8 +130,9 @@ class BinaryLog:
         else:
             variables |= {"mariadb_slave_capability": "4", "slave_connect_state": text_literal(str(after))}
             request = struct.pack("<BIHI", COM_BINLOG_DUMP, 4, flags, replica)
-        self._db.run([f"SET {', '.join(f'@{name} = {value}' for name, value in variables.items())}"])
-        channel: socket.socket = self._db.connection._sock  # the library cannot read without blocking
+        assignments = ", ".join(f"@{name} = {value}" for name, value in variables.items())
+        self._session.connection.query(f"SET net_write_timeout = {UNREAD_SECONDS}, {assignments}")
+        channel: socket.socket = self._session.connection._sock  # the library cannot read without blocking
         channel.sendall(struct.pack("<I", len(request)) + request)
         return channel
 

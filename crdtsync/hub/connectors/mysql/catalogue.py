@@ -297,7 +297,7 @@ class MySQLCatalogue(Catalogue):
 
     def create_tables(self, tables: Sequence[TableDefinition]) -> None:
         """Each statement commits, so each makes a complete table.  Without the checks, it may refer to a later one."""
-        with unavailable_on_error():
+        with unavailable_on_error(), self._db.held():
             missing = [table for table in tables if self._tables.get(table.name) is None]
             for database in {table.name.partition(".")[0] for table in missing if "." in table.name}:
                 if (database,) not in self._db.query("SHOW DATABASES"):

@@ -1,30 +1,27 @@
-"""Connections to MySQL or MariaDB, and transactions on them."""
+"""Requests and transactions on the sessions of MySQL or MariaDB."""
 
 from __future__ import annotations
 
 import math
 import re
 import sqlite3
-import ssl
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
-from dataclasses import dataclass
-from functools import cached_property
+from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pymysql
-from pymysql.constants import CLIENT
+from pymysql.constants import CR, ER
 from pymysql.converters import escape_string
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.fence import enter
-from crdtsync.hub.connectors.mysql.guards import ANNOUNCEMENT
 from crdtsync.hub.connectors.mysql.results import row_groups
+from crdtsync.hub.connectors.mysql.sessions import PROCESS, SQL_MODE, MySQLSession, Server, open_session, set_up_sql
 from crdtsync.hub.connectors.mysql.settings import Address, Settings
-from crdtsync.hub.connectors.sql import hub_marks
-from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence, FencedConnection
+from crdtsync.hub.connectors.sql.borrower import Borrower
+from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.kit.row_locks import Locked
 
@@ -33,59 +30,11 @@ if TYPE_CHECKING:
 
 SHOWN_DEFAULT = re.compile(rb"(?<= DEFAULT )'((?:[^'\\]|''|\\.)*)'", re.DOTALL)
 SHOWN_ESCAPES = {b"''": b"'", rb"\0": b"\0", rb"\n": b"\n", rb"\r": b"\r", rb"\Z": b"\x1a"}
-RECEIVE_BYTES = 256 << 10  # of the buffer of a connection
-CONNECT_SECONDS = 10
-SOCKET_MARGIN = 2  # s that the server gets to report its own timeout
 SCRIPT_CHARACTERS = 200_000  # of the statements in one round trip; four bytes each fit the smallest usual packet limit
-MARIADB_MIN, MYSQL_MIN = (10, 5), (8, 0)  # their logs name the columns
-# Strict, so that no value is cut off.  Zero dates and the id 0 are stored as they are, since a source may have them.
-SQL_MODE = "STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION"
-SESSION = f"""
-    SET sql_mode = '{SQL_MODE}', time_zone = '+00:00', sql_quote_show_create = 1, sql_safe_updates = 0,
-        sql_auto_is_null = 0, sql_select_limit = 18446744073709551615, foreign_key_checks = 1, unique_checks = 1,
-        completion_type = 0, net_write_timeout = 3600, wait_timeout = 86400, innodb_lock_wait_timeout = {{seconds}},
-        lock_wait_timeout = {{seconds}};
-    SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED
-"""
-STARTED = "SELECT UUID_SHORT() >> 24"  # these bits hold the server's id and the second in which it started
 DENIED = (1044, 1142, 1143, 1227)  # error numbers: a privilege is missing
 LOCK_TIMEOUT = 1205  # an error number
 LOCKED = (LOCK_TIMEOUT, 1213, 3572)  # error numbers: that, a deadlock, and NOWAIT
 LOCK_PAUSE = 0.1  # s between two attempts to read the definition of a locked table
-
-
-class _Client(pymysql.Connection):
-    """The library's connection, with two of its private parts made cheaper."""
-
-    _rfile: Any
-    _sock: Any
-
-    def connect(self, sock: Any = None) -> None:
-        """Each read of the library's small buffer would give up the GIL, and wait to get it back."""
-        super().connect(sock)
-        self._rfile.close()
-        self._rfile = self._sock.makefile("rb", RECEIVE_BYTES)
-
-    def _create_ssl_ctx(self, given: Any) -> Any:
-        """Where encryption is only preferred, the library would load all of the system's certificates, and use none."""
-        if given:
-            return super()._create_ssl_ctx(given)  # type: ignore[misc]
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        return context
-
-
-@dataclass(frozen=True)
-class Server:
-    is_mariadb: bool
-    version: tuple[int, ...]
-    identity: str  # differs between a primary and its replicas
-    ignores_case: bool  # in the names of tables
-    packet_max: int  # bytes in one statement
-
-    @property
-    def product(self) -> str:
-        return "MariaDB" if self.is_mariadb else "MySQL"
 
 
 def quote(name: str) -> str:
@@ -135,102 +84,75 @@ def unavailable_on_error() -> Iterator[None]:
         raise Unavailable(f"MySQL: the connection has failed: {error}.") from None
 
 
-class Database(FencedConnection):
-    """One connection in autocommit mode, opened on first use."""
+class Database(Borrower[MySQLSession]):
+    """Runs the statements of one connector, in autocommit mode."""
 
     def __init__(self, settings: Settings, folder: Path, fence: Fence = UNFENCED) -> None:
-        super().__init__(fence)
+        super().__init__(settings, folder, fence)
         self.settings, self._folder = settings, folder
         self.address = Address.parse(settings.url)
         self._depth = 0  # of `transaction`
         self._row_seconds: int | None = None  # of `wait_for_rows`
         self.warnings = 0  # that the statements of `run` have caused
-        self.process = ""  # once it is set, a new connection must find this `running_process`
+
+    def _connect(self) -> MySQLSession:
+        return open_session(self.settings, self._folder)
+
+    def _enter_fence(self, session: MySQLSession) -> None:
+        enter(session, self.fence, self.address.database, self.settings.timeout)
+
+    def _end_sessions(self, session: MySQLSession, abandoned: list[MySQLSession]) -> None:
+        """A running server never gives out an id twice.  Behind a proxy, the session may be another client's by now."""
+        for each in abandoned:
+            if not each.is_proxied:
+                with Ignoring(ER.NO_SUCH_THREAD, ER.KILL_DENIED_ERROR, *DENIED):
+                    session.connection.query(f"KILL {each.id:d}")
+
+    def _outage(self, message: str) -> Exception:
+        return pymysql.OperationalError(CR.CR_SERVER_LOST, message)
 
     def another(self) -> Database:
-        """With a connection of its own, which the caller closes."""
+        """Return one whose statements are outside this one's transaction.  The caller closes it."""
         other = Database(self.settings, self._folder, self.fence)
         other.process = self.process
         return other
 
-    @property
-    def connection(self) -> Any:
-        try:
-            if self._connection is None:
-                self._connection, self._needs_fence = self._connect(), False
-                self._start_session()
-                self._needs_fence = True
-            if self._needs_fence and not self._skips_fence:
-                self._needs_fence = False
-                with self._connection.cursor() as cursor:
-                    enter(cursor, self.fence, self.address.database, self.settings.timeout)
-        except BaseException:
-            self.close()
-            raise
-        return self._connection
+    @contextmanager
+    def apart(self, *, is_unhurried: bool = False) -> Iterator[Database]:
+        """Yield `another` that holds one session.  It may lock tables, and change the database and what `SET_UP` sets.
+
+        `is_unhurried` lets its statements take any time.  TCP still notices a dead line.
+        """
+        with closing(self.another()) as other, other.held() as connection:
+            session, read_timeout = other.session, connection._read_timeout
+            try:
+                if is_unhurried:
+                    other.run([f"SET {'max_statement_time' if other.server.is_mariadb else 'max_execution_time'} = 0"])
+                    connection._read_timeout = None
+                yield other
+                connection._read_timeout = read_timeout
+                other.run(
+                    ["UNLOCK TABLES", f"USE {quote(self.address.database)}", set_up_sql(float(self.settings.timeout))]
+                )
+            except BaseException:
+                session.is_retired = True
+                raise
+
+    def open_for_log(self, *, is_stream: bool) -> MySQLSession:
+        """Return a new session, which `close_apart` closes."""
+        return self._open_apart(self._connect, is_stream=is_stream)
 
     def running_process(self) -> str:
         """It changes with a restart, and differs between a server and its clone."""
-        ((started, host, port),) = self.query(f"{STARTED}, @@hostname, @@port")
-        return f"{self.server.identity}/{host}/{port}/{started}"
+        return str(self.one(f"SELECT {PROCESS} p"))
 
-    def _connect(self) -> Any:
-        address, timeout = self.address, self.settings.timeout + SOCKET_MARGIN
-        try:
-            context = address.tls_context(self._folder)
-        except OSError as error:
-            raise Unavailable(f"A file that `ssl-ca`, `ssl-cert` or `ssl-key` names is unusable: {error}.") from None
-        return _Client(
-            host=address.host,
-            port=address.port,
-            unix_socket=address.file("socket", self._folder),
-            user=address.user or None,
-            password=(self.settings.password or address.password).encode(),
-            database=address.database,
-            charset="utf8mb4",
-            autocommit=True,
-            ssl=context,
-            ssl_disabled=address.ssl_mode == "DISABLED",
-            client_flag=CLIENT.MULTI_STATEMENTS,
-            connect_timeout=min(CONNECT_SECONDS, timeout),
-            read_timeout=timeout,
-            write_timeout=timeout,
-            program_name="crdtsync",
-        )
-
-    def _start_session(self) -> None:
-        server, timeout = self.server, self.settings.timeout
-        least = MARIADB_MIN if server.is_mariadb else MYSQL_MIN
-        if server.version < least:
-            found = ".".join(map(str, server.version))
-            raise Unavailable(f"The server is {server.product} {found}. Use {least[0]}.{least[1]} or later.")
-        if server.is_mariadb:
-            own = f"SET max_statement_time = {float(timeout)}"
-        else:
-            own = f"SET max_execution_time = {math.ceil(timeout * 1000)}, information_schema_stats_expiry = 0"
-        self.run([SESSION.format(seconds=max(math.ceil(timeout), 1)), own, ANNOUNCEMENT])
-        if self.process and self.process != self.running_process():
-            raise hub_marks.replaced()
-
-    @cached_property
+    @property
     def server(self) -> Server:
-        query = "SELECT VERSION(), @@server_id, @@lower_case_table_names, @@max_allowed_packet"
-        ((version, server_id, ignores_case, packet_max),) = self.query(query)
-        is_mariadb = "mariadb" in version.lower()
-        numbers = tuple(int(part) for part in version.split(".")[:2])
-        identity = str(server_id if is_mariadb else self.one("SELECT @@server_uuid"))
-        return Server(is_mariadb, numbers, identity, bool(ignores_case), packet_max)
-
-    def close(self) -> None:
-        connection, self._connection = self._connection, None
-        self.__dict__.pop("server", None)
-        if connection is not None:
-            with suppress(pymysql.MySQLError):
-                connection.close()
+        return self.session.server
 
     def query(self, statement: str) -> list[Any]:
         """The rows of one statement, with the client library's values."""
-        with self.connection.cursor() as cursor:
+        with self.held() as connection, connection.cursor() as cursor:
             cursor.execute(statement)
             return list(cursor.fetchall())
 
@@ -257,12 +179,12 @@ class Database(FencedConnection):
 
     def _definition_row(self, statement: str) -> list[str]:
         """The client library would fail at the bytes of a binary default."""
-        connection = self.connection
-        connection.use_unicode = False
-        try:
-            row = self.query(statement)[0]
-        finally:
-            connection.use_unicode = True
+        with self.held() as connection:
+            connection.use_unicode = False
+            try:
+                row = self.query(statement)[0]
+            finally:
+                connection.use_unicode = True
         return [_as_sql(value) if isinstance(value, bytes) else value for value in row]
 
     def one(self, statement: str) -> Any:
@@ -270,7 +192,7 @@ class Database(FencedConnection):
         return rows[0][0] if rows else None
 
     def raw_rows(self, statement: str) -> Iterator[Any]:
-        """Rows of bytes, as they arrive.  The connection is busy until the last: close it to stop sooner."""
+        """Rows of bytes, as they arrive.  The session is busy until the last, or until the iterator is closed."""
         with closing(self.raw_row_groups(statement)) as groups:
             for rows, _ in groups:
                 yield from rows
@@ -282,24 +204,25 @@ class Database(FencedConnection):
 
         With a `packer` for exactly the statement's columns, most rows are packed.
         """
-        connection = self.connection
-        decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
-        cursor = connection.cursor(pymysql.cursors.SSCursor)
-        try:
-            cursor.execute(statement)
-        finally:
-            connection.decoders, connection.use_unicode = decoders, True
-        result = cursor._result
-        try:
-            yield from row_groups(cursor, packer)
-        finally:
-            result.unbuffered_active = False  # or the library would read all the other rows when it is collected
+        with self.held() as connection:
+            decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
+            cursor = connection.cursor(pymysql.cursors.SSCursor)
+            try:
+                cursor.execute(statement)
+            finally:
+                connection.decoders, connection.use_unicode = decoders, True
+            result, session = cursor._result, self.session
+            try:
+                yield from row_groups(cursor, packer)
+            finally:
+                session.is_retired |= bool(result.unbuffered_active)  # that is cheaper than receiving the other rows
+                result.unbuffered_active = False  # or the library would read them when it is collected
 
     def run(self, statements: Iterable[str]) -> list[int]:
         """Execute statements in order, several in each round trip.  Returns the id that each has generated, or 0."""
         ids = []
-        for script in within_size(statements, len, SCRIPT_CHARACTERS):
-            with self.connection.cursor() as cursor:
+        with self.held() as connection, connection.cursor() as cursor:
+            for script in within_size(statements, len, SCRIPT_CHARACTERS):
                 cursor.execute(";".join(script))
                 more = True
                 while more:
@@ -311,12 +234,13 @@ class Database(FencedConnection):
     @contextmanager
     def lax(self) -> Iterator[None]:
         """Within it the server warns of a value that it would refuse.  `warnings` starts at 0."""
-        self.run([f"SET sql_mode = '{SQL_MODE.replace('STRICT_ALL_TABLES', 'ALLOW_INVALID_DATES')}'"])
-        self.warnings = 0
-        try:
-            yield
-        finally:
-            self.run([f"SET sql_mode = '{SQL_MODE}'"])
+        with self.held():
+            self.run([f"SET sql_mode = '{SQL_MODE.replace('STRICT_ALL_TABLES', 'ALLOW_INVALID_DATES')}'"])
+            self.warnings = 0
+            try:
+                yield
+            finally:
+                self.run([f"SET sql_mode = '{SQL_MODE}'"])
 
     def wait_for_rows(self, seconds: int) -> None:
         """Limit each wait for a row's lock until the transaction ends.  MySQL has no 0; see `for_update`."""
@@ -329,7 +253,7 @@ class Database(FencedConnection):
         return "FOR UPDATE NOWAIT" if self._row_seconds == 0 and not self.server.is_mariadb else "FOR UPDATE"
 
     def _wait_as_usual(self) -> None:
-        if self._row_seconds is not None and self._connection is not None:
+        if self._row_seconds is not None and self._loan is not None:
             try:
                 self.wait_for_rows(max(math.ceil(self.settings.timeout), 1))
             except pymysql.MySQLError:
@@ -344,32 +268,32 @@ class Database(FencedConnection):
     def transaction(self, commit: Callable[[], None] | None = None) -> Iterator[None]:
         """Commits at its end, by `commit` if that is given, or rolls back.  Within another it is a savepoint."""
         savepoint = f"SAVEPOINT crdtsync{self._depth}" if self._depth else ""
-        self.run([savepoint or "START TRANSACTION"])
-        self._depth += 1
-        try:
-            yield
-            self.fence.require_term()
-            if commit is not None and not savepoint:
-                commit()
-                return
-        except BaseException:
-            self._roll_back(f"ROLLBACK TO {savepoint}" if savepoint else "ROLLBACK")
-            raise
-        else:
-            self.run([f"RELEASE {savepoint}" if savepoint else "COMMIT"])
-        finally:
-            self._depth -= 1
-            if not self._depth:
-                self._wait_as_usual()
+        with self.held():
+            self.run([savepoint or "START TRANSACTION"])
+            self._depth += 1
+            try:
+                yield
+                self.fence.require_term()
+                if commit is not None and not savepoint:
+                    commit()
+                    return
+            except BaseException:
+                self._roll_back(f"ROLLBACK TO {savepoint}" if savepoint else "ROLLBACK")
+                raise
+            else:
+                self.run([f"RELEASE {savepoint}" if savepoint else "COMMIT"])
+            finally:
+                self._depth -= 1
+                if not self._depth:
+                    self._wait_as_usual()
 
     def _roll_back(self, statement: str) -> None:
         """A deadlock has taken the savepoints with it.  Closing keeps later statements from committing one by one."""
-        connection = self.connection
+        session = self.session
         try:
             self.run([statement])
         except pymysql.MySQLError:
-            with suppress(pymysql.MySQLError):
-                connection.close()
+            session.close()
             if self._depth == 1:
                 self.close()
 

@@ -1,6 +1,6 @@
 """Keeps earlier terms of a role out of a database, and frees their row locks and their reader of the binary log.
 
-A new session takes three steps, so that transactions need none:
+A session takes three steps before it works for a term, so that transactions need none:
 
 1. It marks itself with two named locks: one with its token, and one of the role's numbered seats.
 2. With leases, it raises the role's token in the table, and gives up if that is higher than its own.
@@ -20,6 +20,7 @@ import pymysql
 from pymysql.constants import ER
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.mysql.sessions import MySQLSession
 from crdtsync.hub.connectors.sql.fences import TABLE, WAIT_SECONDS, Fence, superseded
 from crdtsync.hub.kit.terms import Term
 from crdtsync.hub.kit.waiting import looks
@@ -32,14 +33,14 @@ CREATE = f"CREATE TABLE IF NOT EXISTS {TABLE} (role VARBINARY(255) PRIMARY KEY, 
 RAISE = f"INSERT INTO {TABLE} VALUES (%(role)s, %(token)s) ON DUPLICATE KEY UPDATE token = GREATEST(token, %(token)s)"
 
 
-def enter(cursor: Any, fence: Fence, database: str, timeout: float) -> None:
-    """Call it on a new connection.  Raises TermOver, and Unavailable if an earlier session does not end."""
+def enter(opened: MySQLSession, fence: Fence, database: str, timeout: float) -> None:
+    """Mark a session with the term.  Raises TermOver, and Unavailable if an earlier session does not end."""
     if (term := fence.term()) is None:
         return
     term.require()
-    if not term.is_leased and _is_proxied(cursor):  # a KILL could hit another application
+    if not term.is_leased and opened.is_proxied:  # a KILL could hit another application
         return
-    session = _Session(cursor, term, f"crdtsync:{short_digest(f'{database}/{term.name}')}")
+    session = _Session(opened.connection.cursor(), term, f"crdtsync:{short_digest(f'{database}/{term.name}')}")
     try:
         session.take_seat()
     except pymysql.MySQLError as error:
@@ -57,12 +58,6 @@ def enter(cursor: Any, fence: Fence, database: str, timeout: float) -> None:
     term.fenced_systems.add(fence.system)
 
 
-def _is_proxied(cursor: Any) -> bool:
-    """A proxy greets its client with an id of its own.  ProxySQL also gives that for a plain SELECT CONNECTION_ID()."""
-    cursor.execute("SELECT CONNECTION_ID() & 0xFFFFFFFF")  # the greeting has only these bits
-    return bool(int(cursor.fetchone()[0]) != cursor.connection.thread_id())
-
-
 class _Session:
     def __init__(self, cursor: Any, term: Term, prefix: str) -> None:
         """`prefix` starts the names of the role's locks, which belong to the server and not to a database."""
@@ -74,11 +69,13 @@ class _Session:
         return row[0] if row else None
 
     def take_seat(self) -> None:
-        self._one(f"SELECT GET_LOCK(CONCAT('{self._prefix}:{self._term.token}:', CONNECTION_ID()), 0)")
+        """Give up the marks of any other term, and take this one's.  The first seat is almost always free."""
+        token = f"GET_LOCK(CONCAT('{self._prefix}:{self._term.token}:', CONNECTION_ID()), 0)"
         for seat in random.sample(range(SEATS), SEATS):
-            if self._one(f"SELECT GET_LOCK('{self._prefix}:{seat}', 0)"):
+            self._cursor.execute(f"SELECT RELEASE_ALL_LOCKS(), {token} t, GET_LOCK('{self._prefix}:{seat}', 0) s")
+            if self._cursor.fetchone()[-1]:
                 return
-        raise Unavailable(f"The role {self._term.name} has {SEATS} connections to MySQL. Use fewer flows in a system.")
+        raise Unavailable(f"The role {self._term.name} has {SEATS} connections to MySQL. Lower `connections`.")
 
     def raise_token(self) -> None:
         values = {"role": self._term.name, "token": self._term.token}
@@ -98,7 +95,8 @@ class _Session:
         """By seat, the ids of the role's sessions with another token."""
         self._cursor.execute("SELECT " + ", ".join(f"IS_USED_LOCK('{self._prefix}:{seat}')" for seat in range(SEATS)))
         seated = {seat: id for seat, id in enumerate(self._cursor.fetchone()) if id is not None}
-        return {seat: id for seat, id in seated.items() if not self._holds(f"{self._term.token}:{id}", id)}
+        others = {seat: id for seat, id in seated.items() if not self._holds(f"{self._term.token}:{id}", id)}
+        return {seat: id for seat, id in others.items() if self._holds(seat, id)}  # not those that have left meanwhile
 
     def _holds(self, lock: int | str, id: int) -> bool:
         return bool(self._one(f"SELECT IS_USED_LOCK('{self._prefix}:{lock}')") == id)

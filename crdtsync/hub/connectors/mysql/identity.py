@@ -15,7 +15,6 @@ from pymysql.constants import ER
 
 from crdtsync.hub.connectors.mysql.database import (
     DENIED,
-    STARTED,
     Database,
     Ignoring,
     error_number,
@@ -24,6 +23,7 @@ from crdtsync.hub.connectors.mysql.database import (
 )
 from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.mysql.schema import Schema
+from crdtsync.hub.connectors.mysql.sessions import STARTED
 from crdtsync.hub.connectors.mysql.tables import Relation, condition
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE

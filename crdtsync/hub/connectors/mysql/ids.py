@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager
 from typing import Any
 
 from crdtsync.hub.connector import Result, Write
@@ -60,7 +60,7 @@ class MySQLNumbering(Numbering):
             table = self._tables.require(flow.resource)
             if (given := last_id(self._db, table)) >= highest:
                 return given
-            with closing(self._db.another()) as db:
+            with self._db.apart() as db:
                 # MariaDB alters a locked table only if the sequences of its defaults are locked too.
                 sequences = CALLED_SEQUENCE.findall(db.show_create("TABLE", table.sql)[1])
                 db.run([f"LOCK TABLES {', '.join(f'{name} WRITE' for name in dict.fromkeys([table.sql, *sequences]))}"])

@@ -11,7 +11,8 @@ ignores an offset that is larger than the increment.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from crdtsync.hub.connectors.mysql.database import Database, text_literal
 from crdtsync.hub.connectors.mysql.schema import Schema
@@ -47,10 +48,17 @@ class Marks:
                 self._schema.db.run([CREATE])
             self._is_prepared = True
 
-    def put_in_session(self, db: Database, resource: str) -> None:
-        """For a table without transactions, on a connection that writes to no other kind."""
-        if self._are_needed:
-            db.run([f"SET auto_increment_offset = {offset_for(self._encoded, resource)}"])
+    @contextmanager
+    def in_session(self, db: Database, resource: str) -> Iterator[None]:
+        """Hold one session, and mark its writes to a table without transactions."""
+        with db.held():
+            if self._are_needed:
+                db.run([f"SET auto_increment_offset = {offset_for(self._encoded, resource)}"])
+            try:
+                yield
+            finally:
+                if self._are_needed:
+                    db.run(["SET auto_increment_offset = DEFAULT"])
 
     def put(self, resource: str) -> None:
         """The count changes the row each time, so that it is logged."""

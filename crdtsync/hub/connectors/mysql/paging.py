@@ -91,8 +91,7 @@ class Pager:
             for rows, size in groups:
                 page.take(rows, size)
                 if page.is_full and len(page.rows) < limit:
-                    self._db.close()  # which is cheaper than receiving the rest
-                    return False
+                    return False  # the session is closed, which is cheaper than receiving the rest
         return True
 
     def split(self, groups: Groups, most: int) -> Iterator[list[RawRow]]:

@@ -7,7 +7,8 @@ import re
 import pymysql
 
 from crdtsync.hub.connector import Result
-from crdtsync.hub.connectors.mysql.database import Server, error_number, error_text
+from crdtsync.hub.connectors.mysql.database import error_number, error_text
+from crdtsync.hub.connectors.mysql.sessions import Server
 from crdtsync.hub.connectors.mysql.values import Unfit
 
 STATES = ("01", "22", "23", "45")  # classes of SQLSTATE: a value that would be cut, data, a constraint, SIGNAL

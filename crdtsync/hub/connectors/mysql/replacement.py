@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 import pymysql
@@ -157,9 +157,9 @@ class Replacer:
 
     @contextmanager
     def _locked(self, trigger: Definition) -> Iterator[Replacer]:
-        """On a connection of its own, whose end releases the lock and forgets the settings."""
+        """The end of the block releases the lock, and restores the settings."""
         try:
-            with closing(self._db.another()) as db:
+            with self._db.apart() as db:
                 lock = f"LOCK TABLES {quote(trigger.table)} WRITE"
                 db.run([f"USE {quote(self._database)}", f"SET lock_wait_timeout = {LOCK_SECONDS}", lock])
                 yield Replacer(db, self._database)

@@ -11,6 +11,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from crdtsync.config import is_loopback
 from crdtsync.hub.connectors.descriptions import about
+from crdtsync.hub.connectors.sql.borrower import CONNECTIONS, Connections
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
 
@@ -99,9 +100,8 @@ class Settings(Table, kw_only=True):
             default="the system's name",
         ),
     ] = ""
-    timeout: Annotated[Seconds, about("The limit for each statement, and for a wait for other transactions.")] = (
-        Seconds(30)
-    )
+    timeout: Annotated[Seconds, about("The limit for a statement, a wait for a lock, and a silent line.")] = Seconds(30)
+    connections: Connections = CONNECTIONS
     insecure: Annotated[
         bool, about("Allows a host beyond loopback without `ssl-mode` `REQUIRED`, `VERIFY_CA` or `VERIFY_IDENTITY`.")
     ] = False

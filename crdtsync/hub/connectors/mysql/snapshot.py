@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Iterator
-from contextlib import closing
+from collections.abc import Generator, Iterable, Iterator
 from functools import partial
 from typing import Any
 
@@ -20,6 +19,7 @@ from crdtsync.hub.connectors.mysql.rows import Source, version_at
 from crdtsync.hub.connectors.mysql.tables import Column, Relation, condition
 from crdtsync.hub.connectors.sql import literal
 from crdtsync.hub.connectors.sql.share_filter import Dialect, KeyPart, ShareFilter
+from crdtsync.hub.connectors.sql.spool import spooled
 from crdtsync.hub.spec import Flow
 
 PAGE_ROWS = 5000
@@ -120,11 +120,13 @@ class Snapshot:
 
     def _read_at_once(self) -> Iterator[list[Event]]:
         version = self._version()
-        with closing(self._db.another()) as db:
-            db.run([f"SET {'max_statement_time' if db.server.is_mariadb else 'max_execution_time'} = 0"])
+        yield from (self._events(page, version) for page in spooled(self._all_rows()))
+
+    def _all_rows(self) -> Generator[list[RawRow], None, None]:
+        with self._db.apart(is_unhurried=True) as db:
             select = f"SELECT {self._source.format.sql} FROM {self._table.sql} WHERE {self._filter} {self._order_by}"
             rows = db.raw_row_groups(select, self._source.format.compiled)
-            yield from (self._events(page, version) for page in self._pager.split(rows, PAGE_ROWS))
+            yield from self._pager.split(rows, PAGE_ROWS)
 
     def _select(self, columns: str, after: Key | None, until: Key | None, limit: int) -> str:
         conditions = [self._filter]

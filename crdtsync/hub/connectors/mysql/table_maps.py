@@ -8,7 +8,7 @@ from enum import IntEnum
 
 from crdtsync.hub.connectors.mysql.binlog import HEADER, Reader
 from crdtsync.hub.connectors.mysql.charsets import utf8
-from crdtsync.hub.connectors.mysql.database import Server
+from crdtsync.hub.connectors.mysql.sessions import Server
 from crdtsync.hub.connectors.mysql.tables import Name, Relation
 
 

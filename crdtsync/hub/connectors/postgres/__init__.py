@@ -3,6 +3,7 @@
 | module        | job                                                       |
 |---------------|-----------------------------------------------------------|
 | `settings`    | the keys of the hub file                                  |
+| `sessions`    | opens a session, and sets it up                           |
 | `database`    | connections and transactions                              |
 | `relations`   | what the catalog says about a table                       |
 | `fence`       | keeps out a node that has lost its role                   |
@@ -121,7 +122,7 @@ class Postgres(
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
-        self.db = Database(self.settings, Fence(system.name, flows, lambda: self.term))
+        self.db = Database(self.settings, Fence(system.name, flows, lambda: self.term), folder)
         self.db.own_ids = lambda flow, column: self.own_ids(flow, column)  # the hub sets both later
         self.db.set_column = lambda flow, key, column, value: self.set_column(flow, key, column, value)
         self.db.json_nulls, self.db.as_text = self._json_nulls, partial(columns_read_as_text, flows)
@@ -143,8 +144,8 @@ class Postgres(
             return list(checks.check(self.db, self.publication, self.flows))
 
     def check_fence(self) -> list[Problem]:
-        with unavailable_on_error():
-            return list(fence.problems(self.db.connection.cursor(), self.db.fence))
+        with unavailable_on_error(), self.db.held():
+            return list(fence.problems(self.db.session, self.db.fence))
 
     def stream(self, position: Any) -> Iterator[Page]:
         with unavailable_on_error(), closing(Replication(self.db, self.publication, position)) as replication:

@@ -7,7 +7,6 @@ from dataclasses import replace
 from uuid import UUID
 
 import psycopg2
-from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors import sql
@@ -71,7 +70,9 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
 
 
 def _delivery_numbers(db: Database) -> Iterator[Problem]:
-    if fix := grant_for_own_table(db.connection.cursor(), hub_marks.TABLE, identity.CREATE):
+    with db.held() as connection:
+        fix = grant_for_own_table(connection.cursor(), hub_marks.TABLE, identity.CREATE)
+    if fix:
         yield unnumbered(fix, "dsn")
 
 
@@ -105,7 +106,8 @@ def _replication(db: Database, publication: Publication, advisor: Advisor) -> It
         yield Problem(f"The role cannot read changes. {advisor.replication()}", key="dsn")
     else:
         try:
-            db.connect(LogicalReplicationConnection).close()
+            with db.replication():
+                pass
         except psycopg2.OperationalError as error:
             reason = " ".join(str(error).split())
             fix = "Connect without a pooler, or have the server's administrator admit the connection."

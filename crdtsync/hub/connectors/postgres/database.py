@@ -1,17 +1,20 @@
-"""Connections to PostgreSQL, and transactions on them."""
+"""Requests and transactions on the sessions of PostgreSQL."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
 from io import BytesIO
+from pathlib import Path
 from typing import Any
 
 import psycopg2
 from psycopg2 import errors, extensions
+from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Result, Unavailable
-from crdtsync.hub.connectors.postgres import guards, poolers, values
+from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.delivery_numbers import PostgresNumbers, storing_sql
 from crdtsync.hub.connectors.postgres.fence import enter
 from crdtsync.hub.connectors.postgres.relations import (
@@ -22,37 +25,24 @@ from crdtsync.hub.connectors.postgres.relations import (
     table_name,
     tree_sql,
 )
+from crdtsync.hub.connectors.postgres.sessions import PostgresSession, ServerInfo, open_session
 from crdtsync.hub.connectors.postgres.settings import Settings
-from crdtsync.hub.connectors.sql import hub_marks
-from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence, FencedConnection
+from crdtsync.hub.connectors.sql import literal as plain_literal
+from crdtsync.hub.connectors.sql.borrower import Borrower
+from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.sql.tables import Index, MissingTable, NotATable
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.row_locks import Locked
 from crdtsync.hub.spec import Flow
 
-SERVER_VERSION_MIN = 14_0000  # pgoutput passes on logical messages, which mark the hub's own writes
-# Not set when connecting, because PgBouncer would leave it to the next client that has no name.
-NAME = "SELECT set_config('application_name', 'crdtsync', false) WHERE current_setting('application_name') = ''"
-CONNECTION_DEFAULTS = {
-    "connect_timeout": 10,
-    "keepalives_idle": 15,
-    "keepalives_interval": 5,
-    "keepalives_count": 3,
-    "tcp_user_timeout": 30_000,
-}
-# The parsers in `values` depend on these formats.
-SESSION = """
-    SET DateStyle = ISO; SET IntervalStyle = iso_8601; SET TimeZone = UTC; SET extra_float_digits = 3; SET jit = off;
-    SET bytea_output = hex; SET standard_conforming_strings = on; SET default_transaction_isolation = 'read committed';
-    SELECT set_config('synchronous_commit', 'local', false) WHERE current_setting('synchronous_commit') = 'off'
+END_SESSIONS = """
+    SELECT pg_terminate_backend(pid, 1000) FROM pg_stat_get_activity(NULL) WHERE (pid, backend_start::text) IN %s
 """
-PROCESS = "SELECT oid, pg_postmaster_start_time()::text FROM pg_database WHERE datname = current_database()"
 AS_TEXT = dict.fromkeys(extensions.string_types, extensions.UNICODE)  # psycopg2's compiled caster, for every type
 AS_BYTES = dict.fromkeys(extensions.string_types, extensions.BYTES)
 # The server encodings whose text can have bytes that stand for no character, with the codec of the other bytes.
 UNCHECKED_ENCODINGS = {"SQL_ASCII": "utf-8", **{f"WIN{page}": f"cp{page}" for page in (874, *range(1250, 1259))}}
 AS_STORED = "SELECT set_config('client_encoding', current_setting('server_encoding'), {local})"  # converts no text
-OPEN_TRANSACTION = (extensions.TRANSACTION_STATUS_INTRANS, extensions.TRANSACTION_STATUS_INERROR)
 # Begin, commit and roll back.  What a write has told the planner must not last for the next table's.
 USUAL_PLANS = "SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_nestloop TO DEFAULT"
 SAVEPOINT = ("SAVEPOINT crdtsync", f"{USUAL_PLANS}; RELEASE crdtsync", "ROLLBACK TO crdtsync; RELEASE crdtsync")
@@ -101,11 +91,11 @@ def unavailable_on_error() -> Iterator[None]:
         raise Unavailable(explain(error)) from None
 
 
-class Database(FencedConnection):
-    """One connection in autocommit mode, opened on first use."""
+class Database(Borrower[PostgresSession]):
+    """Runs the statements of one connector, in autocommit mode."""
 
-    def __init__(self, settings: Settings, fence: Fence = UNFENCED) -> None:
-        super().__init__(fence)
+    def __init__(self, settings: Settings, fence: Fence = UNFENCED, folder: Path = Path()) -> None:
+        super().__init__(settings, folder, fence)
         self.settings = settings
         self.numbers = PostgresNumbers(self.query, unavailable_on_error)
         # Chooses `Relation.json_nulls` among the JSON columns of a resource.
@@ -116,59 +106,42 @@ class Database(FencedConnection):
         self.as_text: Callable[[str, list[str]], Collection[str]] = lambda _resource, _names: ()
         self.needs_stand_ins: set[str] = set()  # the flows of which the server has refused a value
         self.has_met_rows: set[str] = set()  # the flows whose last rows were not as new as their writes had said
-        self._opened: list[Any] = []
         self._parsers: dict[int, values.Parser | None] = dict(values.PARSERS)
-        self._prepared: set[str] | None = set()  # the statements that the session has; None: it does not keep any
         self.is_joined = False  # within `joined`
         self.deferred: list[str] = []  # the statements that go before the next of a `Transaction`; see `defer`
         self.depth = self.unreleased = 0  # the `Transaction`s that are open, and those that have left their savepoints
         self._answers: dict[object, Any] | None = None  # within `remembering`
-        self.process: tuple[int, str] | None = None  # once it is set, a new connection must find this `PROCESS`
 
-    def connect(self, factory: Any = None) -> Any:
-        """Another connection, which `close` closes too."""
-        connection = self._start_session(factory)
-        enter(connection.cursor(), self.fence, self.settings.timeout)
-        return connection
+    def _connect(self, factory: Any = None) -> PostgresSession:
+        return open_session(self.settings, self._pool.spare_place, factory)
 
-    def _open(self, factory: Any = None) -> Any:
-        given: dict[str, Any] = {**CONNECTION_DEFAULTS, **extensions.parse_dsn(self.settings.dsn)}
-        given |= {"password": self.settings.password} if self.settings.password else {}
-        connection = psycopg2.connect(connection_factory=factory, **{**given, "client_encoding": "UTF8"})
-        if factory is None:  # a replication connection is always in autocommit mode
-            connection.autocommit = True
-        return connection
+    def _enter_fence(self, session: PostgresSession) -> None:
+        enter(session, self.fence, self.settings.timeout)
 
-    def _start_session(self, factory: Any = None) -> Any:
-        self._opened.append(connection := self._open(factory))
-        if connection.server_version < SERVER_VERSION_MIN:
-            raise Unavailable(f"The server is PostgreSQL {connection.server_version // 10_000}. Use 14 or later.")
-        if factory is None:  # no pooler shares a replication connection
-            poolers.require_own_session(connection, self._open)
-        cursor = connection.cursor()
-        timeout = f"SET statement_timeout = {int(self.settings.timeout * 1000)}"
-        cursor.execute(f"{timeout}; {SESSION}; {guards.ANNOUNCEMENT}; {NAME}; {PROCESS}")
-        if self.process not in (None, cursor.fetchone()):
-            raise hub_marks.replaced()
-        return connection
+    def _end_sessions(self, session: PostgresSession, abandoned: list[PostgresSession]) -> None:
+        if backends := tuple(each.backend for each in abandoned if not each.is_pooled):
+            with suppress(*WITHHELD):
+                session.connection.cursor().execute(END_SESSIONS, (backends,))
+
+    def _outage(self, message: str) -> Exception:
+        return psycopg2.OperationalError(message)
+
+    @contextmanager
+    def replication(self, *, is_stream: bool = False) -> Iterator[Any]:
+        """Yield the cursor of a new replication connection."""
+        session = self._open_apart(partial(self._connect, LogicalReplicationConnection), is_stream=is_stream)
+        try:
+            yield session.connection.cursor()
+        finally:
+            self.close_apart(session)
 
     @property
-    def connection(self) -> Any:
-        if self._connection is None:
-            self._connection, self._needs_fence = self._start_session(), True
-        if self._needs_fence and not self._skips_fence:
-            enter(self._connection.cursor(), self.fence, self.settings.timeout)
-            self._needs_fence = False
-        return self._connection
+    def server(self) -> ServerInfo:
+        return self.session.server
 
     @property
     def in_transaction(self) -> bool:
-        return self._connection is not None and self._connection.info.transaction_status in OPEN_TRANSACTION
-
-    def close(self) -> None:
-        self._connection, self._prepared = None, set()
-        while self._opened:
-            self._opened.pop().close()
+        return self._loan is not None and self.session.in_transaction
 
     @contextmanager
     def joined(self, *, defers: bool) -> Iterator[None]:
@@ -207,7 +180,7 @@ class Database(FencedConnection):
 
     def query(self, statement: str, *parameters: Any, as_text: bool = False) -> list[Any]:
         """The rows of a statement.  One that holds users' names takes `literal` values, because a name may have a %."""
-        with self.connection.cursor() as cursor:
+        with self.held() as connection, connection.cursor() as cursor:
             if as_text:
                 cursor.string_types = AS_TEXT
             cursor.execute(statement, parameters or None)
@@ -217,13 +190,13 @@ class Database(FencedConnection):
     @property
     def unchecked_codec(self) -> str:
         """The database's codec if the server may refuse to send some of its text as UTF-8, or an empty string."""
-        return UNCHECKED_ENCODINGS.get(self.connection.info.parameter_status("server_encoding"), "")
+        return UNCHECKED_ENCODINGS.get(self.server.encoding, "")
 
     def texts(self, statement: str) -> list[Any]:
         """The rows of a statement as text.  A byte that is no character becomes a surrogate, which the hub refuses."""
         if not (codec := self.unchecked_codec):
             return self.query(statement, as_text=True)
-        with self.connection.cursor() as cursor:
+        with self.held() as connection, connection.cursor() as cursor:
             cursor.string_types = AS_BYTES
             cursor.execute(f"{AS_STORED.format(local='true')}; {statement}")
             rows = cursor.fetchall()
@@ -242,19 +215,23 @@ class Database(FencedConnection):
 
     def prepared(self, name: str, statement: str, argument: str) -> list[Any]:
         """The rows of a frequent catalog query with one parameter.  Planning it costs far more than running it."""
+        with self.held():
+            return self._prepared(name, statement, argument)
+
+    def _prepared(self, name: str, statement: str, argument: str) -> list[Any]:
         literal, planning = self.literal(argument), "" if self.in_transaction else ONE_PLAN
-        if self._prepared is not None:
+        if (names := self.session.prepared) is not None:
             needs_savepoint = self.is_joined and name not in self.answers  # a transaction stays in one session
             try:
                 with Transaction(self) if needs_savepoint else nullcontext(self) as session:
-                    if name not in self._prepared:
+                    if name not in names:
                         session.query(f"PREPARE {name} AS {statement}")
-                        self._prepared.add(name)
+                        names.add(name)
                     rows = session.query(f"{planning}EXECUTE {name} ({literal})")
                 self.answers[name] = True
                 return rows
             except (errors.InvalidSqlStatementName, errors.DuplicatePreparedStatement):
-                self._prepared = None  # a pooler gives each transaction another session
+                self.session.prepared = None  # a pooler gives each transaction another session
         return self.query(statement.replace("$1", literal))
 
     def remembered(self, name: str, statement: str, argument: str) -> list[Any]:
@@ -269,7 +246,9 @@ class Database(FencedConnection):
         return rows[0][0] if rows else None
 
     def literal(self, value: Any) -> str:
-        with self.connection.cursor() as cursor:
+        if type(value) is str and value.isprintable() and "\\" not in value:  # the usual case needs no session
+            return plain_literal(value)
+        with self.held() as connection, connection.cursor() as cursor:
             return str(cursor.mogrify("%s", (value,)).decode())
 
     def lsn(self) -> int:
@@ -375,7 +354,7 @@ class Transaction:
 
     def copy(self, statement: str, data: bytes) -> None:
         """Run a COPY FROM STDIN."""
-        with self._db.connection.cursor() as cursor:
+        with self._db.held() as connection, connection.cursor() as cursor:
             cursor.copy_expert(self._after_unsent(statement), BytesIO(data), COPY_CHUNK)
 
     def query(self, statement: str, *, as_text: bool = False) -> list[Any]:

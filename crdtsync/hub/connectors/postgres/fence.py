@@ -1,6 +1,6 @@
 """Keeps earlier terms of a role out of a database, and frees their row locks and the replication slot.
 
-A new session takes three steps, so that transactions need none:
+A session takes three steps before it works for a term, so that transactions need none:
 
 1. It marks itself with two shared advisory locks, for the role and for its token.
 2. With leases, it raises the role's token in the table, and gives up if that is higher than its own.
@@ -22,7 +22,7 @@ from xxhash import xxh3_64_intdigest
 
 from crdtsync.hub.connector import Problem, Unavailable
 from crdtsync.hub.connectors.postgres.advice import needing
-from crdtsync.hub.connectors.postgres.poolers import is_pooled
+from crdtsync.hub.connectors.postgres.sessions import PostgresSession
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.fences import TABLE, WAIT_SECONDS, Fence, superseded
 from crdtsync.hub.kit.terms import Term
@@ -35,7 +35,7 @@ RAISE = f"""
     INSERT INTO {TABLE} AS fence VALUES (%s, %s)
     ON CONFLICT (role) DO UPDATE SET token = greatest(fence.token, excluded.token) RETURNING token
 """
-MARK = "SELECT pg_advisory_lock_shared(%s::int8), pg_advisory_lock_shared(%s, %s)"
+MARK = "SELECT pg_advisory_unlock_all(); SELECT pg_advisory_lock_shared(%s::int8), pg_advisory_lock_shared(%s, %s)"
 # `objsubid` is 1 for a lock with one key, and 2 for a lock with two.
 SESSIONS = """
     SELECT pid, max(classid::int8 << 32 | objid::int8) FILTER (WHERE objsubid = 1 AND mode = 'ShareLock') FROM pg_locks
@@ -49,17 +49,18 @@ ACCESS = """
 """
 
 
-def enter(cursor: Any, fence: Fence, timeout: float) -> None:
-    """Call it on a new connection.  Raises TermOver, and Unavailable if an earlier session does not end."""
+def enter(session: PostgresSession, fence: Fence, timeout: float) -> None:
+    """Mark a session with the term.  Raises TermOver, and Unavailable if an earlier session does not end."""
     if (term := fence.term()) is None:
         return
     term.require()
+    cursor = session.connection.cursor()
     if term.is_leased:
         _enter(cursor, fence, term, timeout)
         return
     # The majority rule does without a fence, and then leaves the earlier sessions to the server's timeouts.
     with suppress(errors.InsufficientPrivilege, errors.UndefinedFunction, errors.FeatureNotSupported):
-        if not is_pooled(cursor.connection):  # ending a pooled session could hit another application
+        if not session.is_pooled:  # ending a pooled session could hit another application
             _enter(cursor, fence, term, timeout)
 
 
@@ -121,8 +122,8 @@ def grant_for_own_table(cursor: Any, table: str, create: str) -> str:
     return f"{'' if exists else f'{create}; '}GRANT SELECT, INSERT, UPDATE ON {table} TO {quote(user)};"
 
 
-def problems(cursor: Any, fence: Fence) -> Iterator[Problem]:
-    if is_pooled(cursor.connection):
+def problems(session: PostgresSession, fence: Fence) -> Iterator[Problem]:
+    if session.is_pooled:
         message = (
             "The connection goes through a pooler that gives its sessions to other clients later, so the fence of "
             "leases can end those of other applications. Connect to the server itself."
@@ -130,6 +131,6 @@ def problems(cursor: Any, fence: Fence) -> Iterator[Problem]:
         yield Problem(message, key="dsn", warning=True)
     if not fence.is_target:
         return
-    if fix := grant_for_own_table(cursor, TABLE, CREATE):
+    if fix := grant_for_own_table(session.connection.cursor(), TABLE, CREATE):
         who = "a role that may create tables in the schema" if fix.startswith(CREATE) else f"the owner of {TABLE}"
         yield Problem(needing(who, f"The role cannot store the tokens of leases in {TABLE}. Run: {fix}"), key="dsn")

@@ -18,7 +18,7 @@ from crdtsync.hub.connectors.sql.tokens import (
     tokens,
 )
 
-ANNOUNCEMENT = "SET crdtsync.writing = 'on'"
+SETTING = "crdtsync.writing"  # it is `on` in the hub's sessions
 CONDITION = "current_setting('crdtsync.writing'::text, true) IS DISTINCT FROM 'on'::text"  # as the server spells it
 LEXICON = lexicon(
     comment=rf"--[^\n]*|{BLOCK_COMMENT}",

@@ -12,10 +12,11 @@ from typing import Any
 from psycopg2 import errors
 
 from crdtsync.hub.connectors.postgres import shapes
-from crdtsync.hub.connectors.postgres.database import PROCESS, WITHHELD, Database
+from crdtsync.hub.connectors.postgres.database import WITHHELD, Database
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.relations import table_name
+from crdtsync.hub.connectors.postgres.sessions import PROCESS
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE
 from crdtsync.hub.kit.identities import Identity, Mark
@@ -58,7 +59,7 @@ def identify(db: Database, publication: Publication, flows: Sequence[Flow], stor
         ((database, started, port, is_standby, has_marks),) = db.query(SERVER)
         db.process = (database, started)
         rows = db.query(hub_marks.SELECT) if has_marks else []
-        marks, system, info = [Mark(*row) for row in rows], _if_allowed(db, SYSTEM), db.connection.info
+        marks, system, info = [Mark(*row) for row in rows], _if_allowed(db, SYSTEM), db.server
         timeline = 0 if is_standby else int(_if_allowed(db, TIMELINE) or "0", 16)
         ids = {"server": system, "database": str(database)} if system else {"database": str(database)}
         position = Position.load(stored, db.settings.lsn_offset) if stored else None
@@ -66,7 +67,7 @@ def identify(db: Database, publication: Publication, flows: Sequence[Flow], stor
         is_same_log = read is not None and (read.system, read.timeline) == (system, timeline)
         return Identity(
             ids,
-            hub_marks.address_of(info.host, info.port, info.dbname, port),
+            hub_marks.address_of(info.host, info.port, info.database, port),
             marks,
             hub_marks.is_empty(publication.system, flows, marks, partial(_has_rows, db)),
             are_ids_unique=bool(system),
@@ -129,7 +130,7 @@ class Epochs:
         ((oid, backend, database, started),) = self._db.query(TABLE_AND_SESSION, table_name(resource))
         entries = shapes.read_catalog(self._db, [oid or self._db.table(resource).oid]).values()  # `table` raises
         storage = [(entry.parts, [each.digest for each in entry.attributes]) for entry in entries]
-        if self._session != (session := (self._db.connection, backend, database, started)):
+        if self._session != (session := (backend, database, started)):
             self._session, self._session_control = session, self._control()
         return f"{zlib.crc32(ascii([[(database, started)], self._session_control, storage]).encode()):08x}"
 

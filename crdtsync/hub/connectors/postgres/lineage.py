@@ -8,17 +8,16 @@ lacks the hub's last witness.
 
 from __future__ import annotations
 
-from contextlib import closing
 from typing import NamedTuple
 
 from psycopg2 import errors
-from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Gap, Unavailable
-from crdtsync.hub.connectors.postgres.database import AS_STORED, PROCESS, WITHHELD, Database
+from crdtsync.hub.connectors.postgres.database import AS_STORED, WITHHELD, Database
 from crdtsync.hub.connectors.postgres.pgoutput import BEGIN
 from crdtsync.hub.connectors.postgres.position import Commit, Position, Server, Witness
 from crdtsync.hub.connectors.postgres.publication import Publication
+from crdtsync.hub.connectors.postgres.sessions import PROCESS
 from crdtsync.hub.connectors.sql import quote
 
 CHECKPOINT_BYTES = 256  # more than a checkpoint's record and a page's header
@@ -54,8 +53,7 @@ class Lineage:
         self._db, self._publication = db, publication
         self._end = db.lsn()
         ((database, started),) = db.query(PROCESS)
-        with closing(db.connect(LogicalReplicationConnection)) as connection:
-            cursor = connection.cursor()
+        with db.replication() as cursor:
             cursor.execute("IDENTIFY_SYSTEM")
             system, timeline = cursor.fetchone()[:2]
             self._endings: dict[int, int] = {}  # the LSN at which each earlier timeline was left

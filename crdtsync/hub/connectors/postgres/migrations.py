@@ -23,7 +23,7 @@ NUMBERS = """
 
 
 def identities(db: Database, names: Sequence[str]) -> dict[str, TableIdentity]:
-    space = db.one(SPACE) if db.one(MAY_READ_SPACE) else db.connection.info.dbname
+    space = db.one(SPACE) if db.one(MAY_READ_SPACE) else db.server.database
     rows = db.query(NUMBERS, [table_name(name) for name in names])
     return {names[place - 1]: TableIdentity(space, f"{space}/{oid}", columns) for place, oid, columns in rows}
 

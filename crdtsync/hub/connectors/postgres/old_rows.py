@@ -36,7 +36,7 @@ def obstacle(db: Database, table: Relation, parts: Sequence[Relation]) -> str:
 
     The server refuses the application's updates if a publication leaves out a column of the replica identity.
     """
-    oids, version = [part.oid for part in parts], db.connection.server_version
+    oids, version = [part.oid for part in parts], db.server.version
     if version >= 15_0000 and (name := db.one(WITH_COLUMN_LIST, [table.oid, *oids])):
         return f"The publication {name} lists columns of the table, which rules out REPLICA IDENTITY FULL."
     if version >= 18_0000 and (name := db.one(UNPUBLISHED_COLUMN, table.oid)):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from typing import Any
 
 from psycopg2 import errors
@@ -11,6 +11,7 @@ from psycopg2 import errors
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql.spool import spooled
 from crdtsync.hub.kit.pace import Pace
 
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
@@ -84,17 +85,27 @@ class Pager:
     def read_by_cursor(
         self, values: Sequence[str], size: str, rest: str, order: str, limit: int
     ) -> Iterator[list[Any]]:
-        """Yield pages of `SELECT values FROM rest`, from a copy that the server keeps.  `order` may be empty.
+        """Yield pages of `SELECT values FROM rest`, from a copy that the server keeps.  `order` may be empty."""
 
-        Each row tells the size of the next few rows and of a whole page of them, so that no FETCH brings too much.
-        """
+        def pages() -> Generator[list[Any], None, None]:
+            with self._db.held():
+                try:
+                    yield from self._fetch(values, size, rest, order, limit)
+                except BaseException:
+                    self._db.session.is_retired = True  # which frees the server's copy
+                    raise
+
+        return spooled(pages())
+
+    def _fetch(self, values: Sequence[str], size: str, rest: str, order: str, limit: int) -> Iterator[list[Any]]:
+        """Each row tells the size of the next few rows and of a whole page, so that no FETCH brings too much."""
         db, pace, order_by = self._db, self._pace, f"ORDER BY {order}" if order else ""
         steps = (min(FEW_ROWS, limit), limit)
         ahead = (
             f"coalesce(sum({size}) OVER ({order_by} ROWS BETWEEN 1 FOLLOWING AND {n} FOLLOWING), 0)" for n in steps
         )
         select = f"SELECT {', '.join([*values, size, *ahead])} FROM {rest} {order_by}"
-        db.query(f"CLOSE ALL; DECLARE scan CURSOR WITH HOLD FOR SELECT * FROM ({select}) rows ({aliases(len(values))})")
+        db.query(f"DECLARE scan CURSOR WITH HOLD FOR SELECT * FROM ({select}) rows ({aliases(len(values))})")
         page: list[Any] = []
         page_bytes, count, started = 0, 1, time.monotonic()
         while rows := db.texts(f"{UNLIMITED}; FETCH {count} FROM scan"):  # the server has done its work

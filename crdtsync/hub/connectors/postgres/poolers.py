@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 from typing import Any, NamedTuple
 
 from crdtsync.hub.connector import Unavailable
@@ -36,23 +36,30 @@ def _address(connection: Any) -> tuple[object, ...]:
     return info.host, info.port, info.dbname, info.user
 
 
-def is_pooled(connection: Any) -> bool:
-    """Whether a session at its address may later serve another client.  It knows what `require_own_session` found."""
+def reuses_sessions(connection: Any) -> bool:
+    """Whether a proxy may later give a session to another client.  It knows what `require_own_session` found."""
     proxy = _proxies.get(_address(connection))
-    return (proxy is None or proxy.reuses_sessions) and _is_proxied(connection)
+    return proxy is None or proxy.reuses_sessions
 
 
-def _is_proxied(connection: Any) -> bool:
-    return _process_id(connection) != int(connection.info.backend_pid)
+def require_own_session(
+    connection: Any, open_another: Callable[[], Any], spare_place: Callable[[], AbstractContextManager[bool]]
+) -> None:
+    """Test the proxy of a connection.  Raises Unavailable.  Both connections are in autocommit mode.
 
-
-def require_own_session(connection: Any, open_another: Callable[[], Any]) -> None:
-    """Raises Unavailable.  Both connections are in autocommit mode."""
+    Without room for a second connection, the test that the pool's other sessions have passed stands.
+    """
     proxy = _proxies.get(_address(connection))
-    if (proxy is not None and time.monotonic() < proxy.trusted_until) or not _is_proxied(connection):
-        return
+    if proxy is None or time.monotonic() >= proxy.trusted_until:
+        with spare_place() as has_room:
+            if has_room or proxy is None:
+                _test(connection, open_another)
+
+
+def _test(connection: Any, open_another: Callable[[], Any]) -> None:
     with closing(open_another()) as other:
         if _share_sessions(connection, other):
+            _proxies.pop(_address(connection), None)
             raise Unavailable(
                 "The address is that of a pooler in transaction mode, whose other clients would get the hub's "
                 "settings. In `dsn`, name the server itself, or a pool with pool_mode = session. On Neon, that is "

@@ -110,7 +110,7 @@ class Publication:
     @cached_property
     def slot(self) -> str:
         """Slots belong to the server, not to a database, so the default name has the database's in it."""
-        return self.db.settings.slot or _name(self.db.connection.info.dbname, self.system)
+        return self.db.settings.slot or _name(self.db.server.database, self.system)
 
     def slot_object(self, *, is_new: bool) -> HubObject:
         """One that the file names is the hub's only if the hub creates it.  `former` says whether it has."""
@@ -125,7 +125,7 @@ class Publication:
 
     @property
     def _can_publish_generated(self) -> bool:
-        return bool(self.db.connection.server_version >= 18_0000)
+        return bool(self.db.server.version >= 18_0000)
 
     def add_sql(self, table: Relation) -> str:
         return f"ALTER PUBLICATION {sql.quote(self.name)} ADD TABLE {table.rows};"

@@ -9,13 +9,12 @@ from __future__ import annotations
 import select
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any
 
 import psycopg2
 from psycopg2 import errors
-from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import IDLE_SECONDS, Gap, Page, Unavailable
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
@@ -58,6 +57,7 @@ class Replication:
         self.position = Position.load(stored, offset) if stored else Position(offset, {}, offset)
         self.watch, self.progress = Watch(db, publication, self.position), LogProgress("bytes")
         self.cursor: Any = None
+        self._connection = ExitStack()  # closes that of the cursor
         self.confirmed = 0
         self._offered: Commit | None = None  # the last transaction before the last call of `_confirm`
         self._needs_witness = False  # changes were read after the last one
@@ -72,8 +72,7 @@ class Replication:
         self._use_sources()
 
     def close(self) -> None:
-        if self.cursor is not None:
-            self.cursor.connection.close()
+        self._connection.close()
 
     def _resume(self, *, is_first: bool) -> list[Gap]:
         """Move the position to where this server's slot goes on."""
@@ -188,7 +187,7 @@ class Replication:
         progress.mark(progress.looked - FLUSH_SECONDS, progress.end)
 
     def _start(self) -> None:
-        self.cursor = self.db.connect(LogicalReplicationConnection).cursor()
+        self.cursor = self._connection.enter_context(self.db.replication(is_stream=True))
         if self.decoder.codec:
             self.cursor.execute(AS_STORED.format(local="false"))
         options = {"proto_version": "1", "publication_names": quote(self.publication.name), "messages": "true"}

@@ -12,6 +12,7 @@ from psycopg2.extensions import parse_dsn
 
 from crdtsync.config import is_loopback
 from crdtsync.hub.connectors.descriptions import about
+from crdtsync.hub.connectors.sql.borrower import CONNECTIONS, Connections
 from crdtsync.hub.connectors.sql.table_modes import Options
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
@@ -35,14 +36,13 @@ class Settings(Table, kw_only=True):
     set_replica_identity: Annotated[
         bool, about("Lets the hub set the `REPLICA IDENTITY` that it needs to read a table without a primary key.")
     ] = False
-    timeout: Annotated[Seconds, about("The limit for each statement, and for a wait for other transactions.")] = (
-        Seconds(30)
-    )
+    timeout: Annotated[Seconds, about("The limit for a statement, a wait for a lock, and a silent line.")] = Seconds(30)
     lsn_offset: Annotated[
         int,
         Meta(ge=0),
         about("The least that versions add to log positions. The hub raises that by itself after a restore."),
     ] = 0
+    connections: Connections = CONNECTIONS
     insecure: Annotated[
         bool, about("Allows a host beyond loopback without `sslmode` `require`, `verify-ca` or `verify-full`.")
     ] = False

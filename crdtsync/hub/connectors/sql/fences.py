@@ -5,10 +5,8 @@ With leases, a database that the hub writes has a table with the highest token o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from crdtsync.hub.connectors.sql import literal
 from crdtsync.hub.kit.terms import Term, TermOver
@@ -40,24 +38,6 @@ class Fence:
 
 
 UNFENCED = Fence()
-
-
-class FencedConnection:
-    """The base of a server's connection, which passes the fence before it is first used."""
-
-    def __init__(self, fence: Fence) -> None:
-        self.fence = fence
-        self._connection: Any = None
-        self._needs_fence = self._skips_fence = False
-
-    @contextmanager
-    def unfenced(self) -> Iterator[None]:
-        """For reads before the hub knows who answers.  The fence would create a table there, and end sessions."""
-        self._skips_fence = True
-        try:
-            yield
-        finally:
-            self._skips_fence = False
 
 
 def superseded(term: Term, *, by_table: bool = True) -> TermOver:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.identities import Mark
 from crdtsync.hub.spec import Flow
 
@@ -26,8 +25,3 @@ def address_of(host: str, port: int, database: str, server_port: int | None) -> 
     """The server's own port shows that a proxy or a tunnel now leads to another server."""
     behind = f", forwarded to port {server_port}" if server_port and server_port != port else ""
     return f"{host}:{port}/{database}{behind}"
-
-
-def replaced() -> Unavailable:
-    """For a connector whose further connection does not reach what its `identity` has described."""
-    return Unavailable("The database was restarted or replaced. The hub checks who it is before it goes on.")

@@ -15,6 +15,7 @@ from typing import Any
 from crdtsync import errors
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.connector_faults import ConnectorBug, describe
+from crdtsync.hub.kit.duties import Duty, current_duty
 from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.kit.waiting import is_stopping
 from crdtsync.hub.runtime.lifecycle import conditions
@@ -37,6 +38,7 @@ log = logging.getLogger("crdtsync.hub")
 WAKE = 0.2  # s between two looks of a task that has work under way
 REST = 5.0  # s after which an idle task looks again, although no signal has woken it
 DEFAULTS = Flow("", "", "in")
+DUTIES = {"stream": Duty.STREAM, "out": Duty.DELIVERY, "writer": Duty.DELIVERY}  # by the first part of a task's name
 
 
 def backoff(flow: Flow, failures: int, random: Random) -> float:
@@ -249,6 +251,7 @@ class Worker(Task):
 
     def _run(self) -> Steps[None]:
         current_term.set(self.term)
+        current_duty.set(DUTIES.get(self.name.partition("/")[0], Duty.BACKGROUND))
         is_stopping.set(lambda: self.stopping)
         with self.context.changed.passed_on_to(self.woken):
             yield from self._repeat_job()

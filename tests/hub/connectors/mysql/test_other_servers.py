@@ -7,8 +7,8 @@ import pytest
 from crdtsync.hub import Unavailable
 from crdtsync.hub.connectors.mysql import row_events, services, table_maps
 from crdtsync.hub.connectors.mysql.binlog import HEADER, KIND_AT
-from crdtsync.hub.connectors.mysql.database import Server
 from crdtsync.hub.connectors.mysql.decoder import Decoder
+from crdtsync.hub.connectors.mysql.sessions import Server
 from tests.hub.connectors.mysql import test_cascades
 from tests.hub.connectors.mysql.support import ITEMS, flow
 from tests.hub.servers.mysql import purge_log

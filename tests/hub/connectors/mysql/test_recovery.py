@@ -139,7 +139,7 @@ def test_sets_of_gtids_take_numbers_in_any_order():
 def test_the_hub_holds_no_lock_while_it_waits_for_a_table_that_a_dump_loads(mariadb_url, tmp_path):
     """With a few sessions that wait for the table's flush, the server fails the dump's ENABLE KEYS as a deadlock."""
     loader = Database(Settings(url=mariadb_url), tmp_path)
-    with ThreadPoolExecutor(1) as pool, closing(loader), closing(loader.another()) as db:
+    with ThreadPoolExecutor(1) as pool, closing(loader), loader.held(), closing(loader.another()) as db:
         loader.run([ITEMS, "LOCK TABLES items WRITE", "ALTER TABLE items DISABLE KEYS"])
         shown = "SHOW GLOBAL STATUS LIKE 'Com_show_create_table'"
         before = int(loader.texts(shown)[0][1])

@@ -186,10 +186,10 @@ def test_the_epoch_changes_when_a_lasting_connection_reaches_another_database(db
     execute(postgres_server.dsn(), f"CREATE DATABASE {replica} TEMPLATE {name}")
     with PgBouncer(postgres_server, "transaction") as pool:
         connector = db.connector(dsn=pool.dsn(name), direction="out")
-        before, connection = connector.data_epoch(connector.flows[0]), connector.db.connection
+        before, connection = connector.data_epoch(connector.flows[0]), connector.db.session
         postgres_server.drop_database(name)
         execute(postgres_server.dsn(), f"ALTER DATABASE {replica} RENAME TO {name}")
-        assert connector.data_epoch(connector.flows[0]) != before and connector.db.connection is connection
+        assert connector.data_epoch(connector.flows[0]) != before and connector.db.session is connection
     postgres_server.drop_database(name)
 
 

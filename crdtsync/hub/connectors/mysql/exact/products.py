@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 from itertools import pairwise
 
-from crdtsync.hub.connectors.mysql.database import Database, Server, quote
+from crdtsync.hub.connectors.mysql.database import Database, quote
 from crdtsync.hub.connectors.mysql.exact import collations
 from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
 from crdtsync.hub.connectors.mysql.guards import lexicon_of
+from crdtsync.hub.connectors.mysql.sessions import Server
 from crdtsync.hub.connectors.mysql.tables import JSON_CHECK, QUOTED
 from crdtsync.hub.connectors.sql.definitions import default_span
 from crdtsync.hub.connectors.sql.tokens import ESCAPED_STRING, tokens

@@ -27,16 +27,16 @@ NAME = r'(?:"[^"]+"|\w+)'
 NAMED_RELATION = re.compile(rf"\b(?:into|update|from|join)\s+(?:only\s+)?(?:({NAME})\.)?({NAME})", re.IGNORECASE)
 REMARK = re.compile(r"--[^\n]*|/\*.*?\*/", re.DOTALL)
 
-_versions = WeakKeyDictionary[Any, tuple[str, str]]()  # by connection: a snapshot, and the version that it had
+_versions = WeakKeyDictionary[Any, tuple[str, str]]()  # by session: a snapshot, and the version that it had
 
 
 def version(db: Database) -> str:
     """Nothing has changed while no transaction has ended, except in the connection's own."""
     snapshot = "" if db.in_transaction else db.one("SELECT pg_current_snapshot()::text")
-    seen, found = _versions.get(db.connection, ("", ""))
+    seen, found = _versions.get(db.session, ("", ""))
     if not snapshot or snapshot != seen:
         found = db.prepared("crdtsync_schema", queries.VERSION, "")[0][0] + extensions.version_of_copied_rows(db)
-        _versions[db.connection] = snapshot, found
+        _versions[db.session] = snapshot, found
     return found
 
 

@@ -83,7 +83,7 @@ class SchemaWriter:
         with self._attempt({"table": PASSING, VALIDATION: BUSY}.get(wanted.id.kind, (*PASSING, *DUPLICATES))):
             if wanted.id.kind == "forced row security" and not self._db.one(IS_EXEMPT):
                 raise SchemaRefused("it would hide rows from the hub. Give the hub's role BYPASSRLS")
-            if wanted.id.kind == "not-null constraint" and self._db.connection.server_version < 18_0000:
+            if wanted.id.kind == "not-null constraint" and self._db.server.version < 18_0000:
                 raise SchemaRefused("it is NOT VALID, which takes PostgreSQL 18. Once it is validated, it follows")
             if wanted.id.kind == "index" and wanted.drop and self._is_large(wanted.relation):
                 self._build_concurrently(wanted)
@@ -131,8 +131,8 @@ class SchemaWriter:
 
     @contextmanager
     def _attempt(self, passing: tuple[str, ...]) -> Iterator[None]:
-        with unavailable_on_error():
-            self._busy = self._db.connection
+        with unavailable_on_error(), self._db.held() as connection:
+            self._busy = connection
             try:
                 if self._is_interrupted:
                     raise Unavailable("The hub is stopping.")
@@ -146,6 +146,7 @@ class SchemaWriter:
                 raise SchemaRefused(reason, is_passing=error.pgcode.startswith(passing)) from None
             finally:
                 self._busy = None
+                self._db.session.is_retired |= self._is_interrupted  # or a late cancel could hit another task
 
     @contextmanager
     def _transaction(self) -> Iterator[Transaction]:

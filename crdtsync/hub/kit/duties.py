@@ -1,0 +1,15 @@
+"""What the current task does for a system.  A database's connections are shared out by it."""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from enum import Enum, auto
+
+
+class Duty(Enum):
+    STREAM = auto()
+    DELIVERY = auto()
+    BACKGROUND = auto()  # scans, verification, changes of the schema, and commands
+
+
+current_duty: ContextVar[Duty] = ContextVar("current_duty", default=Duty.BACKGROUND)
