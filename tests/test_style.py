@@ -318,6 +318,12 @@ def test_the_hubs_modules_have_no_import_cycle() -> None:
         pytest.fail(f"{cycle}. Move the type down, or take a small protocol.")
 
 
+def test_the_redis_listeners_modules_have_no_import_cycle() -> None:
+    paths = (path for path in modules() if dotted(path).startswith("redis."))
+    graph = {dotted(path): {name for kind, name in imports(path) if kind == "ours"} for path in paths}
+    assert "redis.server" in list(TopologicalSorter(graph).static_order())
+
+
 def test_every_module_says_its_idea() -> None:
     assert not [path for path in modules() if not syntax(path).docstring and path.read_text().strip()]
 

@@ -13,7 +13,7 @@ The path of a request:
 
 The data model:
 
-    database             a bucket, and its transactions
+    database             a bucket, with its limits
     keyspace             its rows as Redis keys, with expiry; `transaction` also writes them
     scalars              a string or a hash field, which is a register plus a counter
     names, text          how bytes become names and values of the store, and back

@@ -2,7 +2,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, final
 
-from crdtsync.redis.keyspace import Keyspace
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.txn import Txn
 
@@ -13,7 +12,7 @@ def requests_parse(data: bytes, requests: deque[list[bytes]], argument_max: int)
 @final
 class Shortcuts:
     def __init__(
-        self, space: Keyspace, bucket: Bucket | None, txn: Txn | None, entity_of: Callable[[Keyspace, bytes], Any]
+        self, space: Any, bucket: Bucket | None, txn: Txn | None, entity_of: Callable[[Any, bytes], Any]
     ) -> None: ...
     def answer(self, request: list[bytes], null: bytes) -> bytes | None: ...
     def run(self, requests: deque[list[bytes]], count: int, answered: list[bytes], null: bytes, room: int) -> int: ...

@@ -3,23 +3,34 @@
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import takewhile
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
-from crdtsync.access import READ, WRITE, Scope, guard_of
+from crdtsync.access import READ, WRITE, Principal, Scope, guard_of
 from crdtsync.errors import Denied, InvalidKey, StartingOver, Unauthenticated
 from crdtsync.redis import names
+from crdtsync.redis.commands.spec import Command
 from crdtsync.redis.database import Database
 from crdtsync.redis.limits import NAME_BYTES_MAX
 from crdtsync.redis.parser import Request
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
-    from crdtsync.redis.commands.spec import Command
-    from crdtsync.redis.session import Session
 
 USE_AUTH = "Give the client a token from `crdtsync access token create USER` as its password."
+
+
+class Caller(Protocol):
+    """This is the part of a session that access control uses."""
+
+    who: Principal
+    certified: Principal | None
+    certified_until: float
+    address: str
+    database: Database
+    requests: deque[Request]
 
 
 class Access:
@@ -35,7 +46,7 @@ class Access:
 
     # -- authentication
 
-    def log_in(self, session: Session, user: bytes, token: bytes) -> bool:
+    def log_in(self, session: Caller, user: bytes, token: bytes) -> bool:
         """Make the owner of a token the session's user. Returns False if the token is not valid, or not that user's."""
         self._check_ready()
         try:
@@ -48,11 +59,11 @@ class Access:
         session.who = who
         return True
 
-    def is_stranger(self, session: Session) -> bool:
+    def is_stranger(self, session: Caller) -> bool:
         """Return whether a session has yet to authenticate."""
         return session.who.via == "none" and not self.is_open
 
-    def check_user(self, session: Session) -> None:
+    def check_user(self, session: Caller) -> None:
         """Raise Denied unless the session may use the commands that name no key."""
         if self.is_open:
             return
@@ -76,7 +87,7 @@ class Access:
 
     # -- authorization
 
-    def permitted(self, session: Session, commands: Iterator[Command]) -> Iterator[Command]:
+    def permitted(self, session: Caller, commands: Iterator[Command]) -> Iterator[Command]:
         """Return the commands of the session's leading requests, and stop before one that may be refused."""
         if not self.guard.enabled or _has_expired(session):
             return iter(())
@@ -102,30 +113,30 @@ class Access:
         pairs = zip(commands, session.requests, strict=False)
         return (command for command, _ in takewhile(lambda pair: is_permitted(*pair), pairs))
 
-    def check_keys(self, session: Session, command: Command, request: Request) -> None:
+    def check_keys(self, session: Caller, command: Command, request: Request) -> None:
         """Raise Denied unless the user may read and write the keys that a command names."""
         database = session.database
         for action, keys in ((WRITE, command.written(request)), (READ, command.read(request))):
             for key in keys:
                 self.guard.check(session.who, action, database.name, _name(database, key))
 
-    def check_flush(self, session: Session, database: Database) -> None:
+    def check_flush(self, session: Caller, database: Database) -> None:
         """Raise Denied unless the user may delete every key."""
         if not self.guard.allows(session.who, WRITE, database.name, ""):
             raise self.guard.denied(session.who, WRITE, database.name, "*")
 
-    def readable(self, session: Session) -> Callable[[str], bool]:
+    def readable(self, session: Caller) -> Callable[[str], bool]:
         """Return the filter for a listing of names. Raises Denied if the user may read none."""
         return self.guard.readable(session.who, session.database.name).allows
 
-    def wrote(self, session: Session, commands: Iterable[tuple[Command, Request]]) -> None:
+    def wrote(self, session: Caller, commands: Iterable[tuple[Command, Request]]) -> None:
         """Record commands in the audit log, by the first key that they write, as for a batch."""
         keys = (key for command, request in commands for key in command.written(request))
         if self.guard.enabled and (key := next(keys, None)) is not None:
             self.guard.wrote(session.who, session.database.name, _name(session.database, key[:NAME_BYTES_MAX]))
 
 
-def _has_expired(session: Session) -> bool:
+def _has_expired(session: Caller) -> bool:
     return session.who is session.certified and time.time() > session.certified_until
 
 

@@ -29,11 +29,12 @@ from crdtsync.redis.commands.transactions import discarded, run_queued
 from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.database import Database
 from crdtsync.redis.hub_records import entity_of
-from crdtsync.redis.keyspace import Keyspace
+from crdtsync.redis.keyspace import Keyspace, read
 from crdtsync.redis.limits import ARGUMENT_OVERHEAD, REQUEST_BYTES_MAX
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, QUEUED, ErrorReply
 from crdtsync.redis.session import Queue, Session, Shared
+from crdtsync.redis.transaction import write
 
 log = logging.getLogger("crdtsync.redis")
 
@@ -123,7 +124,7 @@ class Executor:
         """Return the replies of the runs, or None if their transaction has failed and changed nothing."""
         writes = not WRITERS.isdisjoint(chain.from_iterable(map(_commands_of, runs)))
         try:
-            return (database.write if writes else database.read)(partial(self._run_all, runs))
+            return (write if writes else read)(database, partial(self._run_all, runs))
         except NotDurable as error:
             reply = replies.error_of(self._local.refused(error))
             return [[reply] * len(commands) for _, commands in runs]
@@ -197,7 +198,7 @@ class Executor:
         if command.kind is Kind.WRITE:
             return self._write(session, command, request)
         reply: bytes = (
-            session.database.read(partial(_run_in, session, command, request))
+            read(session.database, partial(_run_in, session, command, request))
             if command.kind is Kind.READ
             else command.run(session, request)
         )
@@ -220,7 +221,7 @@ class Executor:
         if self._stall is not None:
             raise self._stall.with_traceback(None)
         try:
-            reply = session.database.write(partial(_run_in, session, command, request))
+            reply = write(session.database, partial(_run_in, session, command, request))
         except BatchTooLarge:
             if command.in_steps is None:
                 raise
@@ -287,7 +288,7 @@ def _one_by_one(steps: Steps) -> Iterator[bytes | None]:
         database, work, writes = next(steps)
         while True:
             try:
-                result = database.write(work) if writes else database.read(work)
+                result = write(database, work) if writes else read(database, work)
             except CrdtsyncError as error:
                 database, work, writes = steps.throw(error)
             else:

@@ -13,26 +13,27 @@ import sys
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import groupby
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from crdtsync.datatypes import expiry, gset, lwwregister, orset
 from crdtsync.errors import ValueTooLarge
 from crdtsync.kernels import row_dead, rows_size
 from crdtsync.redis import names, text
 from crdtsync.redis.compiled import Shortcuts
+from crdtsync.redis.database import Database
 from crdtsync.redis.limits import WHOLE_KEY_BYTES_MAX
 from crdtsync.redis.names import MARK_START
 from crdtsync.redis.replies import ErrorReply
+from crdtsync.redis.session import Session
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, MAP, after_object, name_of
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import SLICE
 
 if TYPE_CHECKING:
-    from crdtsync.redis.database import Database
-    from crdtsync.redis.session import Session
     from crdtsync.storage.bucket import Bucket
 
+T = TypeVar("T")
 HASH, SET = MAP, orset.CODE
 COLLECTIONS = HASH + SET
 FEW = 32  # rows that are read in the hope that a key has no more
@@ -287,3 +288,13 @@ class Keyspace:
         last = looked_at[-1][0]
         is_hub_state = not start and last.startswith(names.HUB_STATE)  # which has more keys than the hub has records
         return Page(found, (names.HUB_STATE if is_hub_state else last) + b"\xff")
+
+
+def read(database: Database, work: Callable[[Keyspace], T]) -> T:
+    """Run work that only reads. That also succeeds while the node refuses writes. Raises as `LocalReplica.read`."""
+    local = database.local
+    if local.start_gate.is_closed:
+        local.start_gate.wait()
+    with local.store.lock:
+        local.read(database.name)
+        return work(Keyspace(database, local.store.buckets.get(database.name)))

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.access import ANONYMOUS, Principal
 from crdtsync.redis.access import Access
+from crdtsync.redis.commands.spec import Command
 from crdtsync.redis.cursors import Cursors
 from crdtsync.redis.database import Database
 from crdtsync.redis.parser import Request
@@ -18,7 +19,6 @@ from crdtsync.redis.watches import Watch, Watches
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
-    from crdtsync.redis.commands.spec import Command
 
 
 class Shared:

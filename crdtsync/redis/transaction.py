@@ -8,24 +8,25 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync.datatypes import expiry, gset, lwwregister, pncounter
 from crdtsync.datatypes.removal import DELETE, remove_some
-from crdtsync.errors import CounterOverflow
+from crdtsync.errors import CounterOverflow, CrdtsyncError, NotDurable
 from crdtsync.kernels import cell_add, latest_set, presence_add, row_dead, row_latest, value_pack
 from crdtsync.redis import names
 from crdtsync.redis.compiled import Shortcuts
+from crdtsync.redis.database import Database
 from crdtsync.redis.keyspace import SET, TILDE, Keyspace
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, Place, name_of, place_of
 from crdtsync.rows.txn import BoundedTxn, Verb, first_live, remove_if_live
 
 if TYPE_CHECKING:
-    from crdtsync.redis.database import Database
     from crdtsync.storage.bucket import Bucket
     from crdtsync.storage.txn import Txn
 
+T = TypeVar("T")
 SET_KEEPING_DEADLINE = lwwregister.SET._replace(replaces=False)
 
 
@@ -226,6 +227,33 @@ class Transaction(Keyspace):
         changed = (rowkey for rowkey in txn.rows if rowkey.startswith(prefix))
         stored = 0 if self._bucket is None else self.database.stored_set_size(head)
         return stored + sum(_is_live(txn.rows[rowkey]) - _is_live(txn.before[rowkey]) for rowkey in changed)
+
+
+def write(database: Database, work: Callable[[Transaction], T]) -> T:
+    """Run work atomically. Raises NotDurable if it has taken effect, and any other error only if it has not."""
+    local, is_committed = database.local, False
+    if local.start_gate.is_closed:
+        local.start_gate.wait()
+
+    def note_commit(txn: Txn) -> None:
+        nonlocal is_committed
+        is_committed = True
+
+    def run(txn: Txn) -> T:
+        local.check_membership()
+        txn.on_commit = note_commit
+        transaction = Transaction(database, local.store.buckets.get(database.name), txn)
+        result = work(transaction)
+        transaction.finish()
+        return result
+
+    try:
+        return local.change(database.name, run)
+    except Exception as error:
+        if not is_committed:
+            raise
+        message = error.message if isinstance(error, CrdtsyncError) else f"The write ended with {error!r}."
+        raise NotDurable(message, hint="Check the disk and restart the node.") from error
 
 
 def _is_live(image: bytes | None) -> bool:

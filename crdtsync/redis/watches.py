@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import expiry
 from crdtsync.redis.database import Database
-from crdtsync.redis.keyspace import Keyspace
 from crdtsync.redis.limits import WATCHED_MAX
 from crdtsync.redis.replies import ErrorReply
 
@@ -32,25 +30,18 @@ class Watches:
         self._store = store
         self._watches: dict[tuple[str, bytes], set[Watch]] = {}
 
-    def add(self, watch: Watch, key: bytes, space: Keyspace) -> None:
-        """Begin to watch a key. Raises ErrorReply and InvalidKey."""
-        database, head = space.database, space.key(key)
+    def add(self, watch: Watch, database: Database, key: bytes, head: bytes, exists: bool) -> None:
+        """Begin to watch a key. Raises ErrorReply."""
         if (database, key) in watch.existed:
             return
         if len(watch.existed) >= WATCHED_MAX:
             raise ErrorReply(f"a connection may watch {WATCHED_MAX:,} keys")
-        exists = watch.existed[database, key] = space.exists(head)
+        watch.existed[database, key] = exists
         if not self._watches:
             self._store.core.on_change.append(self._note)
         for start in (head, expiry.HEAD + head) if exists else (head,):  # an empty key may have a deadline left over
             watch.starts.append((database.name, start))
             self._watches.setdefault(watch.starts[-1], set()).add(watch)
-
-    def holds(self, watch: Watch) -> bool:
-        """Return whether no watched key has changed. Expiry counts as a change, even before the rows are removed."""
-        return not watch.is_broken and all(
-            database.read(partial(_exists, key)) == existed for (database, key), existed in watch.existed.items()
-        )
 
     def end(self, watch: Watch) -> None:
         """Stop watching, and reset `watch`."""
@@ -70,7 +61,3 @@ class Watches:
             end = rowkey.find(0, len(expiry.HEAD) if rowkey.startswith(expiry.HEAD) else 0) + 1
             for watch in self._watches.get((bucket, rowkey[:end]), ()):
                 watch.is_broken = True
-
-
-def _exists(key: bytes, space: Keyspace) -> bool:
-    return space.exists(space.key(key))

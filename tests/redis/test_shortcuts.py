@@ -84,7 +84,7 @@ def test_shortcuts_equal_handlers(crdtsync_cluster, node, wire_to, monkeypatch, 
     chance, cluster, taken = random.Random(seed), crdtsync_cluster(2), Counter()
 
     def shortcuts(space, *arguments):
-        if space.database._local is node.local:
+        if space.database.local is node.local:
             return compiled._NoShortcuts()
         return Noting(compiled.Shortcuts(space, *arguments), taken)
 

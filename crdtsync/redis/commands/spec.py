@@ -9,13 +9,10 @@ import sys
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from crdtsync.redis.database import Database
 from crdtsync.redis.parser import Request
-
-if TYPE_CHECKING:
-    from crdtsync.redis.session import Session
 
 F = TypeVar("F", bound=Callable[..., Any])
 Keys = slice | Callable[[Request], list[bytes]]  # where a request has keys
@@ -60,7 +57,7 @@ class Command:
     writes: Keys = field(default_factory=lambda: NO_KEY)
     in_multi: InMulti = InMulti.QUEUED
     needs_user: bool = True  # false if it may precede authentication
-    in_steps: Callable[[Session, Request], Steps] | None = None  # used if the work is too large for one batch
+    in_steps: Callable[[Any, Request], Steps] | None = None  # used if the work is too large for one batch
     difference: str = ""  # from Redis, for the reference
     lengths: range = field(init=False)
 

@@ -10,10 +10,12 @@ from crdtsync.errors import CrdtsyncError
 from crdtsync.redis.commands.spec import ALL_KEYS, Command, Group, InMulti, Kind, Steps
 from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.hub_records import entity_of
-from crdtsync.redis.keyspace import Keyspace
+from crdtsync.redis.keyspace import Keyspace, read
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, ErrorReply, array
 from crdtsync.redis.session import Queue, Session
+from crdtsync.redis.transaction import write
+from crdtsync.redis.watches import Watch
 
 TRANSACTIONS = Group("Transactions")
 
@@ -42,8 +44,24 @@ def watch(session: Session, request: Request) -> bytes:
     if session.queue is not None:
         raise ErrorReply("WATCH inside MULTI is not allowed")
     for key in request[1:]:
-        session.database.read(partial(session.shared.watches.add, session.watch, key))
+        read(session.database, partial(_watch_key, session, key))
     return OK
+
+
+def _watch_key(session: Session, key: bytes, space: Keyspace) -> None:
+    head = space.key(key)
+    session.shared.watches.add(session.watch, space.database, key, head, space.exists(head))
+
+
+def _is_unchanged(watched: Watch) -> bool:
+    """Return whether no watched key has changed. Expiry counts as a change, even before the rows are removed."""
+    return not watched.is_broken and all(
+        read(database, partial(_exists, key)) == existed for (database, key), existed in watched.existed.items()
+    )
+
+
+def _exists(key: bytes, space: Keyspace) -> bool:
+    return space.exists(space.key(key))
 
 
 @TRANSACTIONS.session("UNWATCH", 1)
@@ -83,7 +101,7 @@ def _run_queue(session: Session, commands: list[tuple[Command, Request]]) -> byt
     for command, request in commands if is_checked else ():  # the user's roles may have changed since
         access.check_keys(session, command, request)
     writes = any(command.kind is Kind.WRITE or command.name == "FLUSHDB" for command, _ in commands)
-    reply = (session.database.write if writes else session.database.read)(partial(_run_all, session, commands))
+    reply = (write if writes else read)(session.database, partial(_run_all, session, commands))
     if is_checked and reply != session.protocol.null_array:
         access.wrote(session, commands)
     session.shared.commands_run += len(commands)
@@ -91,7 +109,7 @@ def _run_queue(session: Session, commands: list[tuple[Command, Request]]) -> byt
 
 
 def _run_all(session: Session, commands: list[tuple[Command, Request]], space: Keyspace) -> bytes:
-    if not session.shared.watches.holds(session.watch):
+    if not _is_unchanged(session.watch):
         return session.protocol.null_array
     space.session = session
     return run_queued(space, space.shortcuts(entity_of), commands)
