@@ -52,6 +52,13 @@ def limit_table() -> Iterator[str]:
         ("a pattern", size(limits.PATTERN_BYTES_MAX), "an error"),
         ("a reply", size(limits.REPLY_BYTES_MAX), "an error"),
         ("a key that a command reads whole", size(limits.WHOLE_KEY_BYTES_MAX), "an error"),
+        ("a script's source", size(limits.SCRIPT_BYTES_MAX), "an error"),
+        (
+            "a script's run",
+            f"{limits.SCRIPT_SECONDS:g} s of processor time, {size(limits.SCRIPT_MEMORY_MAX)}",
+            "an error, and its writes are discarded",
+        ),
+        ("all loaded scripts", size(limits.SCRIPT_CACHE_BYTES_MAX), "the least recently used gets `NOSCRIPT`"),
         ("watched keys of a connection", f"{limits.WATCHED_MAX:,}", "an error"),
         ("a pipeline", f"{size(limits.READ_BYTES)} are read at a time", "the rest waits in the network"),
         (

@@ -164,6 +164,7 @@ HEAVY = {
     "grpc_reflection": {"service"},
     "cryptography": {"security", "hub.store.pii", "access.provider", "testing.identity_provider"},
     "jwt": {"access.provider", "access.key_set", "testing.identity_provider"},
+    "lupa": {"redis.scripts.interpreter"},
     "click": {"cli"},
     "rich": {"cli", "devtools.demo"},
     "opentelemetry": {"hub.runtime.tracing.tracer", "hub.runtime.tracing.inbound", "hub.runtime.tracing.outbound"},

@@ -67,6 +67,9 @@ def _node(status: Mapping[str, Any]) -> Iterator[str]:
     if addresses := ", ".join(f"{role} {address}" for role, address in _addresses(status) if address):
         yield _labelled("Addresses", addresses)
     yield _labelled("Transport", status["encryption"] or "-")
+    for server in status["service"]:
+        if counts := sorted(server.get("refused_commands", {}).items()):
+            yield _labelled("Redis", "refused " + ", ".join(f"{name} ({count:,})" for name, count in counts))
 
 
 def _addresses(status: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

@@ -9,6 +9,7 @@ The path of a request:
     session, access      a connection's state, and what its user may do
     executor             runs the requests of a round as one transaction of the store
     commands/            one module for each group of commands, and the table of all
+    scripts/             the sandbox for Lua scripts
     compiled             the compiled versions of the parser's and the commands' usual cases
 
 The data model:

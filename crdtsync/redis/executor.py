@@ -12,12 +12,13 @@ to the compiled `Shortcuts`.
 from __future__ import annotations
 
 import logging
+import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain, islice, takewhile
 from operator import itemgetter
-from typing import Any
+from typing import Any, TypeVar
 
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, NotDurable, Overloaded
 from crdtsync.redis import replies
@@ -30,7 +31,7 @@ from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.database import Database
 from crdtsync.redis.hub_records import entity_of
 from crdtsync.redis.keyspace import Keyspace, read
-from crdtsync.redis.limits import ARGUMENT_OVERHEAD, REQUEST_BYTES_MAX
+from crdtsync.redis.limits import ARGUMENT_OVERHEAD, REQUEST_BYTES_MAX, TURN_SECONDS
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, QUEUED, ErrorReply
 from crdtsync.redis.session import Queue, Session, Shared
@@ -38,6 +39,7 @@ from crdtsync.redis.transaction import write
 
 log = logging.getLogger("crdtsync.redis")
 
+T = TypeVar("T")
 REPLY_BYTES_AT_ONCE = 4 << 20  # further requests wait until so many bytes of replies have been sent
 MULTI, EXEC = COMMANDS[b"MULTI"], COMMANDS[b"EXEC"]
 IN_RUNS = {
@@ -101,7 +103,7 @@ class Executor:
     def _guarded(self, call: Callable[..., bytes | None], *arguments: Any) -> bytes | None:
         """Return the result of a call, or the reply for its error."""
         try:
-            return call(*arguments)
+            return self._with_effects(call, *arguments)
         except ErrorReply as error:
             return error.reply
         except CrdtsyncError as error:
@@ -110,13 +112,24 @@ class Executor:
             log.exception("%s: a Redis command failed", self._shared.node.name)
             return replies.error(f"crdtsync has a bug ({type(error).__name__}). The node's log has the details.")
 
+    def _with_effects(self, call: Callable[..., T], *arguments: Any) -> T:
+        """Make a call, and only if it succeeds run what it has left in `Shared.after_commit`."""
+        effects = self._shared.after_commit
+        effects.clear()
+        result = call(*arguments)
+        for effect in effects:
+            effect()
+        return result
+
     # -- runs
 
     def _run_together(self, database: Database, runs: list[Run]) -> None:
+        started = time.monotonic()
         answers = None if self._stall is not None else self._attempt(database, runs)
         if answers is None:
+            seconds = max(TURN_SECONDS, time.monotonic() - started)  # or the failed attempts would take most time
             for session, commands in runs:
-                self._run_apart(session, len(commands))
+                self._run_apart(session, len(commands), time.monotonic() + seconds)
         else:
             self._deliver(runs, answers)
 
@@ -124,7 +137,7 @@ class Executor:
         """Return the replies of the runs, or None if their transaction has failed and changed nothing."""
         writes = not WRITERS.isdisjoint(chain.from_iterable(map(_commands_of, runs)))
         try:
-            return (write if writes else read)(database, partial(self._run_all, runs))
+            return self._with_effects(write if writes else read, database, partial(self._run_all, runs))
         except NotDurable as error:
             reply = replies.error_of(self._local.refused(error))
             return [[reply] * len(commands) for _, commands in runs]
@@ -166,9 +179,9 @@ class Executor:
                     requests.popleft()
         self._shared.commands_run += sum(map(len, answers))
 
-    def _run_apart(self, session: Session, count: int) -> None:
+    def _run_apart(self, session: Session, count: int, until: float) -> None:
         for _ in range(count):
-            if session.steps is not None or self._room <= 0:
+            if session.steps is not None or self._room <= 0 or time.monotonic() > until:
                 return
             self._answer(session, self._guarded(self._run_one, session, session.requests.popleft()))
 
@@ -207,7 +220,7 @@ class Executor:
     def _admitted(self, session: Session, request: Request) -> Command:
         command = COMMANDS.get(request[0].upper())
         if command is None:
-            raise refusal(request)
+            raise refusal(self._shared, request)
         if len(request) not in command.lengths:
             raise wrong_arity(request[0])
         if command.needs_user and not self._is_open:

@@ -67,7 +67,7 @@ def _scan_bucket(bucket: Bucket | None, prefix: bytes, after: bytes, limit: int)
 class Keyspace:
     """Reads a bucket, which is None if it has never been written. `get` and `scan` are as in `Txn`.
 
-    Each round makes one. Keep it out of reference cycles, which would hold its rows until the next garbage collection.
+    Each round makes one. End it with `close`, or a reference cycle holds its rows until the next garbage collection.
     """
 
     session: Session  # whose command is running
@@ -83,10 +83,19 @@ class Keyspace:
         self._any_expired = bucket is not None and bool(self._expiring) and self.has_passed(bucket.deadlines.earliest())
         self._expired: tuple[bytes, ...] = ()  # the expired scopes within the keys that have been used so far
         self._long_names: dict[bytes, bytes] = {}  # by scope, the full bytes of the long names being written
+        self._shortcuts: Shortcuts | None = None
 
     def shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
         """Return the compiled versions of the usual commands. `entity_of` is that of `hub_records`."""
+        if self._shortcuts is None:
+            self._shortcuts = self._new_shortcuts(entity_of)
+        return self._shortcuts
+
+    def _new_shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
         return Shortcuts(self, self._bucket, None, entity_of)
+
+    def close(self) -> None:
+        self._shortcuts = None
 
     # -- names
 
@@ -297,4 +306,8 @@ def read(database: Database, work: Callable[[Keyspace], T]) -> T:
         local.start_gate.wait()
     with local.store.lock:
         local.read(database.name)
-        return work(Keyspace(database, local.store.buckets.get(database.name)))
+        space = Keyspace(database, local.store.buckets.get(database.name))
+        try:
+            return work(space)
+        finally:
+            space.close()

@@ -17,7 +17,9 @@ from crdtsync.listener.sockets import listen
 from crdtsync.listener.tls import RenewingContext
 from crdtsync.redis import settings
 from crdtsync.redis.access import Access
+from crdtsync.redis.commands.table import COMMANDS
 from crdtsync.redis.rounds import Rounds
+from crdtsync.redis.scripts.interpreter import SCRIPTS_ARE_OFF
 from crdtsync.redis.session import Shared
 from crdtsync.transport.loop import check_process
 
@@ -54,7 +56,7 @@ class RedisServer:
         # A node with TLS may have `insecure` just for its metrics, and that must not open its data to the network.
         needs_login = has_tls and not is_loopback(split_address("redis", address)[0])
         self._node, self._process = node, os.getpid()
-        self._shared = Shared(node, settings.database_buckets(buckets), Access(node, needs_login))
+        self._shared = Shared(node, settings.database_buckets(buckets), Access(node, needs_login), COMMANDS)
         tls = RenewingContext(config.tls_cert, config.tls_key, config.tls_ca, "Redis") if has_tls else None
         listening, self.address, _ = listen(address, "The Redis server")
         self.url = f"{'rediss' if has_tls else 'redis'}://{self.address}"
@@ -67,6 +69,8 @@ class RedisServer:
             self.close()
             raise
         log.info("%s: serves Redis clients at %s", node.name, self.url)
+        if self._shared.interpreter is None:
+            log.warning("%s: many Redis libraries will go wrong. %s", node.name, SCRIPTS_ARE_OFF)
 
     def close(self) -> None:
         """Finish the commands that are running, close all connections, and stop listening. Idempotent."""
@@ -91,6 +95,7 @@ class RedisServer:
             "address": "", "admin_address": "", "redis_address": self.address,
             "encryption": "plaintext" if self._rounds.tls is None else "tls",
             "connections": len(self._shared.sessions), "commands": self._shared.commands_run,
+            "scripts": self._shared.interpreter is not None, "refused_commands": dict(self._shared.refused),
         }  # fmt: skip
 
     def state_changed(self, state: str) -> None:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 import time
-from collections import deque
-from collections.abc import Iterator, Sequence
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import count
 from typing import TYPE_CHECKING
 
@@ -15,23 +16,36 @@ from crdtsync.redis.cursors import Cursors
 from crdtsync.redis.database import Database
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import RESP2, Protocol
+from crdtsync.redis.scripts.cache import ScriptCache
+from crdtsync.redis.scripts.interpreter import Interpreter, is_installed
 from crdtsync.redis.watches import Watch, Watches
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
 
+log = logging.getLogger("crdtsync.redis")
+
 
 class Shared:
     """What the sessions of one server share."""
 
-    def __init__(self, node: Node, buckets: Sequence[str], access: Access) -> None:
-        self.node, self.access = node, access
+    def __init__(self, node: Node, buckets: Sequence[str], access: Access, commands: Mapping[bytes, Command]) -> None:
+        self.node, self.access, self.commands = node, access, commands
         self.databases = [Database(node, number, name) for number, name in enumerate(buckets)]
         self.cursors, self.watches = Cursors(), Watches(node.local.store)
         self.sessions: set[Session] = set()
         self.ids = count(1)
         self.started = time.monotonic()
         self.commands_run = 0
+        self.refused: Counter[str] = Counter()  # the commands that the node does not have, by name
+        self.scripts, self.interpreter = ScriptCache(), Interpreter() if is_installed() else None
+        self.after_commit: list[Callable[[], None]] = []  # effects of the present transaction outside the store
+
+    def note_refused(self, name: str) -> None:
+        """Count a command that the node does not have, since many libraries hide its error."""
+        self.refused[name] += 1
+        if self.refused[name] == 1:
+            log.warning("%s: refused a Redis command (%s). `crdtsync status` counts them.", self.node.name, name)
 
 
 class Queue:

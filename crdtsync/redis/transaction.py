@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync.datatypes import expiry, gset, lwwregister, pncounter
 from crdtsync.datatypes.removal import DELETE, remove_some
-from crdtsync.errors import CounterOverflow, CrdtsyncError, NotDurable
+from crdtsync.errors import BatchTooLarge, CounterOverflow, CrdtsyncError, NotDurable
 from crdtsync.kernels import cell_add, latest_set, presence_add, row_dead, row_latest, value_pack
 from crdtsync.redis import names
 from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.database import Database
 from crdtsync.redis.keyspace import SET, TILDE, Keyspace
+from crdtsync.redis.limits import SCRIPT_MEMORY_MAX
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, Place, name_of, place_of
 from crdtsync.rows.txn import BoundedTxn, Verb, first_live, remove_if_live
@@ -41,8 +42,9 @@ class Transaction(Keyspace):
         self._stamp = txn.stamp(0)  # the earliest that a register can get
         self._counted: set[bytes] = set()  # the heads in which it has written a counter
         self._timed: set[bytes] = set()  # the heads from `key_to_write` that contain a deadline
+        self._measured = self._size = 0  # the events that `check_size` has seen, and the bytes of their rows
 
-    def shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
+    def _new_shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
         return Shortcuts(self, self._bucket, self._txn, entity_of)
 
     @cached_property
@@ -134,6 +136,15 @@ class Transaction(Keyspace):
             return self.encode(data)
 
     # -- writing
+
+    def check_size(self) -> None:
+        """Raise BatchTooLarge before a script fills the memory with rows. The commit checks the exact limit."""
+        txn = self._txn
+        for rowkey in txn.keys[self._measured :]:
+            self._size += len(rowkey) + len(txn.rows[rowkey] or b"")
+        self._measured = len(txn.keys)
+        if self._size > SCRIPT_MEMORY_MAX + self.database.batch_max:
+            raise BatchTooLarge(f"A script writes over {self.database.batch_max:,} bytes of rows.")
 
     def set_register(self, scope: bytes, payload: bytes, keeps_deadline: bool = False) -> None:
         """Write the register of a key or field."""
@@ -243,8 +254,11 @@ def write(database: Database, work: Callable[[Transaction], T]) -> T:
         local.check_membership()
         txn.on_commit = note_commit
         transaction = Transaction(database, local.store.buckets.get(database.name), txn)
-        result = work(transaction)
-        transaction.finish()
+        try:
+            result = work(transaction)
+            transaction.finish()
+        finally:
+            transaction.close()
         return result
 
     try:

@@ -11,6 +11,7 @@ EXTREMES = [b"9223372036854775807", b"-9223372036854775808", b"92233720368547758
 NUMBERS = [0, 1, 2, -1, -2, 5, -40, 1000]
 PATTERNS = [b"*", b"?", b"[a-b]", b"[^a]*", b"user:*", b"*\0*", b"k*k", b"\\a", b"[c-a", b"~*", b"*ff", b"[]", b"n1?"]
 FUTURE = 4_000_000_000  # seconds since 1970
+FORWARD = b"return redis.pcall(unpack(ARGV))"
 
 # A capital letter by itself stands for an argument that `Commands` draws. "A|B" is either, and "[A,B]" may be left out.
 TEMPLATES = """
@@ -54,6 +55,9 @@ class Commands:
             return [*watching, [b"MULTI"], *self._some(self.random.randrange(6)), [end]]
         if chance < 0.2:
             return [self._from(self.random.choice(parsed(OUTSIDE_MULTI)))]
+        if chance > 0.9:
+            drawn = [self._from(template) for template in self.random.sample(parsed(TEMPLATES), 5)]
+            return [[b"EVAL", FORWARD, b"0", *command] for command in drawn if command[0] != b"NOSUCH"]
         return self._alike() if chance < 0.3 else self._some(self.random.randrange(1, 12))
 
     def on_keys(self):

@@ -5,7 +5,8 @@ import pytest
 
 import crdtsync
 from crdtsync.redis import serve_redis
-from tests.redis.wire import Wire
+from tests.hub.servers.redis import RedisServer
+from tests.redis.wire import OK, Wire
 
 
 @pytest.fixture
@@ -38,6 +39,19 @@ def wire(connect):
 def wire_to(stack):
     """`wire_to(node)` serves a node, and returns a client of it."""
     return lambda node: stack.enter_context(Wire(stack.enter_context(serve_redis(node, "127.0.0.1:0")).address))
+
+
+@pytest.fixture(scope="package")
+def redis_server():
+    with RedisServer() as server:
+        yield server
+
+
+@pytest.fixture
+def redis(redis_server):
+    with Wire(f"127.0.0.1:{redis_server.port}") as client:
+        assert client.pipeline(["AUTH", redis_server.password], "FLUSHALL") == [OK, OK]
+        yield client
 
 
 @pytest.fixture(autouse=True)

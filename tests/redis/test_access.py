@@ -12,6 +12,7 @@ from crdtsync.redis import rounds, serve_redis
 from crdtsync.redis import server as server_module
 from tests.access.conftest import Secured
 from tests.cli.running import call
+from tests.redis.commands import FORWARD
 from tests.redis.wire import NULL, OK, Status, Wire, encode, refused
 from tests.security import support
 
@@ -74,6 +75,18 @@ def test_a_role_covers_every_key_that_a_command_reads_or_writes(node, user):
     assert wire("DBSIZE") == 2
     assert all(refused(reply, "NOPERM") for reply in wire.pipeline("SELECT 1", "GET cart:1", "KEYS *")[1:])
     assert node.bucket("default").digest() == before
+
+
+def test_each_command_of_a_script_needs_the_role_and_its_write_is_audited(secured, node, user, connect):
+    node.lwwregister("secret").set("1")
+    assert refused(connect()("EVAL", "return 1", 0), "NOAUTH")
+    wire = user("shop", Rule(READ, "default", "cart:"), Rule(WRITE, "default", "cart:"))
+    assert wire("EVAL", FORWARD, 0, "INCR", "cart:1") == 1
+    for command in "GET secret", "SET secret 2", "RENAME secret cart:2", "FLUSHDB":
+        assert refused(wire("EVAL", FORWARD, 1, "cart:1", *command.split()), "NOPERM"), command
+    assert wire("EVAL", FORWARD, 0, "KEYS", "*") == [b"cart:1"] and node.get("secret") == "1"
+    assert refused(wire("SCRIPT FLUSH"), "NOPERM")
+    assert ("shop", "write", "default/cart:1", "ok") in secured.log()
 
 
 def test_a_revocation_reaches_an_open_connection_and_its_transaction(secured, node, user):

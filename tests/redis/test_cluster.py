@@ -44,6 +44,7 @@ RULES = [
     ("SADD k a b", "SADD k a", "SREM k a b", {"SMEMBERS k": [b"a"]}),
     ("", "HSET k f 1", "INCR k", {"TYPE k": Status("hash"), "GET k": b"1", "HGET k f": b"1"}),
     ("SET k 1", "DEL k; SADD k a", "INCR k", {"TYPE k": Status("set"), "GET k": b"1", "SMEMBERS k": [b"a"]}),
+    ("", *["EVAL redis.call('INCRBY',KEYS[1],2) 1 k"] * 2, {"GET k": b"4"}),
     (f"SADD {LONG} a", f"SADD {LONG} b", f"DEL {LONG}", {f"KEYS {LONG}": [LONG.encode()]}),
 ]
 

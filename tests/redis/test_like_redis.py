@@ -8,8 +8,8 @@ import crdtsync
 from crdtsync import kernels
 from crdtsync.redis import serve_redis
 from crdtsync.redis.commands.refused import REASONS
+from crdtsync.redis.commands.scripts import SCRIPTS
 from crdtsync.redis.commands.table import COMMANDS
-from tests.hub.servers.redis import RedisServer
 from tests.lengths import long_seeds
 from tests.redis import commands as drawn
 from tests.redis.wire import NULL_ARRAY, OK, QUEUED, Error, Members, Null, Wire, refused, words
@@ -26,19 +26,6 @@ TOLERANCES = {
 }  # for the time between the two
 
 
-@pytest.fixture(scope="module")
-def redis_server():
-    with RedisServer() as server:
-        yield server
-
-
-@pytest.fixture
-def redis(redis_server):
-    with Wire(f"127.0.0.1:{redis_server.port}") as client:
-        assert client.pipeline(["AUTH", redis_server.password], "FLUSHALL") == [OK, OK]
-        yield client
-
-
 def in_pairs(items):
     return sorted(items if items and isinstance(items[0], list) else zip(items[::2], items[1::2], strict=True))
 
@@ -46,6 +33,10 @@ def in_pairs(items):
 def comparable(command, reply):
     """Return a reply without what Redis leaves open: the order of items, and facts about the server."""
     name = command[0].upper()
+    if name == b"EVAL" and command[1:2] == [drawn.FORWARD]:
+        return comparable(command[3:], reply)
+    if name.startswith(b"EVAL") and isinstance(reply, Error):
+        return Error(reply.text.partition(" script: ")[0])  # a node knows no line for a tail call
     if name == b"HELLO" and not isinstance(reply, Error):
         return type(reply), len(reply)
     if name in TOLERANCES and isinstance(reply, int) and reply > 0:
@@ -189,4 +180,5 @@ def test_every_command_of_redis_is_served_or_refused_with_a_reason(wire, redis):
 def test_the_random_commands_have_every_command_on_keys():
     templates = drawn.parsed(f"{drawn.TEMPLATES};{drawn.RARE};{drawn.OUTSIDE_MULTI}")
     tested = {template[0].encode() for template in templates} | set(b"MULTI WATCH SCAN DBSIZE RANDOMKEY".split())
+    tested |= {each.name.encode() for each in SCRIPTS.commands}  # test_scripts.py compares these
     assert COMMANDS.keys() - tested == set(b"AUTH COMMAND CONFIG INFO QUIT RESET TIME".split())

@@ -20,6 +20,12 @@ class Members(NamedTuple):
     items: list
 
 
+class Push(NamedTuple):
+    """RESP3 sends the messages of channels in this type."""
+
+    items: list
+
+
 class Null(NamedTuple):
     spelling: bytes
 
@@ -68,12 +74,16 @@ class Wire:
             return (Status if kind == b"+" else Error)(rest.decode(errors="replace"))
         if kind == b":":
             return int(rest)
+        if kind == b",":
+            return float(rest)
+        if kind == b"#":
+            return rest == b"t"
         if kind in b"$=":
             return self._file.read(int(rest) + 2)[:-2]
         if kind == b"%":
             return {self.read(): self.read() for _ in range(int(rest))}
         items = [self.read() for _ in range(int(rest))]
-        return {b"*": items, b"~": Members(items)}[kind]
+        return {b"*": items, b"~": Members(items), b">": Push(items)}[kind]
 
     def is_closed(self):
         """Wait for the end of the connection, and return whether no reply came before it."""

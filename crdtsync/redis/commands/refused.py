@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import ErrorReply, shown
+from crdtsync.redis.session import Shared
 
 REASONS = {
     "the store has no CRDT for lists": (
@@ -26,9 +27,7 @@ REASONS = {
     "the store's counters hold integers, so concurrent fractions would be lost. Count in the smallest unit": (
         "HINCRBYFLOAT INCRBYFLOAT"
     ),
-    "a node runs no scripts. MULTI runs several commands atomically": (
-        "EVAL EVALSHA EVALSHA_RO EVAL_RO FCALL FCALL_RO FUNCTION SCRIPT"
-    ),
+    "a node stores no functions. Use EVAL": "FCALL FCALL_RO FUNCTION",
     "a node passes on no messages. The store's change feed reports changes": (
         "PSUBSCRIBE PUBLISH PUBSUB PUNSUBSCRIBE SPUBLISH SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE UNSUBSCRIBE"
     ),
@@ -46,10 +45,12 @@ REASONS = {
 _REASON_OF = {name.encode(): reason for reason, names in REASONS.items() for name in names.split()}
 
 
-def refusal(request: Request) -> ErrorReply:
-    """Return the error for a command that is not in the table. Clients recognize its first words."""
+def refusal(shared: Shared, request: Request) -> ErrorReply:
+    """Count a command that is not in the table, and return its error. Clients recognize its first words."""
     start = f"unknown command '{shown(request[0])}'"
-    if (reason := _REASON_OF.get(request[0].upper())) is not None:
+    reason = _REASON_OF.get(request[0].upper())
+    shared.note_refused("unknown" if reason is None else request[0].upper().decode())  # it may be a mistyped secret
+    if reason is not None:
         return ErrorReply(f"{start} in crdtsync: {reason}.")
     arguments = ""
     for argument in request[1:]:

@@ -64,6 +64,10 @@ class Command:
     def __post_init__(self) -> None:
         self.lengths = range(abs(self.arity), self.arity + 1 if self.arity > 0 else sys.maxsize)
 
+    @property
+    def changes_keys(self) -> bool:
+        return self.kind is Kind.WRITE or self.name == "FLUSHDB"
+
     def read(self, request: Request) -> list[bytes]:
         return request[self.reads] if isinstance(self.reads, slice) else self.reads(request)
 

@@ -6,6 +6,7 @@ from crdtsync.redis.commands.connection import CONNECTION, unknown_subcommand
 from crdtsync.redis.commands.expiry import EXPIRY
 from crdtsync.redis.commands.hashes import HASHES
 from crdtsync.redis.commands.keys import KEYS
+from crdtsync.redis.commands.scripts import SCRIPTS
 from crdtsync.redis.commands.sets import SETS
 from crdtsync.redis.commands.spec import Command, Kind
 from crdtsync.redis.commands.strings import COUNTERS, STRINGS
@@ -47,5 +48,5 @@ def _key_positions(command: Command) -> tuple[int, int, int]:
     return min(part.start for part in parts), last, parts[0].step or 1
 
 
-GROUPS = (STRINGS, COUNTERS, HASHES, SETS, EXPIRY, KEYS, TRANSACTIONS, CONNECTION)
+GROUPS = (STRINGS, COUNTERS, HASHES, SETS, EXPIRY, KEYS, TRANSACTIONS, SCRIPTS, CONNECTION)
 COMMANDS = {each.name.encode(): each for group in GROUPS for each in group.commands}

@@ -100,7 +100,7 @@ def _run_queue(session: Session, commands: list[tuple[Command, Request]]) -> byt
     is_checked = not access.is_open
     for command, request in commands if is_checked else ():  # the user's roles may have changed since
         access.check_keys(session, command, request)
-    writes = any(command.kind is Kind.WRITE or command.name == "FLUSHDB" for command, _ in commands)
+    writes = any(command.changes_keys for command, _ in commands)
     reply = (write if writes else read)(session.database, partial(_run_all, session, commands))
     if is_checked and reply != session.protocol.null_array:
         access.wrote(session, commands)
@@ -118,10 +118,11 @@ def _run_all(session: Session, commands: list[tuple[Command, Request]], space: K
 def run_queued(space: Keyspace, shortcuts: Shortcuts, commands: Iterable[tuple[Command, Request]]) -> bytes:
     """Run the commands of one MULTI for `space.session`, and return the reply to its EXEC."""
     usual, null = shortcuts.answer, space.session.protocol.null
-    return array(usual(request, null) or _run(space, command, request) for command, request in commands)
+    return array(usual(request, null) or run_inside(space, command, request) for command, request in commands)
 
 
-def _run(space: Keyspace, command: Command, request: Request) -> bytes:
+def run_inside(space: Keyspace, command: Command, request: Request) -> bytes:
+    """Run a command of any kind as a part of a MULTI or a script, and return its reply or its error."""
     try:
         if command.kind is Kind.STEPS:
             return _all_steps(command.run(space.session, request), space)

@@ -1,0 +1,138 @@
+"""EVAL and its relatives. A script's commands run in the transaction of the EVAL, so they replicate as one batch."""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+
+from crdtsync.errors import Denied, InvalidKey
+from crdtsync.redis.commands.arguments import to_integer, wrong_arity
+from crdtsync.redis.commands.connection import unknown_subcommand
+from crdtsync.redis.commands.refused import refusal
+from crdtsync.redis.commands.spec import NO_KEY, Command, Group, InMulti
+from crdtsync.redis.commands.transactions import run_inside
+from crdtsync.redis.hub_records import entity_of
+from crdtsync.redis.keyspace import Keyspace
+from crdtsync.redis.limits import TURN_SECONDS
+from crdtsync.redis.parser import Request
+from crdtsync.redis.replies import OK, ONE, RESP2, RESP3, ZERO, ErrorReply, array, bulk, error_of, shown
+from crdtsync.redis.scripts.cache import digest_of
+from crdtsync.redis.scripts.interpreter import SCRIPTS_ARE_OFF, Interpreter
+from crdtsync.redis.session import Session, Shared
+from crdtsync.redis.transaction import Transaction
+
+SCRIPTS = Group("Scripts")
+FLAGS = {b"", b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"}
+NOT_IN_SCRIPTS = {"CLIENT", "CONFIG", "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "UNWATCH"}
+
+
+@SCRIPTS.writer("EVAL EVALSHA", -3, NO_KEY)
+@SCRIPTS.reader("EVAL_RO EVALSHA_RO", -3, NO_KEY)
+def eval_(space: Keyspace, request: Request) -> bytes:
+    session, name, started = space.session, request[0].upper(), time.monotonic()
+    interpreter, key_count = _interpreter(session.shared, name), to_integer(request[2])
+    if key_count > len(request) - 3:
+        raise ErrorReply("Number of keys can't be greater than number of args")
+    if key_count < 0:
+        raise ErrorReply("Number of keys can't be negative")
+    is_named = name.startswith(b"EVALSHA")
+    digest = request[1].lower() if is_named else _load(session.shared, interpreter, request[1])
+    if (source := session.shared.scripts.get(digest)) is None:
+        raise ErrorReply("No matching script. Please use EVAL.", "NOSCRIPT")
+    code, flags = _split(source)
+    interpreter.compile(digest, code)
+    protocol, may_write = session.protocol, not name.endswith(b"_RO") and b"no-writes" not in flags
+    try:
+        return interpreter.run(digest, request, key_count, protocol.version, _Commands(space, may_write).run)
+    finally:
+        session.protocol = protocol
+        space.has_read_much |= time.monotonic() - started > TURN_SECONDS
+
+
+@SCRIPTS.session("SCRIPT", -2, difference="Only `LOAD`, `EXISTS` and `FLUSH`, which apply to this node.")
+def script(session: Session, request: Request) -> bytes:
+    shared, action = session.shared, request[1].upper()
+    interpreter = _interpreter(shared, b"SCRIPT")
+    if action == b"LOAD" and len(request) == 3:
+        return bulk(_load(shared, interpreter, request[2]))
+    if action == b"EXISTS" and len(request) > 2:
+        return array(ZERO if shared.scripts.get(digest.lower()) is None else ONE for digest in request[2:])
+    if action in (b"LOAD", b"EXISTS"):
+        raise wrong_arity(b"script|" + action)
+    if action != b"FLUSH":
+        raise unknown_subcommand(request, "LOAD, EXISTS and FLUSH")
+    if [option.upper() for option in request[2:]] not in ([], [b"SYNC"], [b"ASYNC"]):
+        raise ErrorReply("SCRIPT FLUSH only support SYNC|ASYNC option")
+    shared.access.check_flush(session, session.database)
+    shared.scripts.clear()
+    return OK
+
+
+def _interpreter(shared: Shared, name: bytes) -> Interpreter:
+    if shared.interpreter is None:
+        shared.note_refused(name.decode())
+        raise ErrorReply(SCRIPTS_ARE_OFF)
+    return shared.interpreter
+
+
+def _load(shared: Shared, interpreter: Interpreter, source: bytes) -> bytes:
+    """Keep a script if it compiles, and return its digest."""
+    digest = digest_of(source)
+    interpreter.compile(digest, _split(source)[0])
+    shared.scripts.add(digest, source)
+    return digest
+
+
+def _split(source: bytes) -> tuple[bytes, list[bytes]]:
+    """Return a script's code, and the flags from a first line such as `#!lua flags=no-writes`."""
+    if not source.startswith(b"#!"):
+        return source, []
+    line, _, code = source.partition(b"\n")
+    engine, *options = line.split()
+    if engine != b"#!lua":
+        raise ErrorReply(f"Unexpected engine in script shebang: {shown(engine)}")
+    flags = [flag for option in options for flag in option.removeprefix(b"flags=").split(b",")]
+    for flag in flags:
+        if flag not in FLAGS:
+            raise ErrorReply(f"Unexpected flag in script shebang: {shown(flag)}")
+    return b"\n" + code, flags
+
+
+class _Commands:
+    """Runs the commands of one script, each with the checks that it would get from the client itself."""
+
+    def __init__(self, space: Keyspace, may_write: bool) -> None:
+        self._space, self._session, self._may_write = space, space.session, may_write
+        self._answer = space.shortcuts(entity_of).answer
+        self._is_checked = self._needs_audit = not space.session.shared.access.is_open
+
+    def run(self, version: int, request: Request) -> bytes:
+        space, session = self._space, self._session
+        try:
+            command = self._admitted(request)
+        except ErrorReply as error:
+            return error.reply
+        except (Denied, InvalidKey) as error:
+            return error_of(session.shared.node.local.refused(error))
+        session.protocol = RESP3 if version == 3 else RESP2
+        reply = self._answer(request, session.protocol.null) or run_inside(space, command, request)
+        if isinstance(space, Transaction):
+            space.check_size()
+        if self._needs_audit and command.written(request):
+            session.shared.after_commit.append(partial(session.shared.access.wrote, session, [(command, request)]))
+            self._needs_audit = False
+        return reply
+
+    def _admitted(self, request: Request) -> Command:
+        shared = self._session.shared
+        if (command := shared.commands.get(request[0].upper())) is None:
+            raise refusal(shared, request)
+        if len(request) not in command.lengths:
+            raise ErrorReply("Wrong number of args calling Redis command from script")
+        if command.in_multi is not InMulti.QUEUED or command.name in NOT_IN_SCRIPTS:
+            raise ErrorReply("This Redis command is not allowed from script")
+        if not self._may_write and command.changes_keys:
+            raise ErrorReply("Write commands are not allowed from read-only scripts.")
+        if self._is_checked:
+            shared.access.check_keys(self._session, command, request)
+        return command

@@ -1,0 +1,115 @@
+"""Holds the Lua state in which a server's scripts run, one at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from importlib.resources import files
+from importlib.util import find_spec
+from typing import Any, NoReturn
+
+from crdtsync.errors import Misuse
+from crdtsync.redis.limits import SCRIPT_BYTES_MAX, SCRIPT_MEMORY_MAX, SCRIPT_SECONDS
+from crdtsync.redis.parser import Request
+from crdtsync.redis.replies import ErrorReply, array, bulk
+from crdtsync.redis.scripts.cache import digest_of
+
+Call = Callable[[int, Request], bytes]  # runs a command, and returns its reply in that version of the protocol
+SCRIPTS_ARE_OFF = "Lua scripts are off, since lupa is not installed. Run: pip install 'crdtsync[lua]'"
+OUT_OF_TIME = 1  # as in sandbox.lua
+MODULES = ("resp", "patterns", "cjson")
+
+
+def is_installed() -> bool:
+    return find_spec("lupa") is not None
+
+
+class Interpreter:
+    """Only the server's thread uses it. It makes its Lua state when that is first needed.
+
+    RULE: Lua never runs out of memory while lupa hands it a value, since Lua's error would jump over Python's frames.
+    So Lua's own limit is twice that of a script, and Python hands over only what fits within the latter.
+    """
+
+    def __init__(self) -> None:
+        self._lua: Any = None
+        self._compiled: set[bytes] = set()
+        self._call: Call | None = None
+        self._failure: Exception | None = None  # of a command, which ends the script and discards its transaction
+        self._stopped: tuple[Request, str] | None = None  # the last request that met a limit, and which
+
+    def compile(self, digest: bytes, source: bytes) -> None:
+        """Prepare a script for the next `run`. Raises ErrorReply."""
+        if self._lua is None or self._lua.get_memory_used() > SCRIPT_MEMORY_MAX // 4:
+            self._start()
+        if digest in self._compiled:
+            return
+        if len(source) > SCRIPT_BYTES_MAX:
+            raise ErrorReply(f"a script may have {SCRIPT_BYTES_MAX:,} bytes")
+        if (problem := self._compile(digest, source)) is not None:
+            raise ErrorReply(f"Error compiling script (new function): {problem.decode(errors='replace')}")
+        self._compiled.add(digest)
+
+    def run(self, digest: bytes, request: Request, key_count: int, version: int, call: Call) -> bytes:
+        """Return the reply to an EVAL, in a version of the protocol. Raises Misuse at a limit, and what `call` does."""
+        # The commands of a failed transaction are repeated one by one, and this one would take its whole time again.
+        if self._stopped is None or self._stopped[0] is not request:
+            arguments, self._call = array(map(bulk, request[3:])), call
+            try:
+                reply = self._run(digest, arguments, key_count, version) if self._has_room(arguments) else None
+            except self._lua_error:  # a limit was met while the sandbox was ending the run
+                reply = None
+            finally:
+                failure, self._failure, self._call = self._failure, None, None
+            if failure is not None:
+                raise failure
+            if type(reply) is bytes:
+                return reply
+            limit = f"{SCRIPT_SECONDS:g} s" if reply == OUT_OF_TIME else f"{SCRIPT_MEMORY_MAX:,} bytes of memory"
+            self._stopped = request, limit
+            self._start()
+        hint = "Do less in one script."
+        raise Misuse(f"The script {digest.decode()} was stopped at its limit of {self._stopped[1]}.", hint=hint)
+
+    def _start(self) -> None:
+        from lupa.lua51 import LuaError, LuaRuntime
+
+        if self._lua is not None:
+            self._clear()  # Python's garbage collector may free the old state much later
+        self._compiled.clear()
+        self._lua_error: type[Exception] = LuaError
+        self._lua = LuaRuntime(
+            encoding=None, register_eval=False, register_builtins=False, attribute_filter=_refuse_attribute,
+            max_memory=2 * SCRIPT_MEMORY_MAX,
+        )  # fmt: skip
+        self._compile, self._run, self._clear = self._load(
+            "sandbox", *map(self._load, MODULES), self._on_command, self._on_digest, SCRIPT_SECONDS, SCRIPT_MEMORY_MAX
+        )
+
+    def _load(self, name: str, *arguments: object) -> Any:
+        return self._lua.execute(files(__package__).joinpath(f"{name}.lua").read_bytes(), *arguments, name=f"={name}")
+
+    def _has_room(self, data: bytes) -> bool:
+        used = self._lua.get_memory_used()
+        if used + len(data) > SCRIPT_MEMORY_MAX:
+            self._lua.gccollect()
+            used = self._lua.get_memory_used()
+        return bool(used + len(data) <= SCRIPT_MEMORY_MAX)
+
+    # Lua calls the following. They raise nothing, and return None to stop the script.
+
+    def _on_command(self, version: int, *request: bytes) -> bytes | None:
+        try:
+            assert self._call is not None
+            reply = self._call(version, list(request))
+        except Exception as error:
+            self._failure = error
+            return None
+        return reply if self._has_room(reply) else None
+
+    def _on_digest(self, data: bytes) -> bytes | None:
+        digest = digest_of(data)
+        return digest if self._has_room(digest) else None
+
+
+def _refuse_attribute(*_: object) -> NoReturn:
+    raise AttributeError("Lua may not use the attributes of Python's objects.")

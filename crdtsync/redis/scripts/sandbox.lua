@@ -1,0 +1,220 @@
+-- Builds the globals that scripts see, and runs scripts within their limits.
+--
+-- A hook checks the limits. It cannot interrupt a function that is written in C, so those that can run for long
+-- without allocating memory are wrapped. Coroutines would escape it, and are left out.
+
+local resp, patterns, cjson, run_command, digest_of, SECONDS, BYTES_MAX = ...
+
+local OUT_OF_TIME, OUT_OF_MEMORY = 1, 2
+local HOOK_INSTRUCTIONS = 100 -- few, since one of them can copy many megabytes
+local ITEMS_MAX = BYTES_MAX / 16 -- no array can have more
+local SOURCE = "@user_script"
+local clock, sethook, decode, encode = os.clock, debug.sethook, resp.decode, resp.encode
+
+local scripts = {} -- the compiled ones, by digest
+local deadline, stopped, version -- of the present run
+
+-- Limits
+
+local function stop(reason)
+  sethook()
+  stopped = stopped or reason
+  error("stopped", 0)
+end
+
+local function check_limits()
+  -- The clock is a system call, which a script that ends before the first check does not need.
+  local now = clock()
+  deadline = deadline or now + SECONDS
+  if now > deadline then stop(OUT_OF_TIME) end
+  if gcinfo() * 1024 > BYTES_MAX then
+    collectgarbage()
+    if gcinfo() * 1024 > BYTES_MAX then stop(OUT_OF_MEMORY) end
+  end
+end
+
+-- Pass on the results of a script's pcall, which must not catch the end of its run.
+local function caught(succeeded, ...)
+  if succeeded then return true, ... end
+  local problem = ...
+  if stopped or problem == "not enough memory" then stop(OUT_OF_MEMORY) end
+  check_limits() -- the error may be that the stack had no room for the hook
+  return false, type(problem) == "table" and rawget(problem, "err") or problem
+end
+
+local function check_span(first, last)
+  first, last = tonumber(first), tonumber(last)
+  if not (first and last and math.abs(first) <= ITEMS_MAX and math.abs(last) <= ITEMS_MAX) then
+    error("position out of bounds", 3)
+  end
+end
+
+-- Tables that all scripts share
+
+local shared = {}
+
+local function refuse_change() error("Attempt to modify a readonly table", 2) end
+
+local function read_only(contents)
+  local view = setmetatable({}, { __index = contents, __newindex = refuse_change, __metatable = false })
+  shared[view] = true
+  return view
+end
+
+local function with(library, names, own)
+  for name in string.gmatch(names, "%S+") do own[name] = library[name] end
+  return own
+end
+
+local strings = with(patterns, "find gmatch gsub match", {
+  rep = function(text, count) return text == "" and "" or string.rep(text, count) end,
+})
+with(string, "byte char format len lower reverse sub upper", strings)
+
+local tables = with(table, "concat getn maxn", {
+  insert = function(items, ...)
+    if shared[items] then refuse_change() end
+    if select("#", ...) > 1 then check_span(..., #items) end
+    return table.insert(items, ...)
+  end,
+  remove = function(items, position)
+    check_span(1, #items)
+    return table.remove(items, position)
+  end,
+  sort = function(items, precedes)
+    table.sort(items, function(one, other)
+      if precedes then return precedes(one, other) end
+      return one < other
+    end)
+  end,
+})
+
+-- The table `redis`
+
+local function command(...)
+  local request, count = { ... }, select("#", ...)
+  if count == 0 then return { err = "ERR Please specify at least one argument for this redis lib call" } end
+  for index = 1, count do
+    local kind = type(request[index])
+    if kind == "number" then
+      request[index] = string.format("%.17g", request[index])
+    elseif kind ~= "string" then
+      return { err = "ERR Lua redis lib command arguments must be strings or integers" }
+    end
+  end
+  return (decode(run_command(version, unpack(request)) or stop(OUT_OF_MEMORY), 1))
+end
+
+local redis = {
+  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+  REDIS_VERSION = "7.0.0", REDIS_VERSION_NUM = 0x070000,
+  pcall = command,
+  call = function(...)
+    local reply = command(...)
+    if type(reply) == "table" and reply.err then error(reply) end
+    return reply
+  end,
+  error_reply = function(text)
+    text = string.gsub(text, "^%-", "")
+    return { err = string.find(text, " ", 1, true) and text or "ERR " .. text }
+  end,
+  status_reply = function(text) return { ok = text } end,
+  sha1hex = function(text) return digest_of(string.sub(text, 1)) or stop(OUT_OF_MEMORY) end,
+  setresp = function(chosen)
+    if chosen ~= 2 and chosen ~= 3 then error({ err = "ERR RESP version must be 2 or 3." }) end
+    version = chosen
+  end,
+  replicate_commands = function() return true end, -- which is always so
+  log = function() end, -- its text could have secrets or personal data
+}
+
+-- The globals
+
+local globals = {
+  cjson = read_only(cjson),
+  math = read_only(math),
+  redis = read_only(redis),
+  string = read_only(strings),
+  table = read_only(tables),
+  pcall = function(...) return caught(pcall(...)) end,
+  xpcall = function(work, handler) -- Lua's own would run the handler inside the hook, where no hook runs
+    local function handled(succeeded, ...)
+      if succeeded then return true, ... end
+      return false, (handler(...))
+    end
+    return handled(caught(pcall(work)))
+  end,
+  rawset = function(items, key, value)
+    if shared[items] then refuse_change() end
+    return rawset(items, key, value)
+  end,
+  unpack = function(items, first, last)
+    check_span(first or 1, last or #items)
+    return unpack(items, first, last)
+  end,
+}
+with(_G, "_VERSION assert error getmetatable ipairs next pairs rawequal rawget select setmetatable", globals)
+with(_G, "tonumber tostring type", globals)
+globals._G = read_only(globals)
+setmetatable(globals, {
+  __index = function(_, name)
+    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+  end,
+})
+debug.setmetatable("", { __index = strings, __metatable = false })
+
+-- Running
+
+-- Return the reason why a script does not compile, or nil.
+local function compile(digest, source)
+  if string.byte(source) == 27 then return "bytecode is not accepted" end
+  local script, problem = loadstring(source, SOURCE)
+  scripts[digest] = script and setfenv(script, globals._G)
+  return problem
+end
+
+-- Return the reply for a script's error. No hook runs here, so it must call no code of the script.
+local function describe(problem, digest)
+  local text, place = type(problem) == "table" and rawget(problem, "err"), ""
+  if type(text) ~= "string" then
+    text = "ERR " .. ((type(problem) == "string" or type(problem) == "number") and problem or "unknown error")
+  end
+  for level = 2, 10 do
+    local frame = debug.getinfo(level, "Sl")
+    if frame and frame.source == SOURCE then
+      place = ", on " .. SOURCE .. ":" .. frame.currentline
+      break
+    end
+  end
+  return resp.line("-", string.sub(text, 1, 4096) .. " script: " .. digest .. place .. ".")
+end
+
+-- Return a script's reply, or the number of the limit that has stopped it. `encoded` has its keys and arguments.
+local function run(digest, encoded, key_count, client_version)
+  local reply
+  deadline, stopped, version = nil, nil, 2
+  xpcall(function()
+    local keys, arguments = {}, {}
+    for index, item in ipairs((decode(encoded, 1))) do
+      if index <= key_count then keys[index] = item else arguments[index - key_count] = item end
+    end
+    globals.KEYS, globals.ARGV = keys, arguments
+    sethook(check_limits, "", HOOK_INSTRUCTIONS)
+    local result = scripts[digest]()
+    reply = encode(result, client_version, version, 0)
+    sethook()
+  end, function(problem)
+    sethook()
+    reply = describe(problem, digest)
+  end)
+  sethook() -- Lua calls no handler when it is out of memory
+  globals.KEYS, globals.ARGV = nil, nil
+  return stopped or reply or OUT_OF_MEMORY
+end
+
+local function clear()
+  scripts = {}
+  collectgarbage()
+end
+
+return compile, run, clear

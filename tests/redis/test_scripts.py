@@ -1,0 +1,181 @@
+"""Lua scripts give the replies that they give in Redis, and stay within their sandbox."""
+
+import random
+from importlib.resources import files
+
+import pytest
+from lupa.lua51 import LuaRuntime
+
+from crdtsync.redis import session
+from crdtsync.redis.scripts import cache, interpreter
+from tests.lengths import cases
+from tests.redis.test_like_redis import Comparison
+from tests.redis.wire import NULL, OK, refused
+
+LIKE_REDIS = r"""
+return {KEYS, ARGV, 3.9, -3.9, 2^53, 'a\0b', true, false, {}, {ok='fine'}, {err='NO way'}, nil, 1}
+return
+return {{double=1.5}, {map={a=1}}, {set={a=true}}}
+return {redis.status_reply('a'), redis.error_reply('b'), redis.error_reply('-MY own'), redis.sha1hex('')}
+redis.replicate_commands() redis.log(redis.LOG_DEBUG, 'x') return #redis.call('TIME')
+redis.call('MSET', 'a', 1.7e15, 'b', 0.1) return redis.call('MGET', 'a', 'b', 'absent')
+return {type(redis.call('GET', 'absent')), redis.call('SET', 'a', 1).ok, redis.pcall('HGET', 'a', 'f').err}
+redis.call('INCR', 'kept') redis.call('HGET', 'a', 'f') redis.call('INCR', 'kept')
+return {redis.call('GET', 'kept'), pcall(redis.call, 'HGET', 'a', 'f')}
+return redis.call('SCAN', 0, 'MATCH', 'kep*', 'COUNT', 100)
+redis.setresp(3) redis.call('HSET', 'h', 'f', 1) return {redis.call('HGETALL', 'h'), true, false}
+return {redis.pcall(), redis.pcall('GET'), redis.pcall('GET', {}), redis.pcall('MULTI'), redis.pcall('EVAL', '', 0)}
+error('mine')
+error({err='MY error'})
+return absent
+new = 1
+redis.call = nil
+return (
+return {xpcall(function() error('a', 0) end, function(text) return text .. 'b' end)}
+local t = {3, 1} table.insert(t, 2) table.insert(t, 1, 9) table.sort(t) return {table.remove(t), unpack(t)}
+return {('a:b'):match('(.-):(.*)'), string.rep('ab ', 5000):gsub('(%a+)%s*', '%1')}
+return cjson.encode({1, 1.5, 'a/"\n\1é', {}, {a={true, false, cjson.null}}, {[3]=1}})
+return cjson.encode(cjson.decode(' [ {"a" : [1e2, null, false]}, [], "\\u00e9\\u20ac\\ud83d\\ude00\\n" ] '))
+return {(pcall(cjson.decode, '[1,]')), (pcall(cjson.decode, '"a')), (pcall(cjson.decode, '1 2'))}
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_scripts_answer_as_in_redis(wire, redis, protocol):
+    comparison, count = Comparison(wire, redis), b"return redis.call('INCR', KEYS[1])"
+    comparison.check(f"HELLO {protocol}", "SCRIPT FLUSH")
+    for script in LIKE_REDIS.splitlines():
+        comparison.check(["EVAL", script, 1, "key", "one", b"\xff\r\n"])
+    digest = cache.digest_of(count).decode()
+    comparison.check(
+        f"EVALSHA {digest} 1 n", ["SCRIPT", "LOAD", count], f"EVALSHA {digest.upper()} 1 n", f"EVALSHA_RO {digest} 1 n",
+        f"SCRIPT EXISTS {digest} x", "MULTI", f"EVALSHA {digest} 1 n", "GET n", "EXEC", ["EVAL_RO", count, 1, "n"],
+        ["EVAL", b"#!lua flags=no-writes\n" + count, 1, "n"], ["EVAL", b"#!lua\n" + count, 1, "n"],
+        "EVAL return 1", "EVAL return -1", "EVAL return x", "SCRIPT LOAD", "SCRIPT FLUSH x", "SCRIPT FLUSH",
+        f"EVALSHA {digest} 1 n", ["EVAL", "return #ARGV", 0, *range(9000)],
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "while true do end",
+        "while true do pcall(function() while true do end end) end",
+        "local function loop() while true do end end xpcall(loop, loop)",
+        "local function deeper() while true do pcall(deeper) end end deeper()",
+        "while true do redis.pcall('GET', 'a') end",
+        "string.find(string.rep('a', 300), '.-.-.-.-.-.-b')",
+        "local a = ('a'):rep(40):gsub(('a?'):rep(40) .. ('a'):rep(40), '')",
+        "string.find(string.rep('a', 4e5), string.rep('a', 2e5) .. 'b', 1, true)",
+        "while true do string.rep('', 2^31 - 1) end",
+        "local t = {} for i = 1, 100 do t = {t, t} end return t",
+    ],
+)
+def test_a_script_that_does_not_end_is_stopped_and_undone(wire, monkeypatch, script):
+    monkeypatch.setattr(interpreter, "SCRIPT_SECONDS", 0.02)
+    before, reply, after = wire.pipeline("INCR n", ["EVAL", f"redis.call('INCR', 'n') {script}", 0], "INCR n")
+    assert refused(reply, "limit of 0.02 s") and (before, after) == (1, 2)
+    assert wire("EVAL", "return 1", 0) == 1
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "local t = {} while true do t[#t + 1] = {} end",
+        "local s = 'a' while true do s = s .. s end",
+        "while true do pcall(string.rep, 'abcdefgh', 1e9) end",
+        "local t = {} for i = 1, 1e9 do t[i] = redis.call('GETRANGE', 'large', i, -1) end",
+    ],
+)
+def test_a_script_that_grows_is_stopped(wire, monkeypatch, script):
+    monkeypatch.setattr(interpreter, "SCRIPT_MEMORY_MAX", 2_000_000)
+    wire("SET", "large", "x" * 500_000)
+    assert refused(wire("EVAL", script, 0), "2,000,000 bytes of memory")
+    assert wire("EVAL", "for i = 1, 20 do redis.call('GETRANGE', 'large', i, -1) end return 1", 0) == 1
+
+
+def test_a_script_reaches_only_its_own_globals_and_leaves_nothing(wire):
+    absent = "os io package require debug dofile loadfile load loadstring python coroutine getfenv setfenv newproxy"
+    for script, error in [
+        *((f"return {name}", "nonexistent global") for name in absent.split()),
+        ("\x1bLua", "bytecode"),
+        ("return ('').dump(type)", "nil value"),
+        ("getmetatable('').__index = {}", "boolean value"),
+        ("setmetatable(_G, {})", "protected metatable"),
+        ("rawset(redis, 'call', 1)", "readonly"),
+        ("table.insert(math, 1)", "readonly"),
+        ("table.insert({}, -2^31, 1)", "out of bounds"),
+        ("unpack({}, 0, 2^31 - 1)", "out of bounds"),
+        ("local function f() return 1 + f() end f()", "stack overflow"),
+        ("local t = {} t[1] = t return t", "stack limit"),
+        ("error(setmetatable({}, {__tostring = function() while true do end end}))", "unknown error"),
+        ("for i = 1, 1e9 do redis.call('SETRANGE', i, 1e6, 'x') end", "A script writes over"),
+        (" " * 300_000, "a script may have"),
+    ]:
+        assert refused(wire("EVAL", script, 0), error), script
+    assert wire("DBSIZE") == 0
+
+
+def test_a_script_cannot_catch_the_protection_of_a_hubs_records(node, wire):
+    node.lwwregister("~hub/links/item").set({})
+    node.map("item:1").update({"name": "lamp"})
+    for command in "EXPIRE item:1 1", "SET item:1 x", "FLUSHDB":
+        script = "redis.call('SET', 'a', 1) pcall(redis.pcall, unpack(ARGV))"
+        assert refused(wire("EVAL", script, 0, *command.split()), "hub")
+    assert wire.pipeline("GET a", "TTL item:1", "HGET item:1 name") == [NULL, -1, b"lamp"]
+
+
+def test_the_interruptible_patterns_equal_those_of_lua():
+    lua, chance = LuaRuntime(), random.Random(0)
+    ours, theirs = lua.execute(files("crdtsync.redis.scripts").joinpath("patterns.lua").read_text()), lua.eval("string")
+    ours.steps_max = 0
+    results = lua.eval("""function(library, text, pattern, start)
+        local all = {}
+        for one, other in library.gmatch(text, pattern) do all[#all + 1] = one .. "," .. tostring(other) end
+        return all, {library.find(text, pattern, start)}, {library.match(text, pattern, start)},
+            {library.gsub(text, pattern, "<%0%1%%>")}, {library.gsub(text, pattern, {a = 1}, 2)},
+            {library.gsub(text, pattern, string.upper)}, {library.find(text, pattern, start, true)}
+    end""")
+    pieces = [
+        "a",
+        "b",
+        "a*",
+        ".-",
+        "b+",
+        ".",
+        "%d?",
+        "[ab]+",
+        "[^a]",
+        "[]a]*",
+        "[%]1-2]",
+        "(a*)",
+        "(.(b?))",
+        "()",
+        "%b()",
+        "%f[%a]",
+        "%(",
+        "$",
+        "^",
+    ]
+    for _ in range(cases(5000)):
+        text = "".join(chance.choices("aab1()]^$", k=chance.randrange(9)))
+        pattern = chance.choice(["", "", "^", "(.)%1"]) + "".join(chance.choices(pieces, k=chance.randrange(4)))
+        given = text, pattern, chance.randrange(-3, 5)
+        one, other = ([list(each.values()) for each in results(library, *given)] for library in (ours, theirs))
+        assert one == other, given
+
+
+def test_the_cache_forgets_the_script_that_was_unused_for_longest(wire, monkeypatch):
+    monkeypatch.setattr(cache, "SCRIPT_CACHE_BYTES_MAX", 700)
+    digests = [wire("SCRIPT", "LOAD", f"return {number}") for number in (1, 2, 1, 3)]
+    assert wire("SCRIPT", "EXISTS", *digests) == [1, 0, 1, 1]
+
+
+def test_without_the_library_the_node_says_so_and_counts_refusals(node, wire_to, monkeypatch, caplog):
+    monkeypatch.setattr(session, "is_installed", lambda: False)
+    wire = wire_to(node)
+    assert "scripts are off" in caplog.text
+    assert refused(wire("EVAL return 0"), "crdtsync[lua]")
+    assert wire.pipeline("lpush l a", "LPUSH l a", "hunter2", "SET a 1")[-1] == OK
+    assert node.status()["service"][0]["refused_commands"] == {"EVAL": 1, "LPUSH": 2, "unknown": 1}
