@@ -33,12 +33,16 @@ cdef class BlockCursor:
     def key(self):
         return self.full_key() if self.current() else b""
 
-    def rows(self, Py_ssize_t most, Py_ssize_t size, Py_ssize_t key_max):
+    def rows(self, Py_ssize_t most, Py_ssize_t size, Py_ssize_t key_max, bint packed=False):
         cdef list found = []
         cdef unsigned char[BLOCK_KEY_MAX] room
         cdef BlockItem item
         cdef bytes image
         while PyList_GET_SIZE(found) < most and size > 0 and self.current():
+            if packed and (record := self.take_record(key_max)) is not None:
+                size -= unpacked_size(record)
+                found.append(record)
+                continue
             if self.is_packed():
                 item.key = self.inner_key(room)
                 image = field_image(&self.opened, self.inner) if has_intact_rows(&self.opened) else None
@@ -52,6 +56,17 @@ cdef class BlockCursor:
             size -= <Py_ssize_t>item.key.size + 5 + PyBytes_GET_SIZE(image)
             found.append(row_pair(block_bytes(text_from(item.key.data + PREFIX, item.key.size - PREFIX)), image))
         return found
+
+    cdef tuple take_record(self, Py_ssize_t key_max):
+        """Move past the current item and return it, if it is unread, in range and can be a packed record."""
+        if self.inner or not self.is_packed() or key_max <= PREFIX + FIELD_KEY_MAX:
+            return None
+        self.open_item()
+        if self.stop is not None and text_order(self.opened.item.key, block_text(self.stop)) >= 0:
+            return None
+        record = record_of_entry(&self.opened) if has_intact_rows(&self.opened) else None
+        self.at += record is not None
+        return record
 
     def iternext(self):
         return self

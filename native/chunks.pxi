@@ -51,7 +51,51 @@ def part_check(
         PyMem_Free(last)
 
 
-def part_distinct(Py_ssize_t count, bytes images not None):
+def records_check(bytes column not None, Py_ssize_t actors, uint64_t stamp_last, Py_ssize_t bytes_max):
+    cdef _ColumnRecords each = _ColumnRecords(column)
+    cdef Field fields[SENT_FIELDS_MAX]  # the next record usually has the same names, which then need no check
+    cdef Fields walk
+    cdef Py_ssize_t number, known = 0, count = 0, size = 0
+    cdef bint has_known_names
+    cdef list last = [0] * actors, unclear = []
+    while each.advance(&walk):
+        if walk.actor >= <uint64_t>len(last) or walk.field.stamp > stamp_last or walk.left > SENT_FIELDS_MAX:
+            fail_record()
+        if map_prefix_size(walk.prefix) != walk.prefix.size or not is_valid_name(walk.prefix.data, walk.prefix.size - 2):
+            fail_record()
+        number, has_known_names = 0, walk.left == <uint64_t>known
+        while next_field(&walk):
+            has_known_names = has_known_names and text_order(fields[number].name, walk.field.name) == 0
+            fields[number] = walk.field
+            number += 1
+            size += walk.prefix.size + walk.field.name.size + 2 + field_row_size(&walk)
+            if not is_plain(walk.field.payload.data, walk.field.payload.size, bytes_max):
+                unclear.append(block_bytes(walk.field.payload))
+        if not (has_known_names or has_valid_names(fields, number)):
+            fail_record()
+        known, count = number, count + number
+        if walk.field.seq > <uint64_t>last[walk.actor]:
+            last[walk.actor] = walk.field.seq
+    return last, unclear, count, size
+
+
+cdef inline bint is_valid_name(const unsigned char* name, size_t size) noexcept:
+    return size <= NAME_MAX and memchr(name, 0, size) == NULL and is_utf8(name, name + size)
+
+
+cdef bint has_valid_names(const Field* fields, Py_ssize_t count) noexcept:
+    """Return whether up to SENT_FIELDS_MAX fields have names that are valid and distinct."""
+    cdef Field ordered[SENT_FIELDS_MAX]
+    cdef Py_ssize_t at
+    memcpy(ordered, fields, count * sizeof(Field))
+    qsort(ordered, count, sizeof(Field), by_name)
+    for at in range(count):
+        if not is_valid_name(ordered[at].name.data, ordered[at].name.size) or (at and by_name(&ordered[at - 1], &ordered[at]) == 0):
+            return False
+    return True
+
+
+def part_distinct(Py_ssize_t count, bytes images not None, bytes records not None=b""):
     cdef Cursor column = over(images, 0)
     cdef Cursor image
     cdef Buffer dots
@@ -59,7 +103,7 @@ def part_distinct(Py_ssize_t count, bytes images not None):
     cdef Walk walk
     cdef uint64_t length, actor, seq
     cdef Py_ssize_t number, start
-    if winners_ascend(count, images):
+    if not records and winners_ascend(count, images):
         return True
     open_buffer(&dots)
     try:
@@ -78,9 +122,20 @@ def part_distinct(Py_ssize_t count, bytes images not None):
             walk = walk_context(&row)
             while step(&walk):
                 put_dot(&dots, walk.actor, walk.seq)
+        if records:
+            put_record_dots(&dots, records)
         return are_distinct(<Entry*>dots.data, dots.size // <Py_ssize_t>sizeof(Entry))
     finally:
         close_buffer(&dots)
+
+
+cdef int put_record_dots(Buffer* dots, bytes records) except -1:
+    cdef _ColumnRecords each = _ColumnRecords(records)
+    cdef Fields walk
+    while each.advance(&walk):
+        while next_field(&walk):
+            put_dot(dots, walk.actor, walk.field.seq)
+    return 0
 
 
 cdef bint winners_ascend(Py_ssize_t count, bytes images) noexcept:

@@ -495,6 +495,19 @@ cdef int unpack_puts(Entries puts, Py_ssize_t start, Py_ssize_t stop, Entries ou
     return 0
 
 
+def puts_overlap(Entries puts not None):
+    cdef unsigned char[BLOCK_KEY_MAX] room
+    cdef BlockText first
+    cdef Py_ssize_t number
+    cdef Shape known
+    known.text.size = 0
+    for number in range(1, puts.size):
+        item_of_put(puts, number, &known, room, &first)
+        if text_order(item_at(puts, number - 1).key, first) >= 0:
+            return True
+    return False
+
+
 def puts_unpack(Entries puts not None):
     cdef Entries unpacked = Entries()
     unpack_puts(puts, 0, puts.size, unpacked)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from crdtsync.kernels.pure.fast_write import BY_ELEMENT, BY_GROWTH, BY_PRESENCE, BY_STEP, BY_VALUE, BY_VALUES, SLOW_PATH
 from crdtsync.kernels.pure.operations import cell_carry
 from crdtsync.kernels.pure.packed_records import PACKED_RECORD
+from crdtsync.kernels.pure.record_chunks import map_prefix
 from crdtsync.kernels.pure.records import BY_FIELDS
 from crdtsync.kernels.pure.requests import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE
 from crdtsync.kernels.pure.table import LENGTH, LOG_KEY, NUMBER, PLAIN, PLAIN_MAX, TableChanges, encode_log, encode_row
@@ -75,7 +76,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         texts_check,
         texts_pack,
     )
-    from crdtsync.kernels.pure.chunks import pairs_pack, part_check, part_distinct, part_rows, rows_merge
+    from crdtsync.kernels.pure.chunks import pairs_pack, part_check, part_distinct, part_rows, records_check, rows_merge
     from crdtsync.kernels.pure.columns import (
         rows_actors,
         rows_beyond,
@@ -122,9 +123,17 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         presence_remove,
         values_set,
     )
-    from crdtsync.kernels.pure.packed_entries import puts_unpack
+    from crdtsync.kernels.pure.packed_entries import puts_overlap, puts_unpack
     from crdtsync.kernels.pure.packed_records import records_keys, records_rows, table_records
     from crdtsync.kernels.pure.pages import tree_walk
+    from crdtsync.kernels.pure.record_chunks import (
+        listing_gather,
+        listing_reach,
+        listing_rows,
+        listing_split,
+        records_pack,
+        records_unpack,
+    )
     from crdtsync.kernels.pure.records import FastRecords
     from crdtsync.kernels.pure.requests import operations_read
     from crdtsync.kernels.pure.rows import (
@@ -221,6 +230,10 @@ else:
         layer_put,
         layer_put_records,
         layer_rows,
+        listing_gather,
+        listing_reach,
+        listing_rows,
+        listing_split,
         listings_merge,
         log_read,
         maps_read,
@@ -237,9 +250,13 @@ else:
         presences_add,
         push_pack,
         push_unpack,
+        puts_overlap,
         puts_unpack,
+        records_check,
         records_keys,
+        records_pack,
         records_rows,
+        records_unpack,
         registers_read,
         row_cell,
         row_cell_value,
@@ -385,8 +402,13 @@ __all__ = [
     "layer_put",
     "layer_put_records",
     "layer_rows",
+    "listing_gather",
+    "listing_reach",
+    "listing_rows",
+    "listing_split",
     "listings_merge",
     "log_read",
+    "map_prefix",
     "maps_read",
     "name_prefix",
     "operations_read",
@@ -401,9 +423,13 @@ __all__ = [
     "presences_add",
     "push_pack",
     "push_unpack",
+    "puts_overlap",
     "puts_unpack",
+    "records_check",
     "records_keys",
+    "records_pack",
     "records_rows",
+    "records_unpack",
     "registers_read",
     "row_cell",
     "row_cell_value",

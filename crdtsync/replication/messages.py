@@ -132,6 +132,7 @@ class Pull(Message, frozen=True):
     clock: Clock
     scan_from: bytes | None = None  # to resume a snapshot transfer: the object prefix to continue after
     scan_clock: Clock = {}  # T0 of the snapshot to resume or, without `scan_from`, to complete
+    packed: bool = False  # the requester can read packed records in a snapshot
 
 
 class Part(Message, frozen=True):

@@ -78,8 +78,9 @@ class OutgoingDelta:
 class OutgoingSnapshot:
     """A snapshot being sent: rows in key order, each chunk read from a durable state that covers `scan_clock`."""
 
-    def __init__(self, store: ReplicaStore, first: Part, after: bytes, settings: Config) -> None:
+    def __init__(self, store: ReplicaStore, first: Part, after: bytes, settings: Config, packed: bool = False) -> None:
         self._store, self._first, self._after, self._settings = store, first, after, settings
+        self._packed = packed  # whether chunks may have packed records
         self._read: deque[PackedRows] = deque()  # unsent fragments of the last key range read
         self.bucket, self.target = first.bucket, first.scan_clock
         self.number = 0
@@ -90,7 +91,7 @@ class OutgoingSnapshot:
 
     def _read_next(self, part_bytes: int) -> tuple[PackedRows, bytes]:
         """Return the next key range's rows and the resume point, which is b"" at the end."""
-        return self._store.deltas.scan(self.bucket, self._after, part_bytes)
+        return self._store.deltas.scan(self.bucket, self._after, part_bytes, self._packed)
 
     def next_part(self, rows_max: int = 0) -> Part:
         """Return the next chunk. After the last one, the receiver pulls a delta from `scan_clock` to finish."""
@@ -260,7 +261,7 @@ class Replica:
         )  # fmt: skip
 
     def open_scan(
-        self, bucket: str, after: bytes = b"", scan_clock: Clock | None = None, transfer: int = 0
+        self, bucket: str, after: bytes = b"", scan_clock: Clock | None = None, transfer: int = 0, packed: bool = False
     ) -> OutgoingSnapshot | None:
         """Open a snapshot from `after`. Return None if the bucket is corrupt or `scan_clock` is not durable."""
         with self.store.lock:
@@ -269,7 +270,7 @@ class Replica:
                 return None
             start = synced if scan_clock is None else scan_clock
             first = self._part(bucket, transfer, False, {}, start, scan=True, scan_clock=dict(start))
-            return OutgoingSnapshot(self.store, first, after, self.settings)
+            return OutgoingSnapshot(self.store, first, after, self.settings, packed)
 
     def open_changes(self, bucket: str, scan_clock: Clock, transfer: int = 0) -> CatchUpRound | None:
         """Open a catch-up round for a staged snapshot. Return None if this replica does not cover `scan_clock`."""
@@ -476,7 +477,7 @@ class Replica:
             return STALE_BASE  # the earlier chunks have been dropped, for example to install an edge node's delta
         rows = self._reassemble(part, staged)
         if not is_fragment(part.rows):
-            checked = self._checked(part.bucket, rows) if rows.count else None
+            checked = self._checked(part.bucket, rows) if rows.count or rows.records or rows.record_rows else None
             self.store.staging.add(part.bucket, t0, checked, resume)
             if since and part.last:
                 self.store.staging.advance(part.bucket, part.scan_clock)

@@ -95,7 +95,7 @@ class DeltaSource(Protocol):
     def stream(self, bucket: str, clock: Clock, part_bytes: int) -> tuple[Clock, Generator[PackedRows, None, None]]:
         """Return a durable state's version vector and, lazily, its delta. Exhaust or close the generator."""
 
-    def scan(self, bucket: str, after: bytes, part_bytes: int) -> tuple[PackedRows, bytes]:
+    def scan(self, bucket: str, after: bytes, part_bytes: int, packed: bool = False) -> tuple[PackedRows, bytes]:
         """Return the snapshot chunk after the key `after`, and where any replica can resume (b"" at the end)."""
 
 

@@ -103,7 +103,9 @@ def _ballot(ballot: Ballot) -> None:
     _range(BadRecord, "a ballot's absence", ballot.absent, 0, ABSENCE_MAX)
 
 
-def _rows(rows: PackedRows, settings: Config) -> None:
+def _rows(rows: PackedRows, settings: Config, in_snapshot: bool = False) -> None:
+    if (rows.records or rows.record_rows) and (not in_snapshot or is_fragment(rows)):
+        raise BadTransfer("Only a whole chunk of a snapshot may have packed records.")
     if len(rows.actors) > settings.actors_per_part_max or rows.size() > settings.cluster.part_bytes_max + 2**20:
         raise BadTransfer(f"A chunk with {rows.size()} bytes and {len(rows.actors)} actors is too large.")
     _range(BadTransfer, "a count of rows", rows.count, 0, len(rows.keys))
@@ -202,7 +204,7 @@ def _part(message: m.Part, settings: Config) -> None:
     _range(BadTransfer, "a chunk's number", message.number, 0, NUMBER_MAX)
     _range(BadTransfer, "an incarnation", message.start, 0, SEQ_MAX)
     _range(BadTransfer, "a GC horizon timestamp", message.stamp_floor, 0, STAMP_FLOOR_LAST)
-    _rows(message.rows, settings)
+    _rows(message.rows, settings, message.scan)
     _clock(BadTransfer, "base", message.base, settings)
     _clock(BadTransfer, "target", message.target, settings)
     if message.floor or message.synced or message.scan_clock:

@@ -10,17 +10,19 @@ Row = tuple[bytes, bytes]  # (row key, encoded row), both with local actor index
 class PackedRows(msgspec.Struct, frozen=True):
     """The rows of one chunk as columns of bytes, with the chunk's own actor table.
 
-    Actor references inside `keys` (counter cells) and `images` (encoded rows) are indexes into `actors`.
+    Actor references inside `keys` (counter cells), `images` (encoded rows) and `records` are indexes into `actors`.
     """
 
     actors: tuple[int, ...]  # 64-bit actor ids, ascending
     count: int
     keys: bytes
     images: bytes
+    records: bytes = b""  # packed records, only in a snapshot: see crdtsync.kernels.pure.record_chunks
+    record_rows: int = 0  # the rows that they stand for, which `count` does not include
 
     def size(self) -> int:
         """Return the size in bytes of the columns and the actor table."""
-        return len(self.keys) + len(self.images) + 8 * len(self.actors)
+        return len(self.keys) + len(self.images) + len(self.records) + 8 * len(self.actors)
 
 
 NO_ROWS = PackedRows(actors=(), count=0, keys=b"", images=b"")

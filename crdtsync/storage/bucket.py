@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from itertools import islice
+from operator import countOf
 from typing import Any, cast
 
 from crdtsync.clocks.vector import Clock, join
@@ -624,7 +625,7 @@ class Bucket(BucketState):
         for layer in (self.active, self.frozen):
             if layer is not None:
                 total += layer.packed_rows
-                total += sum((image is not None) - (key in layer.origin) for key, image in layer.loose.items())
+                total += len(layer.loose) - countOf(layer.loose.values(), None) - len(layer.origin)
         return total
 
     # -- the digest

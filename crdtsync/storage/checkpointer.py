@@ -22,6 +22,7 @@ from crdtsync.storage.table.checkpoint_encode import (
     freeze,
     make_room,
     purge_dropped,
+    separate_events,
     write_bucket,
     write_record,
 )
@@ -118,6 +119,16 @@ class Checkpointer:
         """Checkpoint once `checkpoint_bytes` are dirty, so that a bulk load does not fill the memory."""
         if self._core.dirty - self._reserved > self._core.config.checkpoint_bytes:
             self.checkpoint()
+
+    def keep_up(self) -> None:
+        """Like `checkpoint_if_large`, but leave the work to the background thread until writers would be delayed."""
+        core = self._core
+        limit = min(2 * core.config.checkpoint_bytes, core.throttle_bytes)
+        with core.lock:
+            while self.running and core.dirty > limit:
+                core.changed.wait()
+        if core.dirty > limit:
+            self.checkpoint_if_large()
 
     def is_dirty(self) -> bool:
         """Return whether a checkpoint has something to write."""
@@ -266,6 +277,7 @@ class Checkpointer:
             tally = write_bucket(frozen, changes)
             write_record(frozen, tally, frozen.bucket.fold_frozen(tally.digest), changes)
             written.append((frozen, tally))
+        separate_events(buckets, changes)
         return written
 
     def _write_meta(self, changes: Changes, position: Position) -> int:

@@ -30,6 +30,7 @@ from crdtsync.kernels import (
     layer_put,
     layer_put_records,
     records_keys,
+    records_rows,
     rows_digest,
 )
 from crdtsync.rows.keys import MAP
@@ -90,8 +91,10 @@ class Memtable(LayerState):
         "_is_sealed",
         "_packed",
         "_ranges",
+        "_received",
         "_searched",
         "_zones",
+        "has_received_records",
         "replaced",
     )
 
@@ -108,6 +111,8 @@ class Memtable(LayerState):
         self.arrived: list[Arrived] = []  # non-local rows that are not in the event log yet
         self._arrived_last: dict[int, int] = {}  # covers the events in the first `_arrived_seen` items of `arrived`
         self._arrived_seen = 0
+        self._received: list[dict[bytes, bytes]] = []  # packed records from a peer whose rows are not in `arrived` yet
+        self.has_received_records = False
         self.runs: list[Run] = []  # events of local batches that are not in the event log yet
         self.size = 0  # approximate bytes of the WAL records that produced the rows, of `origin` and of overhead
         self.replaced = 0  # bytes in `origin` that `Core.add_dirty` has yet to add to `size`
@@ -145,6 +150,12 @@ class Memtable(LayerState):
         start, stop = self._packed or (least, b"")
         self._packed = min(start, least), max(stop, greatest + b"\xff")  # no field name has that byte
         layer_put_records(self, records, objects)
+
+    def add_received_records(self, records: dict[bytes, bytes], objects: ObjectCache) -> None:
+        """Like `add_records`, for those of a snapshot. Their events are added to the event log lazily."""
+        self.has_received_records = True
+        self.add_records(records, objects)
+        self._received.append(records)
 
     def note_events(self, actor: int, first: int, keys: Sequence[bytes]) -> None:
         """Record consecutive local events starting at seq `first`. They are added to the event log lazily."""
@@ -202,6 +213,10 @@ class Memtable(LayerState):
 
         A node that pushes its own writes thus spends little on the rows that it receives.
         """
+        while self._received:
+            keys, fields = records_rows(self._received[-1])
+            self.arrived.append((keys, [*fields], [None] * len(keys)))
+            self._received.pop()
         for _, images, _ in self.arrived[self._arrived_seen :]:
             layer_last(images, self._arrived_last)
         if self._arrived_last.get(actor, 0) <= seq:

@@ -211,7 +211,7 @@ def read_join_done(b: pb.JoinDone, limits: Limits) -> m.JoinDone:
 def put_pull(x: m.Pull) -> pb.Pull:
     return pb.Pull(
         transfer=x.transfer, bucket=x.bucket, clock=put_clock(x.clock), scan_from=x.scan_from,
-        scan_clock=put_clock(x.scan_clock),
+        scan_clock=put_clock(x.scan_clock), packed=x.packed,
     )  # fmt: skip
 
 
@@ -222,6 +222,7 @@ def read_pull(b: pb.Pull, limits: Limits) -> m.Pull:
         clock=read_clock(b.clock, limits, "pull.clock"),
         scan_from=b.scan_from if b.HasField("scan_from") else None,
         scan_clock=read_clock(b.scan_clock, limits, "pull.scan_clock"),
+        packed=b.packed,
     )
 
 

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
+
 from crdtsync.config import Config
 from crdtsync.errors import BadFrame
 from crdtsync.replication.messages import Part
@@ -24,7 +26,8 @@ except ImportError:  # installed without its dependencies
 
 COMPRESS_MIN_BYTES = 4 * 1024  # bytes of columns; a smaller chunk fits in a few packets anyway
 LEVEL = 1  # zstd level; columns are repetitive, and catching up should not be CPU-bound
-KEYS, IMAGES = 1, 2  # the bits of pb.PackedRows.compressed
+KEYS, IMAGES, RECORDS = 1, 2, 4  # the bits of pb.PackedRows.compressed
+COLUMNS = {KEYS: "keys", IMAGES: "images", RECORDS: "records"}
 
 
 def is_enabled(config: Config) -> bool:
@@ -34,19 +37,18 @@ def is_enabled(config: Config) -> bool:
 
 def should_compress(part: Part) -> bool:
     """Return whether a chunk is worth compressing: it is large and not a push."""
-    return not part.push and len(part.rows.keys) + len(part.rows.images) >= COMPRESS_MIN_BYTES
+    return not part.push and len(part.rows.keys) + len(part.rows.images) + len(part.rows.records) >= COMPRESS_MIN_BYTES
 
 
 def compress(rows: PackedRows) -> tuple[PackedRows, int]:
     """Compress each column that gets smaller. Return the rows and the bit mask of the compressed columns."""
     compressor: Any = zstandard.ZstdCompressor(level=LEVEL, write_checksum=True, write_content_size=True)
-    keys, images = compressor.compress(rows.keys), compressor.compress(rows.images)
-    bits = KEYS * (len(keys) < len(rows.keys)) | IMAGES * (len(images) < len(rows.images))
-    small = PackedRows(
-        actors=rows.actors, count=rows.count,
-        keys=keys if bits & KEYS else rows.keys, images=images if bits & IMAGES else rows.images,
-    )  # fmt: skip
-    return small, bits
+    smaller, bits = dict[str, bytes](), 0
+    for bit, name in COLUMNS.items():
+        column = getattr(rows, name)
+        if column and len(compressed := compressor.compress(column)) < len(column):
+            smaller[name], bits = compressed, bits | bit
+    return msgspec.structs.replace(rows, **smaller), bits
 
 
 def expand_parts(frame: pb.Frame, limits: Limits) -> None:
@@ -61,14 +63,13 @@ def expand_parts(frame: pb.Frame, limits: Limits) -> None:
         rows = message.part.rows
         if not limits.zstd or zstandard is None:
             raise BadFrame("part.rows is compressed, but this node did not advertise zstd.")
-        if rows.compressed & ~(KEYS | IMAGES):
-            raise BadFrame(f"part.rows.compressed is {rows.compressed}; the known bits are {KEYS} and {IMAGES}.")
-        if rows.compressed & KEYS:
-            rows.keys = _decompress(rows.keys, remaining, "part.rows.keys")
-            remaining -= len(rows.keys)
-        if rows.compressed & IMAGES:
-            rows.images = _decompress(rows.images, remaining, "part.rows.images")
-            remaining -= len(rows.images)
+        if rows.compressed & ~sum(COLUMNS):
+            raise BadFrame(f"part.rows.compressed is {rows.compressed}; the known bits are {list(COLUMNS)}.")
+        for bit, name in COLUMNS.items():
+            if rows.compressed & bit:
+                column = _decompress(getattr(rows, name), remaining, f"part.rows.{name}")
+                setattr(rows, name, column)
+                remaining -= len(column)
         rows.compressed = 0
 
 

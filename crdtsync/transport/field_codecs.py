@@ -38,6 +38,7 @@ MEMBER_STATES: dict[str, pb.MemberState] = {
     EXPIRED: pb.MEMBER_STATE_EXPIRED,
 }
 _KEYS, _IMAGES = pb.PackedRows.KEYS_FIELD_NUMBER, pb.PackedRows.IMAGES_FIELD_NUMBER
+_RECORDS = pb.PackedRows.RECORDS_FIELD_NUMBER
 Fields = dict[str, Any]  # a nested message; building it as a protobuf object would cost an extra encode and decode
 MEMBER_STATE_NAMES = {number: name for name, number in MEMBER_STATES.items()}
 
@@ -274,8 +275,11 @@ def rows_field(number: int, rows: PackedRows, compressed: int) -> list[bytes]:
     """
     if rows == NO_ROWS:
         return []
-    head = pb.PackedRows(actors=rows.actors, count=rows.count, compressed=compressed).SerializeToString()
-    return bytes_field(number, head, *bytes_field(_KEYS, rows.keys), *bytes_field(_IMAGES, rows.images))
+    head = pb.PackedRows(actors=rows.actors, count=rows.count, compressed=compressed, record_rows=rows.record_rows)
+    columns = [*bytes_field(_KEYS, rows.keys), *bytes_field(_IMAGES, rows.images)]
+    if rows.records:
+        columns += bytes_field(_RECORDS, rows.records)
+    return bytes_field(number, head.SerializeToString(), *columns)
 
 
 def bytes_field(number: int, *pieces: bytes) -> list[bytes]:
@@ -313,7 +317,7 @@ def read_rows(rows: pb.PackedRows, limits: Limits, what: str, pieces: bool = Fal
         raise BadFrame(f"{what} claims {count} rows in {len(keys)} bytes of keys.")
     if count == 0 and (keys or (images and not pieces)):
         raise BadFrame(f"{what} has columns but no rows.")
-    return PackedRows(actors=actors, count=count, keys=keys, images=images)
+    return PackedRows(actors, count, keys, images, rows.records, rows.record_rows)
 
 
 # ---- settings

@@ -51,6 +51,13 @@ def zstd_frame(column: bytes, **how: Any) -> bytes:
 # ---- single frames
 
 
+def test_packed_records_are_compressed_too() -> None:
+    message = msgspec.structs.replace(part(), rows=PackedRows((1,), 0, b"", b"", PLAIN, 7))
+    frame = compressed_frame(message)
+    assert compression.should_compress(message) and len(frame) < len(PLAIN) // 10
+    assert decode(frame) == message
+
+
 def test_round_trip() -> None:
     message = part()
     frame = compressed_frame(message)
@@ -119,8 +126,8 @@ def test_expansion_limit_applies_to_the_entire_frame() -> None:
 
 
 def test_unknown_compression_bits_and_compressed_repairs_are_rejected() -> None:
-    with pytest.raises(BadFrame, match=r"part\.rows\.compressed is 4"):
-        decode(frame_with_columns(zstd_frame(PLAIN), compressed=4))
+    with pytest.raises(BadFrame, match=r"part\.rows\.compressed is 8"):
+        decode(frame_with_columns(zstd_frame(PLAIN), compressed=8))
     rows = pb.PackedRows(actors=[1], count=1, keys=zstd_frame(PLAIN), compressed=1)
     request = pb.Frame(messages=[pb.Message(repair_request=pb.RepairRequest(bucket="b", keys=rows))])
     with pytest.raises(BadFrame, match=r"repair_request\.keys .*compressed"):

@@ -35,6 +35,7 @@ Storage:
 Packing:
     packed_records  the fields of a new record as one row, in the write-ahead log and the memtable
     packed_entries  the fields of a map as one entry of a block
+    record_chunks   packed records in the chunks of a snapshot
 
 Fast paths and API:
     state       attributes that compiled code accesses as C fields

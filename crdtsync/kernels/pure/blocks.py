@@ -28,13 +28,15 @@ from crdtsync.kernels.pure.entries import Entries
 from crdtsync.kernels.pure.packed_entries import (
     KEY_MAX,
     MALFORMED,
+    ROW_KEY_MAX,
     Item,
     item_keys,
     item_of_put,
     item_pairs,
     items_pack,
 )
-from crdtsync.kernels.pure.table import table_read
+from crdtsync.kernels.pure.record_chunks import listing_reach, record_of
+from crdtsync.kernels.pure.table import PREFIX, table_read
 
 HEAD = struct.Struct("<IH")  # crc, number of entries
 FIXED = HEAD.size + 3 * 2  # bytes of a block besides its strings and the offsets of its entries
@@ -242,18 +244,36 @@ class BlockCursor:
         pair = self._current()
         return b"" if pair is None else pair[0]
 
-    def rows(self, most: int, size: int, key_max: int) -> list[Pair]:
+    def rows(self, most: int, size: int, key_max: int, packed: bool = False) -> list[Pair]:
         """Move over up to `most` entries, stopping once they total `size` bytes, and return them decoded as rows.
 
         Like `table_read`, it stops at an entry that is corrupt, or whose key has `key_max` bytes or more.
+        With `packed`, it returns a listing (see record_chunks.py), with a packed record for each entry that allows it.
         """
         rows: list[Pair] = []
         while len(rows) < most and size > 0 and (pair := self._current()) is not None:
+            if packed and (record := self._take_record(key_max)) is not None:
+                size -= listing_reach([record], size)[1]
+                rows.append(record)
+                continue
             if not table_read([pair], min(key_max, KEY_MAX + 1), rows):
                 break
             self._advance()
             size -= len(pair[0]) + len(pair[1])
         return rows
+
+    def _take_record(self, key_max: int) -> Pair | None:
+        """Move past the current item and return it, if it is unread, in range and can be a packed record."""
+        assert self._block is not None
+        item, rows = self._block.item(self._at), list[Pair]()
+        if self._inner or not item.shape or key_max <= PREFIX + ROW_KEY_MAX:
+            return None
+        if self._stop is not None and item.key >= self._stop:
+            return None
+        record = record_of(rows) if table_read(self._pairs, key_max, rows) == len(self._pairs) else None
+        if record is not None:
+            self._at, self._pairs = self._at + 1, []
+        return record
 
     def iternext(self) -> BlockCursor:
         """Return an iterator over the pairs from the current one on, which is the cursor itself."""

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crdtsync.kernels.pure.columns import rows_remap, rows_unpack
+from crdtsync.kernels.pure.columns import rows_remap, rows_size, rows_unpack
 from crdtsync.kernels.pure.joins import row_conflict, row_join
-from crdtsync.kernels.pure.keys import EXTENSIONS, TAIL
+from crdtsync.kernels.pure.keys import EXTENSIONS, NAME_MAX, TAIL
+from crdtsync.kernels.pure.packed_records import MALFORMED, record_fields
+from crdtsync.kernels.pure.record_chunks import SENT_FIELDS_MAX, column_records, listing_rows, map_prefix
 from crdtsync.kernels.pure.row_codec import CELL, LATEST, PRESENCE, VALUES, Image, decode, decode_context
 from crdtsync.kernels.pure.rows import row_log_dots
 from crdtsync.kernels.pure.varint import varint_decode
@@ -42,8 +44,34 @@ def part_check(
     return last, unclear, first, final, ascending
 
 
-def part_distinct(count: int, images: bytes) -> bool:
-    """Return whether no dot belongs to more than one row, given the `images` column of a validated chunk."""
+def records_check(
+    column: bytes, actors: int, stamp_last: int, bytes_max: int
+) -> tuple[list[int], list[bytes], int, int]:
+    """Like `part_check`, for the `records` column. Raises ValueError.
+
+    Returns the highest seq of each actor, the values that need a full check, and the number and the unpacked size of
+    the rows that the records stand for.
+    """
+    last, unclear, count, size = [0] * actors, list[bytes](), 0, 0
+    for prefix, record in column_records(column):
+        actor, fields = record_fields(prefix, record)
+        names = {field.name for field in fields}
+        if actor >= actors or fields[0].stamp > stamp_last or not len(names) == len(fields) <= SENT_FIELDS_MAX:
+            raise ValueError(MALFORMED)
+        if map_prefix(prefix) != prefix or not all(map(_is_name, [prefix[:-2], *names])):
+            raise ValueError(MALFORMED)
+        last[actor] = max(last[actor], fields[-1].seq)
+        unclear += [field.payload for field in fields if not is_plain(field.payload, bytes_max)]
+        count, size = count + len(fields), size + rows_size(listing_rows([(prefix, record)]))
+    return last, unclear, count, size
+
+
+def _is_name(name: bytes) -> bool:
+    return len(name) <= NAME_MAX and 0 not in name and _is_text(name)
+
+
+def part_distinct(count: int, images: bytes, records: bytes = b"") -> bool:
+    """Return whether no dot belongs to more than one row, given these columns of a validated chunk."""
     dots, at = list[tuple[int, int]](), 0
     for _ in range(count):
         start = at
@@ -52,6 +80,8 @@ def part_distinct(count: int, images: bytes) -> bool:
             raise ValueError(f"image is cut off at offset {start}")
         dots += row_log_dots(images[at : at + length])
         at += length
+    for _, image in listing_rows(list(column_records(records))):
+        dots += row_log_dots(image)
     return len(set(dots)) == len(dots)
 
 

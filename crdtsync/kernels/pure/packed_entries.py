@@ -240,6 +240,12 @@ def item_of_put(key: bytes, value: bytes) -> Item:
     return Item(key, value)
 
 
+def puts_overlap(puts: Entries) -> bool:
+    """Return whether one of the sorted puts has a key from the first to the last key of another."""
+    items = (item_of_put(*pair) for pair in puts.pairs(0, len(puts)))
+    return any(one.key >= item_keys(other)[0] for one, other in pairwise(items))
+
+
 def puts_unpack(puts: Entries) -> Entries:
     """Return the puts in the same order, with each packed entry replaced by the entries that it stands for."""
     unpacked = Entries()

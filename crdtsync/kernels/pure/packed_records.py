@@ -1,12 +1,12 @@
-"""Packed records: all fields of a new record as one row, in the write-ahead log and in the memtable.
+"""Packed records: all fields of a new record as one row, in the write-ahead log, the memtable and snapshots.
 
 Its key is the map's prefix, `name NUL m`, which is no row key. It stands for n live registers that one actor has
 written with consecutive events and one timestamp:
 
     u8 4; varint actor, first seq, stamp, n; n x (varint len, field name, varint len, payload)
 
-The fields are in the order of their events. Functions take `records` as {prefix: packed record}. A packed record never
-leaves the store, so a malformed one is a fault in the program, and raises ValueError.
+The fields are in the order of their events. Functions take `records` as {prefix: packed record}. A malformed one raises
+ValueError. Those from a peer must pass `records_check` first, which also looks at their names and values.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def record_pack(actor: int, first: int, stamp: int, fields: list[tuple[bytes, by
     return head + b"".join(varint_encode(len(text)) + text for field in fields for text in field)
 
 
-def _fields(prefix: bytes, record: bytes) -> tuple[int, list[Field]]:
+def record_fields(prefix: bytes, record: bytes) -> tuple[int, list[Field]]:
     """Return a record's actor and its fields."""
     try:
         actor, at = varint_decode(record, 1)
@@ -70,7 +70,7 @@ def records_rows(records: Records) -> tuple[list[bytes], list[bytes]]:
     """Return the keys and the encoded rows of all fields."""
     keys, images = [], []
     for prefix, record in records.items():
-        actor, fields = _fields(prefix, record)
+        actor, fields = record_fields(prefix, record)
         keys += [prefix + field.name + REGISTER for field in fields]
         images += [register_of(actor, field) for field in fields]
     return keys, images
@@ -98,7 +98,7 @@ def table_records(number: int, records: Records, rows: Entries, log: Entries) ->
     `records` must not change meanwhile.
     """
     for prefix, record in records.items():
-        actor, fields = _fields(prefix, record)
+        actor, fields = record_fields(prefix, record)
         events = [Field(field.name, field.seq) for field in fields]
         log.add(as_puts(packed_items(Owner(OF_LOG, number, actor, prefix), events)))
         rows.add(as_puts(packed_items(Owner(OF_ROWS, number, actor, prefix), sorted(fields))))

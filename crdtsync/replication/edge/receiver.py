@@ -156,6 +156,8 @@ class Receiver:
     def on_part(self, part: Part) -> None:
         """Handle a push, or a message of a reply. Raises BadTransfer."""
         ctx, bucket, fetch = self.ctx, part.bucket, self.fetches.get(part.bucket)
+        if part.rows.records:
+            raise BadTransfer("A chunk on a link to an edge node has packed records, which were not requested.")
         ctx.counters["rows_arrived"] += part.rows.count
         if bucket in self.channel.problems:
             ctx.counters["rows_retried"] += part.rows.count

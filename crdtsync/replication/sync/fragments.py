@@ -53,4 +53,4 @@ class FragmentBuffer:
             raise BadTransfer("A fragmented chunk ends without its rows.")
         images = b"".join([*self._images, rows.images])
         self._images, self.bytes = [], 0
-        return PackedRows(rows.actors, rows.count, rows.keys, images)
+        return PackedRows(rows.actors, rows.count, rows.keys, images, rows.records, rows.record_rows)

@@ -5,7 +5,8 @@
 A delta too large to read at once is served as a snapshot transfer (a scan). Its rows are read from durable state in key
 order, chunk by chunk, and staged on the receiver's disk. It can resume at (last key, T0) from any member whose durable
 vector covers T0, and a delta from T0 completes it. A smaller delta cannot resume. After it has been cut, a snapshot
-replaces it if the peer has nothing, or once the cuts have wasted as many rows as the bucket has.
+replaces it if the peer has nothing, or once the cuts have wasted as many rows as the bucket has. A peer that
+has nothing of a large bucket gets a snapshot at once, so that both nodes and the link work at the same time.
 
 The data in flight to one peer, pushes included, is kept far below the queue size at which the transport closes a link.
 A node never pulls more buckets from one peer than a peer serves concurrently. A transfer of at least `BULK` bytes keeps
@@ -46,6 +47,7 @@ IN_FLIGHT_DIVISOR = 32
 # A sender is silent while it reads a delta. A requester that gave up before a busy sender was done would ask for a
 # larger delta each time, and never catch up.
 READ_EVENTS_PER_SECOND, READ_SECONDS_MAX = 5000, 300
+SNAPSHOT_ROWS = 50_000  # rows in the table above which a peer with no events gets a snapshot, whatever their size
 STAGED_OVER = 4  # multiple of transfer_bytes_max above which an incoming delta is rejected as invalid
 
 
@@ -59,6 +61,7 @@ class ServedPull:
         # A peer that has nothing, or only a staged snapshot, need not wait for memory. A snapshot or a catch-up round
         # sends it no more rows than it lacks, and both are streamed from disk.
         self.needs_room = bool(shared) and not pull.scan_clock
+        self.packed = pull.packed and not peer.lacks  # the rows for a peer with fewer features are checked one by one
         self.reading: DeltaRead | None = None  # the delta, held until its last chunk is sent
         self.source: OutgoingDelta | OutgoingSnapshot | None = None  # set once the transfer is open
         self.allowed = window  # chunks below this number may be sent
@@ -185,13 +188,13 @@ class Transfers:
         assert peer.link is not None
         clock, transfer = ctx.replica.clock(bucket), ctx.next_transfer()
         incoming = Incoming(self.joining or not ctx.replica.has_copy(bucket))
-        pull = Pull(transfer=transfer, bucket=bucket, clock=clock)
+        pull = Pull(transfer=transfer, bucket=bucket, clock=clock, packed=True)
         if staging is not None and staging[1]:
             incoming.progress = staging
-            pull = Pull(transfer=transfer, bucket=bucket, clock=clock, scan_from=staging[1], scan_clock=staging[0])
+            pull = msgspec.structs.replace(pull, scan_from=staging[1], scan_clock=staging[0])
         elif staging is not None:
             incoming.scan_clock = staging[0]
-            pull = Pull(transfer=transfer, bucket=bucket, clock=staging[0], scan_clock=staging[0])
+            pull = msgspec.structs.replace(pull, clock=staging[0], scan_clock=staging[0])
         self.asked[bucket] = RequestedPull(peer.link, peer, pull, incoming, ctx.now)
         ctx.counters["pulls"] += 1
         ctx.send(peer.link, pull)
@@ -333,13 +336,17 @@ class Transfers:
         link.pulled[pull.bucket] = pull.transfer
         shared = _meet(pull.clock, ctx.store.buckets.clock(pull.bucket))
         served = ServedPull(link, peer, pull, shared, ctx.settings.credit_parts, ctx.now)
-        if pull.scan_from is None:
-            served.reading = self._reading(pull, served)
-        else:
-            served.source = ctx.replica.open_scan(pull.bucket, pull.scan_from, pull.scan_clock, pull.transfer)
+        if pull.scan_from is not None:
+            served.source = ctx.replica.open_scan(
+                pull.bucket, pull.scan_from, pull.scan_clock, pull.transfer, served.packed
+            )
             if served.source is None:
                 ctx.send(link, Abort(transfer=pull.transfer, push=False, code="stale_base"))
                 return
+        elif not pull.clock and ctx.store.buckets.row_counts(pull.bucket)["rows"] > SNAPSHOT_ROWS:
+            served.source = ctx.replica.open_scan(pull.bucket, transfer=pull.transfer, packed=served.packed)
+        if served.source is None:
+            served.reading = self._reading(pull, served)
         self.served[link.number, pull.transfer] = served
         ctx.counters["pulls_served"] += 1
         if self._may_run(served, self._has_room()):
@@ -464,7 +471,7 @@ class Transfers:
         if reading.answer is not None:
             source = replica.outgoing(served.bucket, reading.clock, served.transfer, False, reading.answer)
         source = source or replica.open_changes(served.bucket, served.scan_clock, served.transfer)
-        source = source or replica.open_scan(served.bucket, transfer=served.transfer)
+        source = source or replica.open_scan(served.bucket, transfer=served.transfer, packed=served.packed)
         if source is None:
             self._refuse(served, "busy")
         elif self._may_send(served.peer):
@@ -483,7 +490,9 @@ class Transfers:
         if part.members:
             members = ctx.list_for_link(served.link, part.members, part.members_digest)
             part = msgspec.structs.replace(part, members=members)
-        ctx.counters["rows_sent"] += part.rows.count
+        ctx.counters["rows_sent"] += part.rows.count + part.rows.record_rows
+        if part.rows.records:
+            ctx.counters["rows_sent_packed"] += part.rows.record_rows
         ctx.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
         ctx.send(served.link, part)
         served.under_way[part.number] = part.rows.size()

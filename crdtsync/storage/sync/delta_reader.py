@@ -8,8 +8,7 @@ from contextlib import closing
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.errors import Overloaded
-from crdtsync.kernels import CELL, row_kind, rows_newer
-from crdtsync.rows.keys import after_object, object_prefix
+from crdtsync.kernels import rows_newer
 from crdtsync.rows.packed import NO_ROWS, Delta, PackedRows, Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import Catalog, refuse_damaged
@@ -17,6 +16,7 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.sync import hand_backs
 from crdtsync.storage.sync.packing import Packer, size_of
 from crdtsync.storage.sync.rescue_file import MARK
+from crdtsync.storage.sync.snapshot_reader import counter_end, read_chunk
 from crdtsync.storage.util.timeslice import Sliced, run_to_end, sort_in_slices
 from crdtsync.storage.view import View
 
@@ -42,7 +42,7 @@ class SortedDelta:
         while end < len(rows) and (size < part_bytes or rows[end][0] <= resume):
             size += len(rows[end][0]) + len(rows[end][1])
             if size >= part_bytes:
-                resume = _counter_end(rows[end]) or rows[end][0]
+                resume = counter_end(rows[end]) or rows[end][0]
             end += 1
         return self._packer.pack(rows[start:end]), resume if end < len(rows) else b""
 
@@ -212,11 +212,11 @@ class DeltaReader:
                 return
             yield rows
 
-    def scan(self, bucket: str, after: bytes, part_bytes: int) -> tuple[PackedRows, bytes]:
+    def scan(self, bucket: str, after: bytes, part_bytes: int, packed: bool = False) -> tuple[PackedRows, bytes]:
         """Return a snapshot chunk of durable rows after the key `after`, and where to resume (b"" at the end).
 
         A chunk never ends between the cells of one counter, whose order differs between replicas. Any replica can
-        therefore continue the scan.
+        therefore continue the scan. With `packed`, the chunk may have packed records.
         """
         core = self._core
         core.wal.check_usable()
@@ -226,8 +226,9 @@ class DeltaReader:
                 return NO_ROWS, b""
             refuse_damaged(held)
         with core.errors:
-            rows, resume = self._scan_rows(held, after, part_bytes)
-            chunk, record = self._packer.pack(rows), core.wal.last_record
+            rows, resume = read_chunk(core, held, after, part_bytes, packed)
+            chunk = self._packer.pack_listing(rows) if packed else self._packer.pack(rows)
+            record = core.wal.last_record
         core.wal.wait_durable(record)  # after a power cut, a peer would have rows of events that we lost
         return chunk, resume
 
@@ -244,38 +245,11 @@ class DeltaReader:
         found: list[Row] = []
         with core.errors:
             for _ in range(FILTERED_CHUNKS):
-                rows, after = self._scan_rows(held, after, part_bytes)
+                rows, after = read_chunk(core, held, after, part_bytes)
                 found += rows_newer(rows, known)
                 if not after or 2 * size_of(found) >= part_bytes:
                     break
             return self._packer.pack(found), after
-
-    def _scan_rows(self, bucket: Bucket, after: bytes, part_bytes: int) -> tuple[list[Row], bytes]:
-        """Read slice by slice. Slices may be of different states; each covers the scan's version vector."""
-        rows: list[Row] = []
-        size, resume = 0, b""
-        start: bytes | None = after + b"\0" if after else b""
-        while start is not None:
-            found, start = bucket.scan_page(b"", start, self._core.config.slice_rows)
-            found_size = size_of(found)
-            if size + found_size < part_bytes:
-                rows += found
-                size += found_size
-                resume = _counter_end(rows[-1]) if rows else b""
-            else:
-                for row in found:
-                    if size >= part_bytes and (not resume or row[0] > resume):
-                        return rows, resume or rows[-1][0]
-                    rows.append(row)
-                    size += len(row[0]) + len(row[1])
-                    resume = _counter_end(row)
-            self._core.let_others_in()
-        return rows, b""
-
-
-def _counter_end(row: Row) -> bytes:
-    """Return a key after the last cell of the row's counter, or b"" for other rows."""
-    return after_object(object_prefix(row[0])) if row_kind(row[1]) == CELL else b""
 
 
 def _collect_up_to(slices: Iterable[list[Row]], bytes_max: int) -> Sliced[list[Row] | None]:

@@ -5,7 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from crdtsync.config import Config
-from crdtsync.kernels import CELL, keys_pack, rows_actors, rows_pack, rows_size
+from crdtsync.kernels import (
+    CELL,
+    keys_pack,
+    listing_gather,
+    listing_reach,
+    listing_rows,
+    listing_split,
+    records_pack,
+    rows_actors,
+    rows_pack,
+    rows_size,
+)
 from crdtsync.rows.keys import is_extension, parse
 from crdtsync.rows.packed import NO_ROWS, PackedRows, Row
 from crdtsync.storage.actors import Actors
@@ -28,6 +39,20 @@ class Packer:
         order = sorted(rows_actors(rows), key=ids.__getitem__)
         keys, images = rows_pack(rows, dict(zip(order, range(len(order)), strict=True)))
         return PackedRows(tuple(map(ids.__getitem__, order)), len(rows), keys, images)
+
+    def pack_listing(self, listing: list[Row]) -> PackedRows:
+        """Pack sorted rows and packed records into one chunk, with as many maps as possible as packed records."""
+        limit = self._config.cluster.part_bytes_max
+        rows, records, writers = listing_split(listing_gather(listing))
+        if not records:
+            return self.pack(rows)
+        ids = self._actors.ids
+        order = sorted(rows_actors(rows) | writers, key=ids.__getitem__)
+        positions, actors = {index: at for at, index in enumerate(order)}, tuple(ids[index] for index in order)
+        chunk = PackedRows(actors, len(rows), *rows_pack(rows, positions), *records_pack(records, positions))
+        if chunk.size() > limit or listing_reach(records, limit)[1] >= limit:  # only rows can be sent in fragments
+            return self.pack(listing_rows(listing))
+        return chunk
 
     def fit_one_chunk(self, rows: list[Row], part_bytes: int) -> bool:
         """Return whether `split` would leave these rows together."""

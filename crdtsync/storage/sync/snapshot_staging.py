@@ -13,11 +13,12 @@ The hidden bucket's `staged` dict is the state of the transfer. It is stored on 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import takewhile
 from typing import Any
 
 from crdtsync.clocks.vector import Clock, covers, join
 from crdtsync.errors import BadTransfer, RowDamaged
-from crdtsync.kernels import layer_find, row_context, row_covered
+from crdtsync.kernels import keys_bounds, layer_find, records_rows, row_context, row_covered
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import HIDDEN, Bucket
 from crdtsync.storage.catalog import Catalog
@@ -31,6 +32,7 @@ from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload, payload_of
 
 BEGINNING = b"\0"  # the resume point before the first complete chunk; it sorts before every row key
+END = b"\xff"  # sorts after every key name and field name, which are UTF-8
 SENDER = "\0"  # in a hidden bucket's name, separates the bucket from the sender of a delta; see `page_spool`
 
 
@@ -42,6 +44,7 @@ class SnapshotStaging:
     ) -> None:
         self._core, self._catalog, self._identity = core, catalog, identity
         self._applier, self._checkpointer = applier, checkpointer
+        self._ends: dict[int, bytes] = {}  # by the number of a hidden bucket, a key that none of its rows is above
 
     def hidden(self, bucket: str) -> Bucket | None:
         """Return the hidden bucket in which a snapshot of `bucket` is staged."""
@@ -78,15 +81,13 @@ class SnapshotStaging:
             self._check_own_events(bucket.partition(SENDER)[0], staged)
             most = staged.most(self._catalog.expand(bucket, scan_clock, None, [staged]))
             hidden = self.begin(bucket, scan_clock, staged)
-            keys, images = staged.columns(core.actors.index)
             _count_events(hidden, core.actors.to_indexes(most))
-            size = core.config.slice_rows
-            for at in range(0, max(len(keys), 1), size):
-                last = at + size >= len(keys)
-                self._add_slice(hidden, keys[at : at + size], images[at : at + size], resume if last else None)
-                if not last:
-                    core.let_others_in()
-        self._checkpointer.checkpoint_if_large()
+            try:
+                self._add_chunk(hidden, staged, resume)
+            except RowDamaged:  # a row of this chunk, staged before a crash; resuming would fail here forever
+                self.drop(bucket)
+                raise
+        self._checkpointer.keep_up()
 
     def advance(self, bucket: str, scan_clock: Clock) -> None:
         """Raise the snapshot's version vector to `scan_clock`, once the changes up to there are staged too.
@@ -129,6 +130,7 @@ class SnapshotStaging:
                 self._reopen(hidden)
             else:
                 hidden = self._catalog.add(self._catalog.new(bucket, HIDDEN))
+                self._ends.pop(hidden.number, None)
                 # Older versions read `direct`, and install a snapshot without merging only if it is true.
                 hidden.staged = {"t0": flat(t0), "resume": BEGINNING, "direct": False, "finish": None, "most": []}
             return hidden
@@ -197,7 +199,8 @@ class SnapshotStaging:
             written = 0 if held is None else held.clock.get(self._core.actors.index[own], 0)
             at = staged.beyond({own: written}, NO_BOUND)
             if at >= 0:
-                raise BadTransfer(f"Row {staged.rows[at][0]!r} has an event of our own actor that we never wrote.")
+                key, _ = staged.all_rows()[at]
+                raise BadTransfer(f"Row {key!r} has an event of our own actor that we never wrote.")
 
     def _reopen(self, hidden: Bucket) -> None:
         """Clear the `finish` that a failed attempt left, because more rows are about to be staged."""
@@ -205,14 +208,50 @@ class SnapshotStaging:
         if hidden.staged is not None and hidden.staged["finish"]:
             self.put_state(hidden, {**hidden.staged, "finish": None})
 
-    def _add_slice(self, hidden: Bucket, keys: list[bytes], images: list[bytes], resume: bytes | None) -> None:
+    def _add_chunk(self, hidden: Bucket, staged: ValidatedChunk, resume: bytes) -> None:
+        """Stage a chunk in slices. Its rows beyond all staged ones need no lookup, and such records stay packed."""
+        core = self._core
+        (keys, images), records = staged.columns(core.actors.index), staged.records(core.actors.index)
+        end = self._end(hidden)
+        self._ends[hidden.number] = max(end, _bounds(keys)[1], next(reversed(records)) + END if records else b"")
+        overlapping = list(takewhile(end.__ge__, records))
+        field_keys, field_images = records_rows({prefix: records.pop(prefix) for prefix in overlapping})
+        if records:
+            self._add_records(hidden, records, staged.record_bytes, staged.part.record_rows - len(field_keys))
+        keys, images, size = field_keys + keys, field_images + images, core.config.slice_rows
+        for at in range(0, max(len(keys), 1), size):
+            last = at + size >= len(keys)
+            self._add_slice(hidden, keys[at : at + size], images[at : at + size], end, resume if last else None)
+            if not last:
+                core.let_others_in()
+
+    def _end(self, hidden: Bucket) -> bytes:
+        """Return a key that no staged row is above. Raises RowDamaged."""
+        assert hidden.staged is not None
+        end: bytes = hidden.staged["resume"]
+        if not end or hidden.clock or hidden.damaged or "cursor" in hidden.staged:
+            return END  # this is not the first pass in key order
+        if hidden.number in self._ends:
+            return self._ends[hidden.number]
+        while rows := hidden.scan(b"", end, self._core.config.slice_rows):  # staged just before a crash
+            end = rows[-1][0]
+        return end
+
+    def _add_records(self, hidden: Bucket, records: dict[bytes, bytes], size: int, rows: int) -> None:
+        """Like `put_rows`, for packed records of new keys, which stand for so many `rows` of `size` bytes."""
+        core = self._core
+        with core.lock:
+            head = record_types.STAGED, hidden.number, hidden.staged
+            core.wal.journal.append(payload_of([], [], *head, records=records))
+            hidden.active.add_received_records(records, hidden.objects)
+            core.add_dirty(hidden, size, rows)
+
+    def _add_slice(
+        self, hidden: Bucket, keys: list[bytes], images: list[bytes], end: bytes, resume: bytes | None
+    ) -> None:
         with self._core.lock:
             assert hidden.staged is not None
-            try:
-                before = layer_find(hidden, keys)
-            except RowDamaged:  # a row of this chunk, staged before a crash; resuming would fail here forever
-                self.drop(hidden.name)
-                raise
+            before: Images = [None] * len(keys) if _bounds(keys)[0] > end else layer_find(hidden, keys)
             state = hidden.staged if resume is None else {**hidden.staged, "resume": resume}
             self.put_rows(hidden, (record_types.STAGED, hidden.number, state), keys, images, before)
             hidden.staged, hidden.meta_dirty = state, True
@@ -236,6 +275,11 @@ class SnapshotStaging:
             if at:
                 self._core.let_others_in()
             yield rows[at : at + size]
+
+
+def _bounds(keys: list[bytes]) -> tuple[bytes, bytes]:
+    """Return the least and the greatest key, or b"" for both if there is none."""
+    return keys_bounds(keys, 0, len(keys))[0] if keys else (b"", b"")
 
 
 def _count_events(hidden: Bucket, most: Clock) -> None:

@@ -19,9 +19,13 @@ from crdtsync.kernels import (
     PRESENCE,
     VALUES,
     keys_unpack,
+    listing_rows,
+    map_prefix,
     part_check,
     part_distinct,
     part_rows,
+    records_check,
+    records_unpack,
     row_cell,
     row_latest,
     row_payloads,
@@ -38,13 +42,14 @@ Columns = tuple[list[bytes], list[bytes]]  # row keys and encoded rows
 
 
 class ValidatedChunk(msgspec.Struct, frozen=True):
-    """A fully validated chunk."""
+    """A fully validated chunk. Its keys, `rows`, `columns` and `local` leave out its packed records."""
 
     part: PackedRows
     last: list[int]  # for each actor in the chunk's table, the highest seq in any row; 0 if none
     first: bytes  # key of the first row, without the actor suffix of a counter cell
     final: bytes  # key of the last row, likewise
     ascending: bool  # whether the keys strictly ascend, which proves that there are no duplicates
+    record_bytes: int = 0  # the size of the rows that its packed records stand for
 
     @property
     def actors(self) -> tuple[int, ...]:
@@ -56,15 +61,19 @@ class ValidatedChunk(msgspec.Struct, frozen=True):
         """The rows, with actors as positions in the chunk's table. Decoded on every access."""
         return rows_unpack(self.part.count, self.part.keys, self.part.images, len(self.part.actors))
 
+    def all_rows(self) -> list[Row]:
+        """Return `rows`, followed by the rows that the packed records stand for."""
+        return self.rows + listing_rows(list(_records_of(self.part).items()))
+
     def beyond(self, clock: Clock, bound: int = 0) -> int:
-        """Return the index of the first row with an event beyond `clock` ({actor id: seq}), or -1.
+        """Return the index of the first of `all_rows` with an event beyond `clock` ({actor id: seq}), or -1.
 
         `bound` is the seq assumed for actors that are not in `clock`.
         """
         actors = self.part.actors
         for at, actor in enumerate(actors):
             if self.last[at] > clock.get(actor, bound):
-                return rows_beyond(self.rows, {at: clock.get(actor, bound) for at, actor in enumerate(actors)})
+                return rows_beyond(self.all_rows(), {at: clock.get(actor, bound) for at, actor in enumerate(actors)})
         return -1
 
     def most(self, clock: Clock) -> Clock:
@@ -75,6 +84,10 @@ class ValidatedChunk(msgspec.Struct, frozen=True):
         """Return the keys and the encoded rows, with local actor indexes."""
         part = self.part
         return part_rows(part.count, part.keys, part.images, list(map(index.get, part.actors, repeat(0))))
+
+    def records(self, index: Mapping[int, int]) -> dict[bytes, bytes]:
+        """Return the packed records by ascending prefix, with local actor indexes."""
+        return records_unpack(self.part.records, [index[actor] for actor in self.actors])
 
     def local(self, index: Mapping[int, int]) -> list[Row]:
         """Return the rows with local actor indexes."""
@@ -106,14 +119,37 @@ def check_part(part: PackedRows, config: Config) -> ValidatedChunk:
                     check_row(*rows[number], config)
         if not ascending and len(set(keys_unpack(part.count, part.keys, len(part.actors)))) != part.count:
             raise ValueError("a row appears twice")
+        if part.records or part.record_rows:
+            staged = _with_records(staged, config)
     except (ValueError, OverflowError) as error:
         raise BadTransfer(f"A chunk is invalid: {error}.") from error
     return staged
 
 
+def _with_records(staged: ValidatedChunk, config: Config) -> ValidatedChunk:
+    """Validate the packed records of a chunk whose other rows are valid. Raises ValueError."""
+    part, bounds = staged.part, config.cluster
+    last, unclear, count, size = records_check(part.records, len(part.actors), STAMP_LAST, bounds.value_bytes_max)
+    if count != part.record_rows:
+        raise ValueError(f"its packed records have {count} fields, not {part.record_rows}")
+    if size > 2 * bounds.part_bytes_max:  # the sender counts with its own actor indexes, which may be shorter
+        raise ValueError(f"its packed records stand for {size} bytes, over twice cluster.part_bytes_max")
+    for payload in unclear:
+        values.decode(payload, bounds.depth_max, bounds.value_bytes_max)
+    keys = keys_unpack(part.count, part.keys, len(part.actors))
+    if keys and not _records_of(part).keys().isdisjoint(map(map_prefix, keys)):
+        raise ValueError("a map appears both as a packed record and as rows")
+    return msgspec.structs.replace(staged, last=list(map(max, staged.last, last)), record_bytes=size)
+
+
+def _records_of(part: PackedRows) -> dict[bytes, bytes]:
+    """Return validated packed records, with actors as positions in the chunk's table."""
+    return records_unpack(part.records, list(range(len(part.actors))))
+
+
 def check_events(part: PackedRows) -> None:
     """Raise BadTransfer if two rows of a validated chunk share an event. The event log can refer to only one."""
-    if not part_distinct(part.count, part.images):
+    if not part_distinct(part.count, part.images, part.records):
         raise BadTransfer("Two rows of a chunk share one event.")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from crdtsync.clocks.vector import Clock, join
-from crdtsync.kernels import TableChanges, table_records, table_rows
+from crdtsync.kernels import TableChanges, puts_overlap, puts_unpack, table_records, table_rows
 from crdtsync.storage.bucket import HIDDEN, Bucket
 from crdtsync.storage.memtable import ROW_OVERHEAD, Memtable
 from crdtsync.storage.table.encoding import BUCKETS, DEAD, LOG, ROWS, encode_meta, physical, prefix
@@ -85,6 +85,17 @@ def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
     fields, size, digest = table_records(number, frozen.packed, puts[ROWS], puts[LOG])
     tally.rows, tally.size, tally.digest = tally.rows + fields, tally.size + size, (tally.digest + digest) % 2**128
     return tally
+
+
+def separate_events(buckets: list[FrozenBucket], changes: Changes) -> None:
+    """Unpack the puts to the event log if they overlap, which would fail this commit and every later attempt.
+
+    That takes a faulty peer, which has sent one event in two chunks of a snapshot. Each chunk is valid by itself.
+    """
+    if any(each.layer.has_received_records for each in buckets):
+        changes.puts[LOG].sort()
+        if puts_overlap(changes.puts[LOG]):
+            changes.puts[LOG] = puts_unpack(changes.puts[LOG])
 
 
 def write_record(frozen: FrozenBucket, tally: TableDelta, digest: int | None, changes: Changes) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from hashlib import blake2b
 from itertools import chain, groupby
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -19,6 +19,7 @@ from crdtsync.kernels import (
     NUMBER,
     PLAIN_MAX,
     BlockCursor,
+    listing_gather,
     pairs_take,
     row_log_dots,
     row_read,
@@ -194,6 +195,21 @@ def read_rows(
     bytes, and sorted here. `wanted` limits the read-ahead for callers that need only a few rows.
     """
     return chain.from_iterable(_read_pages(snapshot, bucket, start, stop, damage, min(wanted, DECODE_BATCH)))
+
+
+def read_listing(snapshot: Snapshot, bucket: int, start: bytes, most: int, size: int) -> list[Row]:
+    """Return up to `most` rows and packed records from the row key `start` on, of about `size` bytes at most.
+
+    It stops before a long key or a corrupt row, which `read_rows` handles.
+    """
+    if len(start) >= STEM:
+        return []
+    first, last, size = prefix(bucket) + start, prefix(bucket + 1), min(size, READ_BYTES_MAX)
+    if hasattr(snapshot, "listing"):  # only LMDB's snapshots have packed entries
+        return cast("list[Row]", snapshot.listing(first, last, most, size))
+    rows: list[Row] = []
+    table_read(pairs_take(snapshot.range(ROWS, first, last), most, size)[0], PREFIX + STEM, rows)
+    return listing_gather(rows)
 
 
 def _read_pages(

@@ -463,6 +463,16 @@ class LmdbSnapshot:
         except lmdb.Error as error:
             raise unreadable(self._owner.path, error) from error
 
+    def listing(self, start: bytes, stop: bytes, most: int, size: int) -> list[Row]:
+        """Like the first list of `plain_rows`, but with packed records, and limited to about `size` bytes."""
+        try:
+            blocks = self._blocks(ROWS)
+            if blocks is None or not blocks.set_range(start, stop):
+                return []
+            return blocks.rows(most, size, PREFIX + STEM, packed=True)
+        except lmdb.Error as error:
+            raise unreadable(self._owner.path, error) from error
+
     def _blocks(self, database: str) -> BlockCursor | None:
         handle = self._databases.get(PACKED.get(database, ""))
         if handle is None:

@@ -182,18 +182,22 @@ class Ballot(_message.Message):
     def __init__(self, proposer: _Optional[str] = ..., epoch: _Optional[int] = ..., start: _Optional[int] = ..., number: _Optional[int] = ..., victim: _Optional[str] = ..., victim_epoch: _Optional[int] = ..., config: _Optional[int] = ..., absent: _Optional[int] = ...) -> None: ...
 
 class PackedRows(_message.Message):
-    __slots__ = ("actors", "count", "keys", "images", "compressed")
+    __slots__ = ("actors", "count", "keys", "images", "compressed", "records", "record_rows")
     ACTORS_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     IMAGES_FIELD_NUMBER: _ClassVar[int]
     COMPRESSED_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    RECORD_ROWS_FIELD_NUMBER: _ClassVar[int]
     actors: _containers.RepeatedScalarFieldContainer[int]
     count: int
     keys: bytes
     images: bytes
     compressed: int
-    def __init__(self, actors: _Optional[_Iterable[int]] = ..., count: _Optional[int] = ..., keys: _Optional[bytes] = ..., images: _Optional[bytes] = ..., compressed: _Optional[int] = ...) -> None: ...
+    records: bytes
+    record_rows: int
+    def __init__(self, actors: _Optional[_Iterable[int]] = ..., count: _Optional[int] = ..., keys: _Optional[bytes] = ..., images: _Optional[bytes] = ..., compressed: _Optional[int] = ..., records: _Optional[bytes] = ..., record_rows: _Optional[int] = ...) -> None: ...
 
 class Writers(_message.Message):
     __slots__ = ("actors", "positions", "nodes")
@@ -390,18 +394,20 @@ class HoldingAnswer(_message.Message):
     def __init__(self, round: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., buckets: _Optional[str] = ..., confirmed: _Optional[str] = ...) -> None: ...
 
 class Pull(_message.Message):
-    __slots__ = ("transfer", "bucket", "clock", "scan_from", "scan_clock")
+    __slots__ = ("transfer", "bucket", "clock", "scan_from", "scan_clock", "packed")
     TRANSFER_FIELD_NUMBER: _ClassVar[int]
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     SCAN_FROM_FIELD_NUMBER: _ClassVar[int]
     SCAN_CLOCK_FIELD_NUMBER: _ClassVar[int]
+    PACKED_FIELD_NUMBER: _ClassVar[int]
     transfer: int
     bucket: str
     clock: Clock
     scan_from: bytes
     scan_clock: Clock
-    def __init__(self, transfer: _Optional[int] = ..., bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., scan_from: _Optional[bytes] = ..., scan_clock: _Optional[_Union[Clock, _Mapping]] = ...) -> None: ...
+    packed: bool
+    def __init__(self, transfer: _Optional[int] = ..., bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., scan_from: _Optional[bytes] = ..., scan_clock: _Optional[_Union[Clock, _Mapping]] = ..., packed: bool = ...) -> None: ...
 
 class Part(_message.Message):
     __slots__ = ("transfer", "bucket", "push", "node", "start", "number", "base", "rows", "last", "target", "floor", "stamp_floor", "synced", "members", "scan", "scan_clock", "scan_next", "members_digest", "writers", "leased")

@@ -119,6 +119,18 @@ def test_seeds_with_packed_records_reach_them() -> None:
 
 
 @pytest.mark.long
+def test_snapshots_carry_packed_records_through_faults() -> None:
+    inside: Counter[str] = Counter()
+    for seed in range(PAGES_FROM, PAGES_FROM + FEATURE_SEEDS):
+        plan = draw(seed)
+        plan.long_transfers = True
+        verdict = run(seed, plan=plan)
+        assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
+        inside.update(verdict.inside)
+    assert inside["rows_sent_packed"]
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("first", range(PAGES_FROM, PAGES_FROM + 150, 50))
 def test_seeds_with_packed_records_pass(first: int) -> None:
     for seed in range(first, first + long_cases(50, at_least=3)):

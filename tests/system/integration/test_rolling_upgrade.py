@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 import crdtsync
+from crdtsync.replication.sync.transfers import SNAPSHOT_ROWS
 from tests.system.integration.released import COMMIT, Released, unpack_release
 from tests.system.integration.waiting import until
 
@@ -138,3 +139,21 @@ def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: 
             assert status["cluster"] == cluster and not status["rescue"]
             assert {(each["state"], each["epoch"]) for each in status["members"].values()} == {("member", 1)}
             assert not {"peer_faults", "bad_frame", "started_over"} & set(status["counters"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", [COMMIT, "178cee52"])
+def test_snapshots_of_records_pass_between_releases(tmp_path: Path, commit: str) -> None:
+    with ExitStack() as stack:
+        first = stack.enter_context(crdtsync.open(tmp_path / "first", listen="127.0.0.1:0", **QUICK))
+        record = {f"field{number}": number for number in range(20)}
+        for number in range(SNAPSHOT_ROWS // len(record) + 1):
+            first.map(f"record{number}").update(record)
+        first.local.store.checkpoint()
+        digest, old = first.digest(), Released(unpack_release(tmp_path, commit))
+        stack.callback(old.stop)
+        address = old.open(tmp_path / "old", join=[first.address], transfer_bytes_max=2**20, **QUICK)
+        assert old("node.digest()") == digest and not first.status()["counters"].get("rows_sent_packed")
+        first.close()
+        with crdtsync.open(tmp_path / "last", listen="127.0.0.1:0", join=[address], **QUICK) as last:
+            assert last.digest() == digest
