@@ -3,6 +3,7 @@
 | modules                                            | job                                                        |
 |----------------------------------------------------|------------------------------------------------------------|
 | `settings`, `sessions`, `database`                 | the keys of the hub file; connections and transactions     |
+| `reader`, `queries`, `batches`, `freshness`        | ask the catalogue, in few requests and only when needed    |
 | `tables`, `schema`                                 | what the server says about a table                         |
 | `catalogue`, `fitting`, `ids`                      | describe and create tables, in shared terms; local ids     |
 | `sequences`                                        | reads and sets MariaDB's sequences, for ranges             |
@@ -97,7 +98,8 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         super().__init__(system, flows, folder)
         self._db = Database(self.settings, folder, Fence(system.name, flows, lambda: self.term))
         self._mark = self.settings.mark or system.name
-        self._schema = Schema(self._db, flows, lambda flow: self.keeps_json_null(flow))  # the hub sets that later
+        # The hub sets these two attributes later.
+        self._schema = Schema(self._db, flows, lambda flow: self.keeps_json_null(flow), lambda: self.stored_notes)
         # For the tables without transactions, which MySQL does not let a transaction write to.
         self._apart = Schema(self._db.another(), flows, lambda flow: self.keeps_json_null(flow))
         self._marks, self._epochs = Marks(self._schema, self._mark), identity.Epochs(self._schema)
@@ -106,7 +108,7 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         self._pagers: dict[str, Pager] = {}  # by resource
 
     def check(self) -> list[Problem]:
-        with unavailable_on_error():
+        with unavailable_on_error(), self._schema.reader.one_look():
             return list(Checker(self._schema).problems())
 
     def check_fence(self) -> list[Problem]:
@@ -145,7 +147,7 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
 
     def identity(self) -> Identity:
         with unavailable_on_error():
-            return identity.identify(self._db, self.system.name, self.flows, self.stream_position())
+            return identity.identify(self._schema, self.system.name, self.flows, self.stream_position())
 
     def leave_mark(self, mark: Mark) -> bool:
         further = [marks.TABLE] if marks.are_needed(self.flows) else []

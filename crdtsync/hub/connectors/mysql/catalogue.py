@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import Any
 
@@ -281,14 +282,18 @@ class MySQLCatalogue(Catalogue):
         return MySQLDialect(is_mariadb=self._db.server.is_mariadb, version=self._db.server.version)
 
     def sequences(self) -> MySQLSequences:
-        return MySQLSequences(self._db)
+        return MySQLSequences(self._schema.reader)
 
     def tables(self) -> list[TableDefinition]:
         """Those in the URL's database."""
-        with unavailable_on_error():
-            home, names = self._db.address.database, sorted(name for (name,) in self._db.query("SHOW TABLES"))
-            found = [self.table(f"{home}.{name}") for name in names if not name.startswith(OWN_PREFIXES)]
-        return [table for table in found if table is not None]
+        with unavailable_on_error(), self.one_look():
+            self._tables.expect_usual()
+            names = self._schema.reader.kinds(self._db.address.database)
+            found = self._tables.listed(name for name in names if not name.startswith(OWN_PREFIXES))
+            return list(map(self._definition, found.values()))
+
+    def one_look(self) -> AbstractContextManager[None]:
+        return self._schema.reader.one_look()
 
     def table(self, name: str) -> TableDefinition | None:
         with unavailable_on_error():
@@ -298,7 +303,8 @@ class MySQLCatalogue(Catalogue):
     def create_tables(self, tables: Sequence[TableDefinition]) -> None:
         """Each statement commits, so each makes a complete table.  Without the checks, it may refer to a later one."""
         with unavailable_on_error(), self._db.held():
-            missing = [table for table in tables if self._tables.get(table.name) is None]
+            with self.one_look():
+                missing = [table for table in tables if self._tables.get(table.name) is None]
             for database in {table.name.partition(".")[0] for table in missing if "." in table.name}:
                 if (database,) not in self._db.query("SHOW DATABASES"):
                     self._db.run([f"CREATE DATABASE IF NOT EXISTS {quote(database)}"])
@@ -346,7 +352,9 @@ class MySQLCatalogue(Catalogue):
 
     def fitted(self, table: TableDefinition) -> TableDefinition:
         with unavailable_on_error():
-            return fitting.fitted(self._db, table)
+            reader = self._schema.reader
+            reader.once("fitting", lambda: fitting.expect_small(self._tables, table, self._definition))
+            return fitting.fitted(reader, table)
 
     def identities(
         self, tables: Mapping[str, TableDefinition], known: Mapping[str, TableIdentity], mark: Any

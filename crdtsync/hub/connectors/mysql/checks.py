@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pymysql
 
@@ -18,7 +18,7 @@ from crdtsync.hub.connectors.mysql.snapshot import paging_key
 from crdtsync.hub.connectors.mysql.tables import Name, Relation, qualified
 from crdtsync.hub.connectors.sql import checks, fences, hub_marks
 from crdtsync.hub.connectors.sql.delivery_numbers import unnumbered, writes_counters
-from crdtsync.hub.connectors.sql.tables import MissingTable
+from crdtsync.hub.connectors.sql.tables import MissingTable, NoTable
 from crdtsync.hub.spec import Flow
 
 TYPES = checks.Types(text="TEXT", key="VARCHAR(255)", serial="SERIAL", moment="DATETIME(6)", now="NOW(6)")
@@ -29,7 +29,8 @@ class Checker:
 
     def __init__(self, schema: Schema) -> None:
         self._db, self._tables, self._flows = schema.db, schema.tables, schema.flows
-        user, _, host = self._db.one("SELECT CURRENT_USER()").rpartition("@")
+        self._reader = schema.reader
+        user, _, host = self._reader.user().rpartition("@")
         self._user = f"{text_literal(user)}@{text_literal(host)}"
         self._status: LogStatus | None = None
 
@@ -38,8 +39,17 @@ class Checker:
             yield from self._log()
         if marks.are_needed(self._flows):
             yield from self._marks()
+        self._reader.expect([_prepared(each) for flow in self._flows for each in self._trials_for(flow)])
         for flow in self._flows:
             yield from self._flow(flow)
+
+    def _trials_for(self, flow: Flow) -> Iterator[str]:
+        """Yield the statements that `_flow` is going to try."""
+        if flow.may_create_table:
+            yield _creation(self._tables.name_of(flow.resource))
+        with Ignoring(*DENIED), suppress(NoTable):
+            table = self._tables.require(flow.resource)
+            yield from _trials(checks.privileges(flow), table.sql, next(iter(table.columns))).values()
 
     def fence_problems(self) -> Iterator[Problem]:
         if grant := self._grant_for_own_table(fences.TABLE, "token"):
@@ -56,20 +66,14 @@ class Checker:
     def _may(self, statement: str) -> bool:
         """The server checks the privileges of a statement as it prepares it."""
         try:
-            self._db.query(f"PREPARE crdtsync FROM {text_literal(statement)}")
+            self._reader.rows(_prepared(statement))
         except pymysql.MySQLError as error:
             return error_number(error) not in DENIED
         return True
 
     def _lacking(self, privileges: list[str], table: str, column: str) -> list[str]:
         """Those of some privileges on a table that the user does not have."""
-        statements = {
-            "SELECT": f"SELECT * FROM {table}",
-            "INSERT": f"INSERT INTO {table} () VALUES ()",
-            "UPDATE": f"UPDATE {table} SET {quote(column)} = DEFAULT",
-            "DELETE": f"DELETE FROM {table}",
-        }
-        return [privilege for privilege in privileges if not self._may(statements[privilege])]
+        return [privilege for privilege, trial in _trials(privileges, table, column).items() if not self._may(trial)]
 
     def _grant(self, privileges: str, on: str) -> str:
         return f"GRANT {privileges} ON {on} TO {self._user};"
@@ -77,12 +81,12 @@ class Checker:
     # -- the server
 
     def _log(self) -> Iterator[Problem]:
-        obstacles = list(requirements.server_obstacles(self._db))
+        obstacles = list(requirements.server_obstacles(self._reader))
         yield from (Problem(obstacle, key="url") for obstacle in obstacles)
         if not self._db.one("SELECT @@log_bin"):
             return
         with Ignoring(*DENIED):
-            self._status = horizon.log_status(self._db)
+            self._status = horizon.log_status(self._reader)
         if self._status is None or self._is_refused_the_log():
             grant = self._grant("REPLICATION SLAVE, REPLICATION CLIENT", "*.*")
             yield Problem(f"The user cannot read the binary log. Run: {grant}", key="url")
@@ -111,7 +115,7 @@ class Checker:
             yield Problem(obstacle, key="url")
 
     def _may_create(self, name: Name) -> bool:
-        return self._may(f"CREATE TABLE {qualified(name)} (id INT)")
+        return self._may(_creation(name))
 
     # -- a flow
 
@@ -159,6 +163,25 @@ class Checker:
                     f"tables cascade to {name[1]}. Run: {self._grant('SELECT', qualified(name))}"
                 )
                 yield Problem(message, flow, "resource", warning=True)
+
+
+def _prepared(statement: str) -> str:
+    return f"PREPARE crdtsync FROM {text_literal(statement)}"
+
+
+def _creation(name: Name) -> str:
+    return f"CREATE TABLE {qualified(name)} (id INT)"
+
+
+def _trials(privileges: list[str], table: str, column: str) -> dict[str, str]:
+    """Return a statement that needs each privilege."""
+    statements = {
+        "SELECT": f"SELECT * FROM {table}",
+        "INSERT": f"INSERT INTO {table} () VALUES ()",
+        "UPDATE": f"UPDATE {table} SET {quote(column)} = DEFAULT",
+        "DELETE": f"DELETE FROM {table}",
+    }
+    return {privilege: statements[privilege] for privilege in privileges}
 
 
 def _key(flow: Flow, table: Relation) -> Iterator[Problem]:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import math
-import re
 import sqlite3
-import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
@@ -28,13 +26,10 @@ from crdtsync.hub.kit.row_locks import Locked
 if TYPE_CHECKING:
     from crdtsync.hub._native import MySQLColumns
 
-SHOWN_DEFAULT = re.compile(rb"(?<= DEFAULT )'((?:[^'\\]|''|\\.)*)'", re.DOTALL)
-SHOWN_ESCAPES = {b"''": b"'", rb"\0": b"\0", rb"\n": b"\n", rb"\r": b"\r", rb"\Z": b"\x1a"}
 SCRIPT_CHARACTERS = 200_000  # of the statements in one round trip; four bytes each fit the smallest usual packet limit
 DENIED = (1044, 1142, 1143, 1227)  # error numbers: a privilege is missing
 LOCK_TIMEOUT = 1205  # an error number
 LOCKED = (LOCK_TIMEOUT, 1213, 3572)  # error numbers: that, a deadlock, and NOWAIT
-LOCK_PAUSE = 0.1  # s between two attempts to read the definition of a locked table
 
 
 def quote(name: str) -> str:
@@ -161,32 +156,6 @@ class Database(Borrower[MySQLSession]):
         rows = self.query(statement)
         return [tuple(v.decode(errors="replace") if isinstance(v, bytes) else v for v in row) for row in rows]
 
-    def show_create(self, kind: str, name: str) -> list[str]:
-        """Return the row of SHOW CREATE for an object, whose `name` is quoted.
-
-        While a dump loads a table, MariaDB makes this statement wait with a lock that the dump's ENABLE KEYS needs.
-        If several sessions wait so, the server may end the deadlock by failing the load.  So the hub waits on its own
-        side, except in a transaction, whose deadlocks the server has to see.
-        """
-        statement = f"SHOW CREATE {kind} {name}"
-        if self.server.is_mariadb and not self.in_transaction:
-            statement = f"SET STATEMENT lock_wait_timeout = 0 FOR {statement}"
-            for _ in range(math.ceil(self.settings.timeout / LOCK_PAUSE)):
-                with Ignoring(LOCK_TIMEOUT):
-                    return self._definition_row(statement)
-                time.sleep(LOCK_PAUSE)
-        return self._definition_row(statement)
-
-    def _definition_row(self, statement: str) -> list[str]:
-        """The client library would fail at the bytes of a binary default."""
-        with self.held() as connection:
-            connection.use_unicode = False
-            try:
-                row = self.query(statement)[0]
-            finally:
-                connection.use_unicode = True
-        return [_as_sql(value) if isinstance(value, bytes) else value for value in row]
-
     def one(self, statement: str) -> Any:
         rows = self.query(statement)
         return rows[0][0] if rows else None
@@ -296,15 +265,3 @@ class Database(Borrower[MySQLSession]):
             session.close()
             if self._depth == 1:
                 self.close()
-
-
-def _as_sql(definition: bytes) -> str:
-    """MariaDB shows a binary default as a string with its very bytes.  Spell one that is no UTF-8 in hexadecimal."""
-
-    def spelled(default: re.Match[bytes]) -> bytes:
-        if default[1].decode(errors="ignore").encode() == default[1]:
-            return default[0]
-        value = re.sub(rb"''|\\(.)", lambda each: SHOWN_ESCAPES.get(each[0], each[1]), default[1], flags=re.DOTALL)
-        return b"x'%b'" % value.hex().encode()
-
-    return SHOWN_DEFAULT.sub(spelled, definition).decode(errors="replace")

@@ -97,9 +97,10 @@ class Decoder:
     def look(self) -> None:
         """Use the tables' present definitions."""
         before = self._watch.sources
-        self.gaps += self._watch.look()
-        if self._cascades.look() or self._watch.sources != before:
-            self._layouts.forget()
+        with self._watch.schema.reader.one_look():
+            self.gaps += self._watch.look()
+            if self._cascades.look() or self._watch.sources != before:
+                self._layouts.forget()
 
     def expect(self, steps: Sequence[Step]) -> None:
         """These renames may lie ahead."""

@@ -13,22 +13,14 @@ from typing import Any
 
 import pymysql
 
-from crdtsync.hub.connectors.mysql import refusals, values
-from crdtsync.hub.connectors.mysql.database import error_number, quote, text_literal
+from crdtsync.hub.connectors.mysql import queries, refusals, values
+from crdtsync.hub.connectors.mysql.database import error_number, quote
 from crdtsync.hub.connectors.mysql.tables import last_id
 from crdtsync.hub.connectors.mysql.writer import Writer
 
 COUNTED_MAX = 2000  # ids that are drawn by their number.  The application cannot reach a higher one in a moment
 FAILING_VALUE = "(SELECT 1 UNION ALL SELECT 2)"
 FAILURE = 1242  # its error number
-INSERT_TRIGGERS = """
-    SELECT action_timing, action_statement FROM information_schema.triggers
-    WHERE event_object_schema = {database} AND event_object_table = {table} AND event_manipulation = 'INSERT'
-"""
-WITHOUT_TRANSACTIONS = """
-    SELECT 1 FROM information_schema.tables t JOIN information_schema.engines e ON e.engine = t.engine
-    WHERE table_schema = {database} AND e.transactions = 'NO' LIMIT 1
-"""
 
 
 class _Undo(Exception):
@@ -77,12 +69,12 @@ class Drawer:
 
     def _has_harmful_trigger(self) -> bool:
         """Whether one may choose the id itself, or do something that a rollback leaves."""
-        database, table = map(text_literal, self._table.full_name)
-        triggers = self._db.texts(INSERT_TRIGGERS.format(database=database, table=table))
+        reader, (database, table) = self._writer.schema.reader, self._table.full_name
+        triggers = [each for each in reader.triggers(database, table) if each.event == "INSERT"]
         sets_id = re.compile(rf"\bnew`?\s*\.\s*[`\"]?{re.escape(self._id)}\b", re.IGNORECASE)
-        if any(timing == "BEFORE" and sets_id.search(body or "") for timing, body in triggers):
+        if any(each.timing == "BEFORE" and sets_id.search(each.body or "") for each in triggers):
             return True
-        return bool(triggers and self._db.query(WITHOUT_TRANSACTIONS.format(database=database)))
+        return bool(triggers and reader.rows(queries.within(queries.WITHOUT_TRANSACTIONS, database)))
 
     def _has_row_in(self, ids: range) -> bool:
         """The lock also finds one that is not committed yet."""

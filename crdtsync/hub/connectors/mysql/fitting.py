@@ -2,14 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 
-from crdtsync.hub.connectors.mysql.database import Database, Ignoring, quote, table_name
+from crdtsync.hub.connectors.mysql import queries
+from crdtsync.hub.connectors.mysql.database import Ignoring, quote, table_name
 from crdtsync.hub.connectors.mysql.paging import TIMED_OUT
+from crdtsync.hub.connectors.mysql.reader import Reader, Status
+from crdtsync.hub.connectors.mysql.tables import Relation, Tables
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
 
+SMALL_ROWS = 10_000  # reading so many costs less than a request to a far server
 
-def fitted(db: Database, table: TableDefinition) -> TableDefinition:
+
+def expect_small(tables: Tables, first: TableDefinition, define: Callable[[Relation], TableDefinition]) -> None:
+    """Have a look examine its small tables together.  A large one is read only if it is asked for."""
+    if not tables.reader.is_looking:
+        return
+    tables.get(first.name)
+    found = {table.full_name: define(table) for table in tables.read_so_far()}
+    doubtful = {name: table for name, table in found.items() if any(map(_is_doubtful, table.columns))}
+    for name, (status,) in tables.reader.by_table(queries.STATUS, doubtful).items():
+        if name in doubtful and (Status(*status).estimated_rows or 0) <= SMALL_ROWS:
+            tables.reader.expect([_examination(doubtful[name])])
+
+
+def fitted(reader: Reader, table: TableDefinition) -> TableDefinition:
     """A TINYINT(1) with other values than 0 and 1 is a number, and a TIME outside a day is a duration.
 
     In a table that is too large to be read in time, both are taken to be, since those types hold every value.
@@ -20,10 +38,14 @@ def fitted(db: Database, table: TableDefinition) -> TableDefinition:
         return table
     exceeds = [True] * len(doubtful)
     with Ignoring(*TIMED_OUT):
-        tests = ", ".join(f"max({_is_unusual(column)})" for column in doubtful)
-        (exceeds,) = db.query(f"SELECT {tests} FROM {table_name(table.name)}")
+        (exceeds,) = reader.rows(_examination(table))
     wider = {column.name: _widened(column) for column, does in zip(doubtful, exceeds, strict=True) if does}
     return replace(table, columns=tuple(wider.get(column.name, column) for column in table.columns))
+
+
+def _examination(table: TableDefinition) -> str:
+    tests = ", ".join(f"max({_is_unusual(column)})" for column in table.columns if _is_doubtful(column))
+    return f"SELECT {tests} FROM {table_name(table.name)}"
 
 
 def _is_doubtful(column: Column) -> bool:

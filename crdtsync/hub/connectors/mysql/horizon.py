@@ -13,7 +13,11 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql import gtids
 from crdtsync.hub.connectors.mysql.database import Database
 from crdtsync.hub.connectors.mysql.gtids import GtidSet
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.kit.waiting import looks
+
+LOGGED_IN_MARIADB = "SELECT @@global.gtid_binlog_pos"
+COMMITTED = "SHOW SESSION STATUS LIKE 'binlog_snapshot_%'"
 
 
 class LogStatus(NamedTuple):
@@ -23,9 +27,13 @@ class LogStatus(NamedTuple):
     ignored: str  # binlog_ignore_db
 
 
-def log_status(db: Database) -> LogStatus:
+def showing_status(db: Database) -> str:
     is_renamed = not db.server.is_mariadb and db.server.version >= (8, 2)
-    rows = db.query("SHOW BINARY LOG STATUS" if is_renamed else "SHOW MASTER STATUS")
+    return "SHOW BINARY LOG STATUS" if is_renamed else "SHOW MASTER STATUS"
+
+
+def log_status(reader: Reader) -> LogStatus:
+    rows = reader.rows(showing_status(reader.db))
     if not rows:
         raise Unavailable("The server has no binary log. `crdtsync hub check` shows what to change.")
     return LogStatus(*rows[0][:4])
@@ -56,16 +64,20 @@ def visible_count(db: Database, at_least: int = 0, *, known: int | None = None) 
         if at_least:
             _await(db, lambda: logged(db).count >= at_least)
         return logged(db).count
-    if (count := logged(db).count) == known:
-        return count
-    end = log_status(db)
-
-    def is_committed() -> bool:
-        status = {name.lower(): value for name, value in db.query("SHOW SESSION STATUS LIKE 'binlog_snapshot_%'")}
-        return _place(status["binlog_snapshot_file"], status["binlog_snapshot_position"]) >= _place(end.file, end.size)
-
-    _await(db, is_committed)
+    with (reader := Reader(db)).one_look():
+        reader.expect([LOGGED_IN_MARIADB, showing_status(db), COMMITTED])
+        if (count := gtids.parse(reader.one(LOGGED_IN_MARIADB), is_mariadb=True).count) == known:
+            return count
+        end = log_status(reader)
+        if _has_committed(reader, end):
+            return count
+    _await(db, lambda: _has_committed(reader, end))
     return count
+
+
+def _has_committed(reader: Reader, end: LogStatus) -> bool:
+    status = {name.lower(): value for name, value in reader.rows(COMMITTED)}
+    return _place(status["binlog_snapshot_file"], status["binlog_snapshot_position"]) >= _place(end.file, end.size)
 
 
 def _place(file: str, offset: int | str) -> tuple[int, int]:

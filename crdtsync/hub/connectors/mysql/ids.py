@@ -62,7 +62,7 @@ class MySQLNumbering(Numbering):
                 return given
             with self._db.apart() as db:
                 # MariaDB alters a locked table only if the sequences of its defaults are locked too.
-                sequences = CALLED_SEQUENCE.findall(db.show_create("TABLE", table.sql)[1])
+                sequences = CALLED_SEQUENCE.findall(table.definition)
                 db.run([f"LOCK TABLES {', '.join(f'{name} WRITE' for name in dict.fromkeys([table.sql, *sequences]))}"])
                 if (given := last_id(db, table)) < highest:
                     db.run([f"ALTER TABLE {table.sql} AUTO_INCREMENT = {highest + 1}"])

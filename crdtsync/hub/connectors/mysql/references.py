@@ -25,8 +25,8 @@ def modify_column(db: Database, table: Relation, column: str, declared: str, lin
     """Give a column the definition `line`, in which its type is `declared`.  Integers in a key must be alike."""
     with unavailable_on_error():
         catalogue = Tables(db)
-        names = [name for (name,) in db.query("SHOW TABLES")] if table.columns[column].declared != declared else []
-        tables = {each.full_name: each for name in names if (each := catalogue.get(name))}
+        names = catalogue.reader.kinds(db.address.database) if table.columns[column].declared != declared else ()
+        tables = {each.full_name: each for each in catalogue.listed(names).values()}
     connected, keys = _connected(tables, (table.full_name, column))
     changes = [f"ALTER TABLE {table.sql} MODIFY {line}"]
     for name, other in connected[1:] if table.columns[column].type in values.INTEGERS else ():

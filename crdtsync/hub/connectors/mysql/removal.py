@@ -29,7 +29,7 @@ def objects(schema: Schema, system: str, use: Use) -> Iterator[HubObject]:
     """In the order of their removal."""
     yield from _guards(schema, use)
     yield from lagging_sequences(
-        MySQLSequences(schema.db), MySQLCatalogue(schema), {name: name for name in use.written}
+        MySQLSequences(schema.reader), MySQLCatalogue(schema), {name: name for name in use.written}
     )
     yield from (each for each in own_tables(system, marks.TABLE) if schema.tables.get(each.name) is not None)
 
@@ -39,7 +39,7 @@ def _guards(schema: Schema, use: Use) -> Iterator[HubObject]:
     tables, caveat = schema.tables, "" if use.is_recorded else RESPELLED
     resources = {tables.name_of(resource): resource for resource in use.resources if resource}
     for database in sorted({name[0] for name in resources}) if use.written else ():
-        replacer = Replacer(schema.db, database)
+        replacer = Replacer(schema.reader, database)
         half_replaced = replacer.half_replaced()
         for each in replacer.definitions():
             if each.name in half_replaced or guards.unguarded(each.text, each.sql_mode) != each.text:
@@ -51,10 +51,10 @@ def _guards(schema: Schema, use: Use) -> Iterator[HubObject]:
 def remove(schema: Schema, found: HubObject) -> None:
     """Raises Unavailable, and the errors of pymysql."""
     if found.kind == SEQUENCE:
-        move_past_rows(MySQLSequences(schema.db), found)
+        move_past_rows(MySQLSequences(schema.reader), found)
     elif found.kind == GUARD:
         try:
-            (replacer := Replacer(schema.db, found.former)).recover()
+            (replacer := Replacer(schema.reader, found.former)).recover()
             replacer.set_guard(found.name, is_wanted=False)
         except GuardRefused as error:
             raise Unavailable(str(error)) from None

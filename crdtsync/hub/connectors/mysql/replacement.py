@@ -8,7 +8,7 @@ exactly one of the two acts, and `recover` does the rest.  The table is locked m
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
@@ -16,28 +16,22 @@ import pymysql
 from xxhash import xxh3_64_hexdigest
 
 from crdtsync.hub.connectors.mysql import guards, services
+from crdtsync.hub.connectors.mysql.batches import CLIENT_ERRORS
 from crdtsync.hub.connectors.mysql.database import (
     DENIED,
     LOCK_TIMEOUT,
-    Database,
     Ignoring,
     error_number,
     error_text,
     quote,
     text_literal,
 )
-from crdtsync.hub.connectors.mysql.tables import qualified
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.connectors.sql.tokens import tokens
 from crdtsync.hub.kit.triggers import GuardRefused
 
 LOCK_SECONDS = 2  # the application's statements queue behind the hub while it waits for a table
 NO_DEFINER_PRIVILEGE, NO_SUCH_TRIGGER, UNTRUSTED_CREATOR = 1227, 1360, 1419  # error numbers
-CLIENT_ERRORS = range(2000, 3000)
-TRIGGERS = """
-    SELECT trigger_name, event_object_table, action_timing, event_manipulation, definer
-    FROM information_schema.triggers WHERE event_object_schema = {database} {only}
-    ORDER BY event_object_table, action_timing, event_manipulation, action_order
-"""
 SPARE = (
     "BEGIN IF NOT EXISTS (SELECT 1 FROM information_schema.triggers WHERE event_object_schema = DATABASE() "
     "AND HEX(trigger_name) = '{name}') THEN\n"
@@ -85,8 +79,8 @@ def account_of(name: str) -> str:
 class Replacer:
     """For the triggers of one database."""
 
-    def __init__(self, db: Database, database: str) -> None:
-        self._db, self._database = db, database
+    def __init__(self, reader: Reader, database: str) -> None:
+        self._reader, self._db, self._database = reader, reader.db, database
 
     def definitions(self) -> list[Definition]:
         """Of the application's triggers.  One that a spare stands in for is among them."""
@@ -104,7 +98,7 @@ class Replacer:
                         locked._replace(replace(present, text=text))
 
     def recover(self) -> None:
-        for seen in self._stored(f"AND trigger_name LIKE '{guards.SPARE_PREFIX}%'"):
+        for seen in self._spares():
             with self._locked(seen) as locked:
                 for spare in locked._named(seen.name):
                     original = _original_of(spare)
@@ -114,21 +108,25 @@ class Replacer:
 
     def half_replaced(self) -> list[str]:
         """The names of the triggers that have a spare."""
-        spares = self._stored(f"AND trigger_name LIKE '{guards.SPARE_PREFIX}%'")
+        spares = self._spares()
         return [original.name for original in map(_original_of, spares) if original]
 
     def _named(self, name: str) -> list[Definition]:
-        return [each for each in self._stored(f"AND trigger_name = {text_literal(name)}") if each.name == name]
+        return self._stored(lambda each: each == name)
 
-    def _stored(self, only: str = "") -> list[Definition]:
+    def _spares(self) -> list[Definition]:
+        return self._stored(lambda name: name.startswith(guards.SPARE_PREFIX))
+
+    def _stored(self, is_wanted: Callable[[str], bool] = bool) -> list[Definition]:
         """The text is from SHOW CREATE, since information_schema loses the escapes of strings."""
-        found = []
-        for row in self._db.texts(TRIGGERS.format(database=text_literal(self._database), only=only)):
-            name, table, timing, event, definer = row
-            with Ignoring(NO_SUCH_TRIGGER, *DENIED):
-                shown = self._db.show_create("TRIGGER", qualified((self._database, name)))
-                sql_mode, text, charset, collation = shown[1:5]
-                found.append(Definition(name, table, timing, event, definer, sql_mode, text, collation, charset))
+        found, reader = [], self._reader
+        with reader.one_look():
+            entries = [each for each in reader.triggers(self._database) if is_wanted(each.name)]
+            reader.expect(reader.showing("TRIGGER", (self._database, each.name)) for each in entries)
+            for name, table, timing, event, definer, _ in entries:
+                with Ignoring(NO_SUCH_TRIGGER, *DENIED):
+                    sql_mode, text, charset, collation = reader.show_create("TRIGGER", (self._database, name))[1:5]
+                    found.append(Definition(name, table, timing, event, definer, sql_mode, text, collation, charset))
         return found
 
     def _replace(self, wanted: Definition) -> None:
@@ -146,11 +144,11 @@ class Replacer:
         keeps_charset = like.charset in ("utf8", "utf8mb3") or (like.charset == "latin1" and statement.isascii())
         charset = like.charset if keeps_charset else "utf8mb4"
         modes = f"sql_mode = {text_literal(like.sql_mode)}, collation_connection = {text_literal(like.collation)}"
-        self._db.query("SET @crdtsync_mode = @@sql_mode, @crdtsync_collation = @@collation_connection")
-        self._db.query(f"SET {modes}, character_set_client = {charset}")
+        saving = "SET @crdtsync_mode = @@sql_mode, @crdtsync_collation = @@collation_connection"
+        self._db.run([saving, f"SET {modes}, character_set_client = {charset}"])
         self._db.query(statement)
-        self._db.query("SET sql_mode = @crdtsync_mode, collation_connection = @crdtsync_collation")
-        self._db.query("SET character_set_client = utf8mb4")
+        restoring = "SET sql_mode = @crdtsync_mode, collation_connection = @crdtsync_collation"
+        self._db.run([restoring, "SET character_set_client = utf8mb4"])
 
     def _drop(self, name: str) -> None:
         self._db.query(f"DROP TRIGGER {quote(name)}")
@@ -162,7 +160,7 @@ class Replacer:
             with self._db.apart() as db:
                 lock = f"LOCK TABLES {quote(trigger.table)} WRITE"
                 db.run([f"USE {quote(self._database)}", f"SET lock_wait_timeout = {LOCK_SECONDS}", lock])
-                yield Replacer(db, self._database)
+                yield Replacer(Reader(db), self._database)
         except pymysql.MySQLError as error:
             if not error_number(error) or error_number(error) in CLIENT_ERRORS:
                 raise
@@ -183,9 +181,9 @@ class Replacer:
         privilege = "SET USER" if db.server.is_mariadb else "SET_USER_ID"
         if not db.server.is_mariadb and db.server.version >= (8, 2):
             privilege = "SET_ANY_DEFINER"
-        found = [creation_obstacle(db)]
+        found = [creation_obstacle(self._reader)]
         for definer in (account_of(each.definer) for each in self._named(name)):
-            if definer != user and not _has_globally(db, "SUPER", privilege):
+            if definer != user and not _has_globally(self._reader, "SUPER", privilege):
                 more = "" if db.server.is_mariadb else ", SYSTEM_USER"  # for a definer such as root
                 found.append(
                     f"Its definer is {definer}. Drop it and create it again as {user}, or have an administrator "
@@ -194,19 +192,19 @@ class Replacer:
         return " ".join(filter(None, found))
 
     def _user(self) -> str:
-        return account_of(self._db.one("SELECT CURRENT_USER()"))
+        return account_of(self._reader.user())
 
 
-def creation_obstacle(db: Database) -> str:
+def creation_obstacle(reader: Reader) -> str:
     """Why the server lets the user create no trigger, and what to do."""
-    if not db.one("SELECT @@log_bin AND NOT @@log_bin_trust_function_creators") or _has_globally(db, "SUPER"):
+    if not reader.one("SELECT @@log_bin AND NOT @@log_bin_trust_function_creators") or _has_globally(reader, "SUPER"):
         return ""
-    advice = services.how_to_set(db, ("log_bin_trust_function_creators", "ON"))
+    advice = services.how_to_set(reader.db, ("log_bin_trust_function_creators", "ON"))
     return f"A server with a binary log lets only SUPER create triggers. {advice}"
 
 
-def _has_globally(db: Database, *privileges: str) -> bool:
-    grants = (re.match(r"GRANT ([^`]*) ON \*\.\* TO ", grant) for (grant,) in db.texts("SHOW GRANTS"))
+def _has_globally(reader: Reader, *privileges: str) -> bool:
+    grants = (re.match(r"GRANT ([^`]*) ON \*\.\* TO ", grant) for grant in reader.grants())
     granted = {name.strip() for match in grants if match for name in match[1].split(",")}
     return not granted.isdisjoint(["ALL PRIVILEGES", *privileges])
 

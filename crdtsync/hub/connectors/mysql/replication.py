@@ -105,7 +105,8 @@ class Replication:
         if now >= self._tables_seen + TABLES_SECONDS:
             self._tables_seen, before = now, self._watch.sources
             try:
-                self._decoder.look()
+                if not self._watch.is_current():
+                    self._decoder.look()
             finally:  # the catalogue is ahead of the log
                 self._decoder.has_migrated |= self._watch.sources != before
 

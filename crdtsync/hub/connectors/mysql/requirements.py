@@ -6,19 +6,22 @@ from collections.abc import Iterator
 
 from crdtsync.hub.connectors.mysql import horizon, services
 from crdtsync.hub.connectors.mysql.database import Database
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.connectors.mysql.tables import Relation
 from crdtsync.hub.spec import Flow
 
 SETTINGS = {"binlog_format": "ROW", "binlog_row_image": "FULL", "binlog_row_metadata": "FULL"}
+REPLICATING = "SHOW GLOBAL STATUS LIKE 'Slaves_running'"
 RETENTION_MIN = 86_400  # s
 OLD_FORMAT = "/* mariadb-5.3 */"
 GTID_MODES = ("OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON")  # a running server takes one step at a time
 
 
-def server_obstacles(db: Database) -> Iterator[str]:
-    is_mariadb = db.server.is_mariadb
-    names = ["log_bin", *SETTINGS, *([] if is_mariadb else ["gtid_mode"])]
-    (row,) = db.query(f"SELECT {', '.join(f'@@global.{name}' for name in names)}")
+def server_obstacles(reader: Reader) -> Iterator[str]:
+    db, is_mariadb = reader.db, reader.db.server.is_mariadb
+    reader.expect([REPLICATING] if is_mariadb else [])
+    names = ["log_bin", *SETTINGS, "log_slave_updates" if is_mariadb else "gtid_mode"]
+    (row,) = reader.rows(f"SELECT {', '.join(f'@@global.{name}' for name in names)}")
     found = dict(zip(names, row, strict=True))
     if not found["log_bin"]:
         lines = ", ".join(["log_bin = binlog", *(f"{name} = {value}" for name, value in SETTINGS.items())])
@@ -29,7 +32,7 @@ def server_obstacles(db: Database) -> Iterator[str]:
         if found[name] != value:
             sessions = "" if name == "binlog_row_metadata" else " Sessions that are open keep the old value."
             yield f"{name} is {found[name]}.{sessions} {services.how_to_set(db, (name, value))}"
-    if is_mariadb and _is_silent_replica(db):
+    if is_mariadb and not found["log_slave_updates"] and any(int(count) for _, count in reader.rows(REPLICATING)):
         yield "The server does not log what it replicates. Use its primary, or restart it with log_slave_updates."
     if (mode := found.get("gtid_mode", "ON")) != "ON":
         steps = [("gtid_mode", step) for step in GTID_MODES[GTID_MODES.index(mode) + 1 :]]
@@ -56,12 +59,6 @@ def short_retention(db: Database, user: str) -> str:
                 f"The server keeps its log for {seconds} s. {gap} {services.how_to_set(db, (name, 7 * RETENTION_MIN))}"
             )
     return ""
-
-
-def _is_silent_replica(db: Database) -> bool:
-    if db.one("SELECT @@log_slave_updates"):
-        return False
-    return any(int(count) for _, count in db.query("SHOW GLOBAL STATUS LIKE 'Slaves_running'"))
 
 
 def filter_obstacle(database: str, status: horizon.LogStatus) -> str:

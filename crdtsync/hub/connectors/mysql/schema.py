@@ -4,20 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from crdtsync.hub.connector import Notes
 from crdtsync.hub.connectors.mysql.charsets import Charsets
 from crdtsync.hub.connectors.mysql.database import Database
-from crdtsync.hub.connectors.mysql.exact.listing import Listing
+from crdtsync.hub.connectors.mysql.exact.listing import LastReading, Listing
 from crdtsync.hub.connectors.mysql.rows import Source
-from crdtsync.hub.connectors.mysql.tables import Tables
+from crdtsync.hub.connectors.mysql.tables import Descriptions, Tables
 from crdtsync.hub.connectors.sql.table_sources import columns_with_json_null
 from crdtsync.hub.spec import Flow
 
 
 class Schema:
-    def __init__(self, db: Database, flows: Sequence[Flow], keeps_json_null: Callable[[Flow], bool]) -> None:
+    def __init__(
+        self,
+        db: Database,
+        flows: Sequence[Flow],
+        keeps_json_null: Callable[[Flow], bool],
+        notes: Callable[[], Notes] = Notes,
+    ) -> None:
+        """`notes` returns those that the system's connectors share."""
         self.db, self.flows, self._keeps_json_null = db, flows, keeps_json_null
-        self.tables, self.charsets = Tables(db), Charsets(db)
-        self.listing = Listing(db, self.tables)
+        home, resources = db.address.database, [flow.resource for flow in flows]
+        self.tables = Tables(db, resources, lambda: notes().shared(f"tables/{home}", Descriptions))
+        self.listing = Listing(self.tables, lambda: notes().shared(f"objects/{home}", LastReading))
+        self.reader, self.charsets = self.tables.reader, Charsets(db)
         self._sources: dict[str, Source] = {}
         self.has_logged_rename = False  # the stream has passed one that `migrations` may not have traced
 

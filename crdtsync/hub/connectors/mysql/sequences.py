@@ -6,20 +6,14 @@ import re
 from collections.abc import Collection
 from typing import Any
 
-from crdtsync.hub.connectors.mysql.database import Database, quote, table_name, unavailable_on_error
+from crdtsync.hub.connectors.mysql import queries
+from crdtsync.hub.connectors.mysql.database import quote, table_name, unavailable_on_error
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.connectors.mysql.services import how_to_set
 from crdtsync.hub.connectors.sequences import Limit, Place, Position, Sequence, Sequences, highest_row_sql
 from crdtsync.hub.connectors.series import Series, ServerSeries
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES
 
-NAMES = """
-    SELECT table_name, create_time FROM information_schema.tables
-    WHERE table_schema = database() AND table_type = 'SEQUENCE'
-"""
-USES = """
-    SELECT table_name, column_name, column_default FROM information_schema.columns
-    WHERE table_schema = database() AND column_default LIKE '%nextval(%'
-"""
 NEXTVAL = r"nextval\((?:`(?:[^`]|``)+`\.)?{name}\)"
 STATE = "next_not_cached_value, start_value, increment, minimum_value, maximum_value"
 
@@ -27,15 +21,15 @@ STATE = "next_not_cached_value, start_value, increment, minimum_value, maximum_v
 class MySQLSequences(Sequences, ServerSeries):
     """MySQL itself has none.  A position counts the numbers in the server's cache as used."""
 
-    def __init__(self, db: Database) -> None:
-        self._db = db
+    def __init__(self, reader: Reader) -> None:
+        self._reader, self._db = reader, reader.db
         self._epochs: dict[str, str] = {}  # by name
 
     def positions(self, *, is_thorough: bool) -> dict[str, Position]:
         """Listing them opens every table, so a new one shows only if it `is_thorough`."""
         with unavailable_on_error():
             if is_thorough and self._db.server.is_mariadb:
-                found = [row for row in self._db.texts(NAMES) if not row[0].startswith(OWN_PREFIXES)]
+                found = [row for row in self._listed(queries.SEQUENCES) if not row[0].startswith(OWN_PREFIXES)]
                 process = self._db.running_process() if found else ""
                 self._epochs = {name: f"{process}/{created}" for name, created in found}
         return {
@@ -45,14 +39,16 @@ class MySQLSequences(Sequences, ServerSeries):
 
     def _states(self) -> dict[str, list[int]]:
         """An increment of 0 follows `auto_increment_increment`, which is the user's own way to keep servers apart."""
-        rows = {
-            name: self._query(f"SELECT {STATE} FROM {quote(name)} WHERE NOT cycle_option AND increment != 0")
-            for name in self._epochs
-        }
+        selects = [
+            f"SELECT {STATE} FROM {quote(name)} WHERE NOT cycle_option AND increment != 0" for name in self._epochs
+        ]
+        with unavailable_on_error(), self._reader.one_look():
+            self._reader.ask_again(selects)
+            rows = dict(zip(self._epochs, map(self._reader.rows, selects), strict=True))
         return {name: list(map(int, found[0])) for name, found in rows.items() if found}
 
     def described(self) -> list[Sequence]:
-        found, uses = [], self._query(USES) if self._epochs else []
+        found, uses = [], self._listed(queries.SEQUENCE_USES) if self._epochs else []
         for name, (_, start, step, lowest, highest) in self._states().items():
             sign, call = 1 if step > 0 else -1, NEXTVAL.format(name=re.escape(quote(name)))
             defaults = {Place(table, column): default for table, column, default in uses if re.search(call, default)}
@@ -69,10 +65,10 @@ class MySQLSequences(Sequences, ServerSeries):
         return []
 
     def highest_row(self, sequence: Sequence, places: Collection[Place], after: int, until: int) -> int:
-        queries = (
+        selects = (
             highest_row_sql(sequence, table_name(table), quote(column), after, until) for table, column in places
         )
-        return max([after, *(int(value) for query in queries for (value,) in self._query(query) if value is not None)])
+        return max([after, *(int(value) for query in selects for (value,) in self._query(query) if value is not None)])
 
     def move(self, sequence: Sequence, last: int, until: int | None) -> None:
         """SETVAL moves it only forward."""
@@ -94,6 +90,10 @@ class MySQLSequences(Sequences, ServerSeries):
         with unavailable_on_error():
             settings = ("auto_increment_increment", series.step), ("auto_increment_offset", series.offset)
             return how_to_set(self._db, *settings, is_ordered=False)
+
+    def _listed(self, query: str) -> list[Any]:
+        with unavailable_on_error():
+            return self._reader.rows(queries.within(query, self._db.address.database))
 
     def _query(self, statement: str) -> list[Any]:
         with unavailable_on_error():

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pymysql
-from pymysql.constants import CLIENT, SERVER_STATUS
+from pymysql.constants import CLIENT, CR, SERVER_STATUS
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.guards import ANNOUNCEMENT
@@ -20,6 +20,7 @@ from crdtsync.hub.connectors.sql import borrower
 from crdtsync.hub.connectors.sql.pool import Session
 
 RECEIVE_BYTES = 256 << 10  # of the buffer of a connection
+SEND_BYTES = 128 << 10  # that have to be sent within the time limit
 CONNECT_SECONDS = 10
 SOCKET_MARGIN = 2  # s that the server gets to report its own timeout
 MARIADB_MIN, MYSQL_MIN = (10, 5), (8, 0)  # their logs name the columns
@@ -58,6 +59,7 @@ class _Client(pymysql.Connection):
 
     _rfile: Any
     _sock: Any
+    _secure: bool
 
     def connect(self, sock: Any = None) -> None:
         """Each read of the library's small buffer would give up the GIL, and wait to get it back."""
@@ -66,6 +68,17 @@ class _Client(pymysql.Connection):
         self._rfile = self._sock.makefile("rb", RECEIVE_BYTES)
         for option, value in TCP_OPTIONS.items() if self._sock.family != socket.AF_UNIX else ():
             self._sock.setsockopt(socket.IPPROTO_TCP, option, value)
+
+    def _write_bytes(self, data: bytes) -> None:
+        """The socket's time limit is for a whole call, however much of a long request has crossed a slow line."""
+        unsent = memoryview(data)
+        while len(unsent) > SEND_BYTES:
+            try:
+                unsent = unsent[self._sock.send(unsent[:SEND_BYTES] if self._secure else unsent) :]
+            except OSError as error:
+                self._force_close()  # type: ignore[attr-defined]
+                raise pymysql.OperationalError(CR.CR_SERVER_GONE_ERROR, f"The server has gone away ({error})") from None
+        super()._write_bytes(unsent)  # type: ignore[misc]
 
     def set_character_set(self, charset: str, collation: str | None = None) -> None:
         """`SET_UP` does that, without a round trip of its own."""

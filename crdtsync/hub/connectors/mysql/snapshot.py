@@ -14,9 +14,10 @@ from crdtsync.hub.connectors.mysql.charsets import WITH_ASCII
 from crdtsync.hub.connectors.mysql.database import Database, Ignoring, quote
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.paging import TIMED_OUT, Pager
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.connectors.mysql.results import RawRow
 from crdtsync.hub.connectors.mysql.rows import Source, version_at
-from crdtsync.hub.connectors.mysql.tables import Column, Relation, condition
+from crdtsync.hub.connectors.mysql.tables import Column, Relation
 from crdtsync.hub.connectors.sql import literal
 from crdtsync.hub.connectors.sql.share_filter import Dialect, KeyPart, ShareFilter
 from crdtsync.hub.connectors.sql.spool import spooled
@@ -51,11 +52,6 @@ def paging_key(table: Relation) -> list[str]:
     return next((names for names in ordered if all(table.columns[name].type not in UNORDERED for name in names)), [])
 
 
-def estimated_rows(db: Database, table: Relation) -> int | None:
-    rows = db.one(f"SELECT table_rows FROM information_schema.tables WHERE {condition(table.full_name)}")
-    return int(rows) if rows else None
-
-
 class Snapshot:
     """`offset` is that of the versions, or None for a table that is only written to, which needs no binary log."""
 
@@ -79,7 +75,7 @@ class Snapshot:
         self._hash = f"CAST(CONV(LEFT({digest}, 15), 16, 10) AS UNSIGNED)"
 
     def scan(self, position: Any) -> Iterator[Page]:
-        total = estimated_rows(self._db, self._table)
+        total = Reader(self._db).status(self._table.full_name).estimated_rows or None
         if not self._is_resumable:  # an interrupted scan starts again
             yield from (Page(events, total=total) for events in self._read_at_once())
             return

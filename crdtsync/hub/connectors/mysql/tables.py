@@ -3,20 +3,30 @@
 from __future__ import annotations
 
 import re
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
 import pymysql
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.mysql.database import Database, error_number, quote, text_literal
+from crdtsync.hub.connectors.mysql import queries
+from crdtsync.hub.connectors.mysql.database import DENIED, Database, Ignoring, error_number, quote
+from crdtsync.hub.connectors.mysql.queries import Name as Name
+from crdtsync.hub.connectors.mysql.queries import qualified as qualified
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.connectors.sql import tables
 from crdtsync.hub.connectors.sql.tables import Address, Index, MissingTable, NotATable, Table
-
-Name = tuple[str, str]  # of a database and a table in it
+from crdtsync.hub.kit.catalogue import OWN_PREFIXES
 
 NO_SUCH_TABLE = (1049, 1103, 1146)  # error numbers
 DESCRIPTIONS_MAX = 5  # of one table in succession
+FEW = 3  # tables.  It takes no more requests to ask for each of them than to find out which exist
+TURN_SECONDS = 3.0  # for which a connector waits while another describes the tables
+NEVER_CREATED = "crdtsync_no_such_table"
+ASPECTS = (queries.ENGINE, queries.COLUMNS, queries.INDEXES)
 PRIMARY_KEY = re.compile(r"^  PRIMARY KEY \(", re.MULTILINE)
 QUOTED = r"`(?:[^`]|``)+`"
 ACTION = r"RESTRICT|CASCADE|SET NULL|SET DEFAULT|NO ACTION"
@@ -32,20 +42,6 @@ NEXT_ID = re.compile(r"^(\) ENGINE=\w+) AUTO_INCREMENT=\d+", re.MULTILINE)
 # The comments of a copy's columns whose values are read as their model has them.  In another form they would differ
 # from the record, which could then never be settled.
 HOLDS_UTC, HOLDS_UUID = "crdtsync: UTC", "crdtsync: UUID"
-COLUMNS = """
-    SELECT column_name, data_type, column_type, is_nullable = 'YES', column_default, extra, character_set_name,
-        collation_name, character_maximum_length, numeric_precision, coalesce(numeric_scale, datetime_precision),
-        column_comment
-    FROM information_schema.columns WHERE {table} ORDER BY ordinal_position
-"""
-INDEXES = """
-    SELECT index_name, non_unique = 0, column_name, sub_part IS NULL AND index_type = 'BTREE'
-    FROM information_schema.statistics WHERE {table} ORDER BY index_name != 'PRIMARY', index_name, seq_in_index
-"""
-ENGINE = """
-    SELECT table_type, t.engine, e.transactions = 'YES'
-    FROM information_schema.tables t LEFT JOIN information_schema.engines e ON e.engine = t.engine WHERE {table}
-"""
 
 
 @dataclass
@@ -104,27 +100,30 @@ class Relation(Table):
     quote = staticmethod(quote)
 
 
-def qualified(name: Name) -> str:
-    return ".".join(map(quote, name))
-
-
-def condition(name: Name) -> str:
-    """Selects a table in information_schema."""
-    return f"table_schema = {text_literal(name[0])} AND table_name = {text_literal(name[1])}"
-
-
 def last_id(db: Database, table: Relation) -> int:
     """The highest that AUTO_INCREMENT has given out or passed."""
-    return int(
-        db.one(f"SELECT auto_increment - 1 FROM information_schema.tables WHERE {condition(table.full_name)}") or 0
-    )
+    return int(Reader(db).status(table.full_name).last_id or 0)
+
+
+class Descriptions:
+    """The connectors of a system share these.  One is used only while its table has the same definition."""
+
+    def __init__(self) -> None:
+        self.by_name: dict[Name, Relation] = {}
+        self.first_reading = threading.Lock()  # only saves work, since all tasks start at once
 
 
 class Tables:
-    """Describes a table again only when its definition has changed."""
+    """Describes a table again only when its definition has changed.
 
-    def __init__(self, db: Database) -> None:
-        self._db = db
+    Within a look, the first question reads the tables of all `resources`.
+    """
+
+    def __init__(
+        self, db: Database, resources: Sequence[str] = (), shared: Callable[[], Descriptions] = Descriptions
+    ) -> None:
+        self._db, self._resources, self._shared = db, resources, shared
+        self.reader = Reader(db)
         self._known: dict[Name, Relation] = {}
 
     def name_of(self, resource: str) -> Name:
@@ -133,7 +132,7 @@ class Tables:
 
     def folded(self, name: Name) -> Name:
         """The spelling in which names are compared."""
-        return (name[0].lower(), name[1].lower()) if self._db.server.ignores_case else name
+        return self.reader.folded(name)
 
     def address_of(self, name: Name) -> Address:
         return ("", name[1]) if name == self.name_of(name[1]) else name
@@ -153,25 +152,125 @@ class Tables:
         return table
 
     def find(self, name: Name) -> Relation | None:
-        """A migration may come between the queries, and information_schema leaves a table out while it is replaced."""
-        definition = self._definition(name)
-        for remaining in reversed(range(DESCRIPTIONS_MAX)):
+        usual = self._usual() if self.reader.is_looking else []
+        with self.reader.one_look():
+            self.reader.once("usual tables", lambda: self._read_ahead([*usual, name]))
+            found = self._found
+            for remaining in reversed(range(DESCRIPTIONS_MAX)):
+                if name not in found:
+                    self._settle({name: self._definition(name)}, insists=bool(remaining))
+            if name not in found:
+                raise Unavailable(f"The table {self.resource_of(name)} changes whenever the hub reads its definition.")
+            return found[name]
+
+    def listed(self, names: Iterable[str]) -> dict[str, Relation]:
+        """Return the tables that `Reader.kinds` has listed in the URL's database, unless they are gone."""
+        full_names = {name: self.folded((self._db.address.database, name)) for name in names}
+        with self.reader.one_look():
+            self._read_together(full_names.values())
+            return {name: table for name, full_name in full_names.items() if (table := self.find(full_name))}
+
+    def expect_usual(self) -> None:
+        """Have the look's next request bring the definitions that its first question about a table would read."""
+        self.reader.expect(self.reader.showing("TABLE", name) for name in self._usual() if self._is_known(name))
+
+    def read_so_far(self) -> list[Relation]:
+        """Return the tables that the present look has found."""
+        return [table for table in self._found.values() if table is not None]
+
+    @property
+    def _found(self) -> dict[Name, Relation | None]:
+        return self.reader.once("tables", dict)
+
+    def _usual(self) -> list[Name]:
+        def names() -> list[Name]:
+            own = (name for name in list(self._shared().by_name) if name[1].startswith(OWN_PREFIXES))
+            return [*map(self.name_of, self._resources), *own]
+
+        return self.reader.once("usual names", names)
+
+    def _is_known(self, name: Name) -> bool:
+        return name in self._known or name in self._shared().by_name
+
+    def _read_ahead(self, names: Iterable[Name]) -> None:
+        names = [name for name in dict.fromkeys(names) if name not in self._found]
+        with self._taking_turns(names):
+            self._found.update(dict.fromkeys(self.missing(names)))
+            self._read_together(names)
+
+    @contextmanager
+    def _taking_turns(self, names: Iterable[Name]) -> Iterator[None]:
+        lock = self._shared().first_reading
+        is_worth_it = not self._db.in_transaction and sum(not self._is_known(name) for name in names) > FEW
+        is_held = is_worth_it and lock.acquire(timeout=TURN_SECONDS)
+        try:
+            yield
+        finally:
+            if is_held:
+                lock.release()
+
+    def missing(self, names: Iterable[Name]) -> list[Name]:
+        """Return tables that need not be asked for, since the error for each would end a request.  Others may lack too.
+
+        The server's list leaves out a table that is being replaced, so it is read twice.  It also omits hidden tables.
+        """
+        unknown = [name for name in names if not self._is_known(name)]
+        if len(unknown) <= FEW or not (names := self._unlisted(unknown)):
+            return []
+        self.reader.ask_again(list(queries.about(queries.PRESENT, names)))
+        visible = set(filter(self._sees_all_of, {database for database, _ in names}))
+        return [name for name in self._unlisted(names) if name[0] in visible]
+
+    def _unlisted(self, names: list[Name]) -> list[Name]:
+        present = self.reader.by_table(queries.PRESENT, names)
+        return [name for name in names if name not in present]
+
+    def _sees_all_of(self, database: str) -> bool:
+        """The server admits that a table is missing only to a user who could see it."""
+        with Ignoring(*DENIED):
+            return self._definition((database, NEVER_CREATED)) is None
+        return False
+
+    def _read_together(self, names: Iterable[Name]) -> None:
+        """A table that is locked, hidden or being changed is left to `find`, and holds up no other."""
+        statements = {name: self.reader.showing("TABLE", name) for name in names if name not in self._found}
+        self.reader.expect(statements.values())
+        self._settle({name: self._definition(name) for name, each in statements.items() if self.reader.has_rows(each)})
+
+    def _settle(self, definitions: dict[Name, str | None], *, insists: bool = True) -> None:
+        """Find the description that belongs to each definition.  `insists`: it has to be whole."""
+        shared, changed = self._shared().by_name, {}
+        for name, definition in definitions.items():
+            candidates = (self._known.get(name), shared.get(name))
             if definition is None:
-                return None
-            if name in self._known and self._known[name].definition == definition:
-                return self._known[name]
-            table = self._describe(name, definition)
-            described, definition = definition, self._definition(name)
-            if definition == described and table is None:
-                return None
-            if definition == described and table is not None and (_is_whole(table) or not remaining):
-                self._known[name] = table
-                return table
-        raise Unavailable(f"The table {self.resource_of(name)} changes whenever the hub reads its definition.")
+                self._known.pop(name, None)
+                shared.pop(name, None)
+                self._found[name] = None
+            elif table := next((each for each in candidates if each and each.definition == definition), None):
+                self._found[name] = self._known[name] = table
+            else:
+                changed[name] = definition
+        for name, table in self._described(changed) if changed else ():
+            if table is not None and (_is_whole(table) or not insists):
+                self._found[name] = self._known[name] = table
+                if _shows_everything(table):
+                    shared[name] = table
+            elif not insists:
+                self._found[name] = None
+
+    def _described(self, definitions: dict[Name, str]) -> Iterator[tuple[Name, Relation | None]]:
+        """A migration may come between the queries, so the definitions are read again after them."""
+        reader = self.reader
+        reader.ask_again([statement for query in ASPECTS for statement in queries.about(query, definitions)])
+        reader.ask_again([reader.showing("TABLE", name) for name in definitions])
+        aspects = [reader.by_table(query, definitions) for query in ASPECTS]
+        for name, definition in definitions.items():
+            if self._definition(name) == definition:
+                yield name, self._describe(name, definition, *(each.get(name, []) for each in aspects))
 
     def _definition(self, name: Name) -> str | None:
         try:
-            return NEXT_ID.sub(r"\1", self._db.show_create("TABLE", qualified(name))[1])
+            return NEXT_ID.sub(r"\1", self.reader.show_create("TABLE", name)[1])
         except pymysql.MySQLError as error:
             if error_number(error) in NO_SUCH_TABLE:
                 return None
@@ -179,8 +278,10 @@ class Tables:
                 raise
             return ""
 
-    def _describe(self, name: Name, definition: str) -> Relation | None:
-        engines, rows = self._rows(ENGINE, name), self._rows(COLUMNS, name)
+    def _describe(
+        self, name: Name, definition: str, engines: list[Any], rows: list[Any], index_rows: list[Any]
+    ) -> Relation | None:
+        """Return None while information_schema leaves the table out, as it does while that is replaced."""
         if not engines:
             return None
         kind, engine, has_transactions = engines[0]
@@ -191,26 +292,30 @@ class Tables:
             generated = "VIRTUAL GENERATED" in extra or "STORED GENERATED" in extra
             columns[column] = Column(bool(nullable), generated, column, type_, declared, default, extra, *rest)
         references = [self._reference(name, match) for match in FOREIGN_KEY.finditer(definition)]
-        indexes = [index for index in self._indexes(name) if set(index.columns) <= columns.keys()]
+        indexes = [index for index in _indexes(index_rows) if set(index.columns) <= columns.keys()]
         shared = (*self.address_of(name), self.resource_of(name), qualified(name), qualified(name), columns, indexes)
         return Relation(*shared, name, definition, kind, engine or "", bool(has_transactions), references)
-
-    def _rows(self, query: str, name: Name) -> list[Any]:
-        return self._db.texts(query.format(table=condition(name)))
-
-    def _indexes(self, name: Name) -> list[Index]:
-        found: dict[str, Index] = {}
-        for index_name, unique, column, is_ordered in self._rows(INDEXES, name):
-            index = found.setdefault(index_name, Index([], quote(index_name), bool(unique)))
-            index.columns.append(column)
-            index.is_ordered &= bool(is_ordered)
-        return list(found.values())
 
     def _reference(self, child: Name, match: re.Match[str]) -> Reference:
         *database, table = _names(match["table"])
         parent = self.folded((database[0] if database else child[0], table))
         actions = (match["delete"] or "NO ACTION", match["update"] or "NO ACTION")
         return Reference(_names(match["columns"]), parent, _names(match["referenced"]), *actions)
+
+
+def _indexes(rows: list[Any]) -> list[Index]:
+    found: dict[str, Index] = {}
+    for index_name, unique, column, is_ordered in rows:
+        index = found.setdefault(index_name, Index([], quote(index_name), bool(unique)))
+        index.columns.append(column)
+        index.is_ordered &= bool(is_ordered)
+    return list(found.values())
+
+
+def _shows_everything(table: Relation) -> bool:
+    """A description that privileges have cut short is not shared, so that a new connector finds what was granted."""
+    has_columns = len(table.columns) >= table.definition.count("\n  `")
+    return has_columns and bool(table.indexes or " KEY " not in table.definition)
 
 
 def _is_whole(table: Relation) -> bool:

@@ -7,32 +7,15 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from functools import cache, partial
 
-from crdtsync.hub.connectors.mysql import guards
-from crdtsync.hub.connectors.mysql.database import DENIED, Ignoring, quote, text_literal, unavailable_on_error
+from crdtsync.hub.connectors.mysql import guards, queries
+from crdtsync.hub.connectors.mysql.database import DENIED, Ignoring, quote, unavailable_on_error
 from crdtsync.hub.connectors.mysql.replacement import Definition, Replacer, account_of, creation_obstacle
 from crdtsync.hub.connectors.mysql.schema import Schema
-from crdtsync.hub.connectors.mysql.tables import qualified
 from crdtsync.hub.connectors.sql.tokens import find, tokens
 from crdtsync.hub.connectors.sql.trigger_bodies import Body, Name, body_of
 from crdtsync.hub.kit.triggers import Trigger, Triggers
 
 NO_SUCH_ROUTINE = 1305
-VERSION = """
-    SELECT count(*), sum(crc32(concat_ws(' ', trigger_name, event_object_table, created, action_statement)))
-    FROM information_schema.triggers WHERE event_object_schema = {database} UNION ALL
-    SELECT count(*), sum(crc32(concat_ws(' ', routine_name, last_altered, routine_definition)))
-    FROM information_schema.routines WHERE routine_schema = {database}
-"""
-BEFORE_INSERT = """
-    SELECT 1 FROM information_schema.triggers WHERE event_object_schema = {database} AND event_object_table = {table}
-        AND action_timing = 'BEFORE' AND event_manipulation = 'INSERT'
-"""
-ROUTINES = "SELECT routine_schema, routine_name, routine_type FROM information_schema.routines"
-VIEWS = "SELECT table_name FROM information_schema.tables WHERE table_schema = {database} AND table_type = 'VIEW'"
-STAMPED = """
-    SELECT table_name, column_name FROM information_schema.columns
-    WHERE table_schema = {database} AND lower(extra) LIKE '%on update%'
-"""
 MAY_SEE = re.compile(r"GRANT (?:[^`]*, )?(?:ALL PRIVILEGES|TRIGGER)\b[^`]*? ON (?P<database>\*|`(?:[^`]|``)*`)\.")
 
 
@@ -40,66 +23,68 @@ class MySQLTriggers(Triggers):
     """Those in the databases that have tables of flows."""
 
     def __init__(self, schema: Schema) -> None:
-        self._db, self._tables, self._flows = schema.db, schema.tables, schema.flows
+        self._reader, self._tables, self._flows = schema.reader, schema.tables, schema.flows
 
     def _databases(self) -> list[str]:
         return sorted({self._tables.name_of(flow.resource)[0] for flow in self._flows})
 
-    def _rows(self, query: str, database: str) -> list[tuple[str, ...]]:
-        return self._db.texts(query.format(database=text_literal(database)))
-
     def version(self) -> object:
-        with unavailable_on_error():
-            return [self._db.texts("SHOW GRANTS"), *(self._rows(VERSION, each) for each in self._databases())]
+        with unavailable_on_error(), self._reader.one_look():
+            checksums = [queries.within(queries.PROGRAM_CHECKSUMS, each) for each in self._databases()]
+            self._reader.expect(checksums)
+            return [self._reader.grants(), *map(self._reader.rows, checksums)]
 
     def read(self, resources: Collection[str]) -> list[Trigger]:
-        with unavailable_on_error():
+        with unavailable_on_error(), self._reader.one_look():
             names = {_lower(self._tables.name_of(resource)): resource for resource in resources}
             return [trigger for database in self._databases() for trigger in self._read(database, names)]
 
     def set_guard(self, trigger: Trigger, *, is_wanted: bool) -> None:
         with unavailable_on_error():
-            Replacer(self._db, trigger.address).set_guard(trigger.name, is_wanted=is_wanted)
+            Replacer(self._reader, trigger.address).set_guard(trigger.name, is_wanted=is_wanted)
 
     def obstacle(self, trigger: Trigger) -> str:
         with unavailable_on_error():
-            return Replacer(self._db, trigger.address).obstacle(trigger.name)
+            return Replacer(self._reader, trigger.address).obstacle(trigger.name)
 
     def creation_obstacle(self) -> str:
         with unavailable_on_error():
-            return creation_obstacle(self._db)
+            return creation_obstacle(self._reader)
 
     def recover(self) -> None:
         with unavailable_on_error():
             for database in self._databases():
-                Replacer(self._db, database).recover()
+                Replacer(self._reader, database).recover()
 
     def lacking_privilege(self) -> str:
-        with unavailable_on_error():
-            grants = (MAY_SEE.match(grant) for (grant,) in self._db.texts("SHOW GRANTS"))
+        with unavailable_on_error(), self._reader.one_look():
+            grants = (MAY_SEE.match(grant) for grant in self._reader.grants())
             granted = [match["database"] for match in grants if match]
             hidden = [name for name in self._databases() if not any(_covers(each, name) for each in granted)]
-            user = account_of(self._db.one("SELECT CURRENT_USER()"))
+            user = account_of(self._reader.user())
         return " ".join(f"GRANT TRIGGER ON {quote(name)}.* TO {user};" for name in hidden)
 
     def may_change_new_rows(self, table: Name) -> bool:
         """Also true if the user cannot see all triggers."""
-        query = BEFORE_INSERT.format(database=text_literal(table[0]), table=text_literal(table[1]))
-        return bool(self._db.query(query) or self.lacking_privilege())
+        with self._reader.one_look():
+            self._reader.expect([queries.GRANTS, queries.USER])
+            kinds = {(each.timing, each.event) for each in self._reader.triggers(*table)}
+            return ("BEFORE", "INSERT") in kinds or bool(self.lacking_privilege())
 
     def _read(self, database: str, resources: dict[Name, str]) -> Iterator[Trigger]:
         def tables(name: Name) -> list[str]:
             name = _lower((name[0] or database, name[1]))
             return [resources.get(name) or (name[1] if name[0] == database.lower() else ".".join(name))]
 
-        for table, column in self._rows(STAMPED, database):
+        self._reader.expect([queries.triggers(database), queries.ROUTINES, queries.within(queries.KINDS, database)])
+        for table, column in self._reader.rows(queries.within(queries.STAMPED_COLUMNS, database)):
             yield Trigger(column, tables(("", table))[0], frozenset(["UPDATE"]), "column", frozenset([column.lower()]))
-        definitions = Replacer(self._db, database).definitions()
+        definitions = Replacer(self._reader, database).definitions()
         if not definitions:
             return
-        views = {name.lower() for (name,) in self._rows(VIEWS, database)}
+        views = {name.lower() for name, kind in self._reader.kinds(database).items() if kind == "VIEW"}
         routines = defaultdict[Name, list[tuple[str, Name]]](list)
-        for schema, name, kind in self._db.texts(ROUTINES):
+        for schema, name, kind in self._reader.rows(queries.ROUTINES):
             routines[_lower((schema, name))].append((kind, (schema, name)))
         bodies = cache(partial(self._routines_called, database, routines))
         for each in definitions:
@@ -125,7 +110,7 @@ class MySQLTriggers(Triggers):
     def _routine(self, kind: str, name: Name) -> Body:
         """Only its definer may read it, or a user with a global privilege."""
         with Ignoring(*DENIED, NO_SUCH_ROUTINE):
-            _, sql_mode, text, *_ = self._db.texts(f"SHOW CREATE {kind} {qualified(name)}")[0]
+            _, sql_mode, text, *_ = self._reader.show_create(kind, name)
             if text:
                 found = tokens(text, guards.lexicon_of(sql_mode))
                 start = find(found, ")") or 0

@@ -6,8 +6,9 @@ import pymysql
 
 from crdtsync.hub.connector import Gap, Unavailable
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.mysql import horizon, requirements
+from crdtsync.hub.connectors.mysql import horizon, queries, requirements
 from crdtsync.hub.connectors.mysql.database import DENIED, error_number, error_text
+from crdtsync.hub.connectors.mysql.freshness import Freshness
 from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.mysql.rows import Source
 from crdtsync.hub.connectors.mysql.schema import Schema
@@ -21,12 +22,30 @@ class Watch:
         self.names = {flow.resource: schema.tables.name_of(flow.resource) for flow in self._flows}
         self.sources: dict[Name, list[Source]] = {}  # `table` and `database.table` can be two resources
         self.blocked: dict[str, str] = {}  # by flow, why
+        self._freshness = Freshness()
+
+    def is_current(self) -> bool:
+        """Return whether a look would find nothing new.  That takes one small request."""
+        reader = self.schema.reader
+        if self.blocked or self._freshness.has_expired:
+            return False
+        with reader.one_look():
+            reader.expect([queries.COUNTERS])
+            return not any(requirements.server_obstacles(reader)) and self._freshness.holds(reader)
 
     def look(self) -> list[Gap]:
         """Read the tables' definitions.  Returns the gaps of those that can be read again."""
-        for obstacle in requirements.server_obstacles(self.schema.db):
-            raise Unavailable(obstacle)
-        status, reasons = horizon.log_status(self.schema.db), {}
+        reader = self.schema.reader
+        with reader.one_look():
+            reader.expect([queries.COUNTERS, horizon.showing_status(reader.db)])
+            self.schema.tables.expect_usual()
+            for obstacle in requirements.server_obstacles(reader):
+                raise Unavailable(obstacle)
+            self._freshness = self._freshness.renewed(reader)
+            return self._follow_tables(horizon.log_status(reader))
+
+    def _follow_tables(self, status: horizon.LogStatus) -> list[Gap]:
+        reasons = {}
         self.sources = {}
         for resource, name in self.names.items():
             try:

@@ -12,7 +12,7 @@ import pymysql
 
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.mysql import refusals, values
+from crdtsync.hub.connectors.mysql import queries, refusals, values
 from crdtsync.hub.connectors.mysql.charsets import UTF8
 from crdtsync.hub.connectors.mysql.database import (
     DENIED,
@@ -25,7 +25,6 @@ from crdtsync.hub.connectors.mysql.database import (
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.rows import RowFormat, Source
 from crdtsync.hub.connectors.mysql.schema import Schema
-from crdtsync.hub.connectors.mysql.snapshot import estimated_rows
 from crdtsync.hub.connectors.mysql.tables import Name, Relation
 from crdtsync.hub.connectors.sql.dialect import ACTIONS, CONSTANT, ForeignKey, Row, SqlRows, Unreadable
 from crdtsync.hub.connectors.sql.refusals import Refused
@@ -33,12 +32,6 @@ from crdtsync.hub.connectors.sql.tables import Address
 from crdtsync.hub.kit.catalogue import ColumnKind
 from crdtsync.hub.spec import Flow
 
-# It shows the tables on which the user has any privilege.  MariaDB opens each, so its own are left out.
-REFERRERS = """
-    SELECT DISTINCT referenced_table_schema, referenced_table_name, table_schema, table_name
-    FROM information_schema.key_column_usage WHERE referenced_table_name IS NOT NULL
-        AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
-"""
 AS_TEXT = ("json", "time", *values.TEMPORAL, "uuid", "inet4", "inet6")  # the types that are sent as text in any case
 
 COMPARABLE: dict[str, ColumnKind] = {
@@ -83,7 +76,7 @@ class MySQLRows(SqlRows[Relation]):
         return self._relations[address]
 
     def estimate(self, table: Relation) -> int | None:
-        return estimated_rows(self._db, table)
+        return self._schema.reader.status(table.full_name).estimated_rows or None
 
     def resources(self) -> dict[Address, str]:
         names = (flow.resource for flow in self._schema.flows if flow.options.mode == "table")
@@ -100,8 +93,8 @@ class MySQLRows(SqlRows[Relation]):
     def _referrers(self) -> dict[Name, list[Name]]:
         """By table, those that have a foreign key to it."""
         referrers: dict[Name, list[Name]] = defaultdict(list)
-        for row in list(self._db.raw_rows(REFERRERS)):
-            names, folded = [bytes(name).decode() for name in row], self._tables.folded
+        folded = self._tables.folded
+        for names in self._schema.reader.rows(queries.REFERRERS):
             referrers[folded((names[0], names[1]))].append(folded((names[2], names[3])))
         return referrers
 

@@ -6,7 +6,8 @@ from datetime import datetime
 import pytest
 
 from crdtsync.hub import Unavailable, Write
-from crdtsync.hub.connectors.mysql.tables import Tables
+from crdtsync.hub.connectors.mysql import queries
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.kit.catalogue import Column, ForeignKey, TableDefinition
 from tests.hub.connectors.mysql.support import ITEMS, deletion, flow, put, scan
 
@@ -222,13 +223,17 @@ def test_the_server_numbers_new_rows(site):
 @pytest.mark.parametrize("migration", ["ALTER TABLE items ADD note int", "OPTIMIZE TABLE items"])
 def test_a_table_that_is_replaced_while_it_is_described_keeps_its_key(site, monkeypatch, migration):
     site.run(ITEMS)
+    by_table = Reader.by_table
 
-    def replaced(*_):
+    def replaced(reader, query, names):
         """The server lists nothing of a table while it exchanges the files."""
+        if query == queries.ENGINE:
+            site.run(migration)
+        if query != queries.INDEXES:
+            return by_table(reader, query, names)
         monkeypatch.undo()
-        site.run(migration)
-        return []
+        return {}
 
-    monkeypatch.setattr(Tables, "_indexes", replaced)
+    monkeypatch.setattr(Reader, "by_table", replaced)
     table = site.connector(flow("items")).catalogue().table("items")
     assert (table.primary_key, table.column("note") is not None) == (("id",), "note" in migration)

@@ -1,61 +1,74 @@
-"""The objects of a database.  They are read again when the server has counted a statement that may change one.
-
-The server counts a statement when it begins.  So they are also read 1, 2, 4 and so on seconds later.
-"""
+"""The objects of a database.  They are read again when `Freshness` says so."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
-from dataclasses import replace
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from itertools import chain
 
-from crdtsync.hub.connectors.mysql.database import Database
-from crdtsync.hub.connectors.mysql.exact.programs import Programs
+from crdtsync.hub.connectors.mysql import queries
+from crdtsync.hub.connectors.mysql.exact.programs import Programs, expect_programs
 from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject, objects_of
+from crdtsync.hub.connectors.mysql.freshness import Freshness
 from crdtsync.hub.connectors.mysql.tables import Tables
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES
 
-COUNTERS = "SHOW GLOBAL STATUS WHERE variable_name RLIKE '^Com_(alter|create|drop|rename)_'"
-KEPT_SECONDS_MAX = 600.0
+
+@dataclass(frozen=True)
+class Reading:
+    freshness: Freshness = field(default_factory=Freshness)
+    objects: list[MySQLObject] = field(default_factory=list)
+    digest: str = ""
+
+
+@dataclass
+class LastReading:
+    """The connectors of a system share it, so that one of them reads for all."""
+
+    reading: Reading = field(default_factory=Reading)
 
 
 class Listing:
-    def __init__(self, db: Database, tables: Tables) -> None:
-        self._db, self._tables = db, tables
-        self.objects: list[MySQLObject] = []
-        self._digest, self._changes = "", 0
+    def __init__(self, tables: Tables, last: Callable[[], LastReading]) -> None:
+        self._reader, self._db, self._tables, self._last = tables.reader, tables.reader.db, tables, last
+        self._reading, self._changes = Reading(), 0
         self._by_definition: dict[str, list[MySQLObject]] = {}  # of each table
-        self._counters: list[object] = []
-        self._changed_at = self._stale_at = 0.0
+        self._not_before = time.monotonic()  # an earlier reading may be of another server, or was to be forgotten
+
+    @property
+    def objects(self) -> list[MySQLObject]:
+        return self._reading.objects
 
     @property
     def version(self) -> str:
         """It never returns to an earlier value.  Its reader may have got the objects of the time between the two."""
-        return f"{self._changes}/{self._digest}"
+        return f"{self._changes}/{self._reading.digest}"
 
     def forget(self) -> None:
-        self._stale_at = 0.0
+        self._not_before = time.monotonic()
 
     def refresh(self) -> Listing:
-        counters, now = self._db.query(COUNTERS), time.monotonic()
-        if counters != self._counters:
-            self._changed_at = self._stale_at = now
-        if now >= self._stale_at:
-            self.objects, self._counters = self._read(), counters
-            digest = sha256(repr([(each.id, each.definition) for each in self.objects]).encode()).hexdigest()
-            if digest != self._digest:
-                self._digest, self._changes = digest, self._changes + 1
-            self._stale_at = now + min(max(now - self._changed_at, 1.0), KEPT_SECONDS_MAX)
+        last = self._last()
+        reading = max(self._reading, last.reading, key=lambda each: each.freshness.read_at)
+        with self._reader.one_look():
+            if reading.freshness.read_at < self._not_before or not reading.freshness.holds(self._reader):
+                self._reader.expect([queries.COUNTERS])
+                objects = self._read()
+                digest = sha256(repr([(each.id, each.definition) for each in objects]).encode()).hexdigest()
+                reading = last.reading = Reading(reading.freshness.renewed(self._reader), objects, digest)
+        self._changes += reading.digest != self._reading.digest
+        self._reading, self._not_before = reading, reading.freshness.read_at
         return self
 
     def _read(self) -> list[MySQLObject]:
-        home, listed = self._db.address.database, sorted(self._db.texts("SHOW FULL TABLES"))
-        kinds = {name: kind for name, kind in listed if not name.startswith(OWN_PREFIXES)}
-        found = {name: self._tables.get(f"{home}.{name}") for name in kinds if kinds[name] not in ("VIEW", "SEQUENCE")}
-        tables = {name: table for name, table in found.items() if table is not None}
-        programs, known = Programs(self._db, tables, kinds), self._by_definition
+        home = self._db.address.database
+        self._tables.expect_usual()
+        expect_programs(self._reader)
+        kinds = {name: kind for name, kind in self._reader.kinds(home).items() if not name.startswith(OWN_PREFIXES)}
+        tables = self._tables.listed(name for name in kinds if kinds[name] not in ("VIEW", "SEQUENCE"))
+        programs, known = Programs(self._reader, tables, kinds), self._by_definition
         self._by_definition = {
             table.definition: known.get(table.definition)
             or self._marked(objects_of(table, self._tables.resource_of, programs.portable))

@@ -7,38 +7,38 @@ from collections.abc import Iterator, Mapping
 
 import pymysql
 
-from crdtsync.hub.connectors.mysql import guards
-from crdtsync.hub.connectors.mysql.database import DENIED, Database, error_number, quote
+from crdtsync.hub.connectors.mysql import guards, queries
+from crdtsync.hub.connectors.mysql.database import DENIED, error_number
 from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.connectors.mysql.replacement import original_name
 from crdtsync.hub.connectors.mysql.tables import Relation
 from crdtsync.hub.connectors.sql.definitions import mentioned
 from crdtsync.hub.connectors.sql.tokens import tokens
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES, ObjectId
 
-ROUTINES = """
-    SELECT lower(routine_type), routine_name FROM information_schema.routines WHERE routine_schema = database()
-    ORDER BY 1, 2
-"""
-TRIGGERS = """
-    SELECT trigger_name, event_object_table, action_statement FROM information_schema.triggers
-    WHERE trigger_schema = database() ORDER BY event_object_table, action_order, trigger_name
-"""
-EVENTS = "SELECT event_name FROM information_schema.events WHERE event_schema = database() ORDER BY 1"
 NAME = r"""`(?:[^`]|``)*`|"(?:[^"]|"")*"|'(?:[^']|'')*'|[\w$.%-]+"""
 DEFINER = re.compile(rf"(CREATE (?:ALGORITHM=\w+ )?)DEFINER=(?:{NAME})(?:@(?:{NAME}))? ")
 GONE = (1146, 1305, 1356, 1360)  # errors: it has just been dropped, or uses what has been
 
 
+def expect_programs(reader: Reader) -> None:
+    """Have the look's next request list them."""
+    home = reader.db.address.database
+    reader.expect([queries.ROUTINES, queries.triggers(home), queries.within(queries.EVENTS, home)])
+
+
 class Programs:
     """An object without statements is one whose definition the user may not read, or that is being replaced."""
 
-    def __init__(self, db: Database, tables: Mapping[str, Relation], kinds: Mapping[str, str]) -> None:
-        """Both are by name.  `kinds` has the views and sequences too, as SHOW FULL TABLES says."""
-        self._db, self._tables = db, {name.lower(): table for name, table in tables.items()}
+    def __init__(self, reader: Reader, tables: Mapping[str, Relation], kinds: Mapping[str, str]) -> None:
+        """Both are by name.  `kinds` has the views and sequences too, as `Reader.kinds` says."""
+        self._reader, self._home = reader, reader.db.address.database
+        self._tables = {name.lower(): table for name, table in tables.items()}
         self._views = [ObjectId("view", name) for name, kind in kinds.items() if kind == "VIEW"]
         self._sequences = [ObjectId("sequence", name) for name, kind in kinds.items() if kind == "SEQUENCE"]
-        routines = [ObjectId(kind, name) for kind, name in db.texts(ROUTINES)]
+        listed = reader.rows(queries.ROUTINES)
+        routines = [ObjectId(kind.lower(), name) for home, name, kind in listed if home.lower() == self._home.lower()]
         self._routines = [id for id in routines if not id.name.startswith(OWN_PREFIXES)]
         self._sources = {name: ObjectId.of_table(table.label) for name, table in self._tables.items()}
         self._sources |= {id.name.lower(): id for id in self._views}
@@ -46,6 +46,9 @@ class Programs:
         self._names = {*self._sources, *self._callable, *(id.name.lower() for id in self._sequences)}
 
     def objects(self) -> Iterator[MySQLObject]:
+        triggers = self._triggers()
+        shown = (*self._sequences, *self._routines, *self._views, *triggers)
+        self._reader.expect(self._reader.showing(id.kind, (self._home, id.name)) for id in shown)
         yield from map(self._sequence, self._sequences)
         for id in self._routines:
             _, sql_mode, text, _, collation, *_ = self._shown(id)
@@ -53,17 +56,15 @@ class Programs:
         for id in self._views:
             _, text, _, collation, *_ = self._shown(id)
             yield self._program(id, text, "", collation)
-        for name, table in self._triggers():
-            if not name.startswith(OWN_PREFIXES) and table.lower() in self._tables:
-                id = ObjectId("trigger", name, self._tables[table.lower()].label)
-                _, sql_mode, text, _, collation, *_ = self._shown(id)
-                yield self._program(id, text and guards.unguarded(text, sql_mode), sql_mode, collation)
-        for (name,) in self._db.texts(EVENTS):  # in two databases it would do its work twice
+        for id in triggers:
+            _, sql_mode, text, _, collation, *_ = self._shown(id)
+            yield self._program(id, text and guards.unguarded(text, sql_mode), sql_mode, collation)
+        for (name,) in self._reader.rows(queries.within(queries.EVENTS, self._home)):  # a copy would repeat its work
             yield MySQLObject(ObjectId("event", name), (), namespace=None)
 
     def portable(self, text: str, sql_mode: str = "") -> str:
         """Without the name of its database before that database's objects, and before itself."""
-        home = self._db.address.database.lower()
+        home = self._home.lower()
         if home not in text.lower():
             return text
         found, namesake = tokens(text, guards.lexicon_of(sql_mode)), self._tables.get(home)
@@ -75,14 +76,19 @@ class Programs:
                 text = text[: first.start] + text[second.start :]
         return text
 
-    def _triggers(self) -> list[tuple[str, str]]:
-        """Return their names and tables.  One whose guard is being changed is missing for a moment, but has a spare."""
-        rows = self._db.texts(TRIGGERS)
-        return list(dict.fromkeys((original_name(body or "") or name, table) for name, table, body in rows))
+    def _triggers(self) -> list[ObjectId]:
+        """One whose guard is being changed is missing for a moment, but has a spare."""
+        entries = self._reader.triggers(self._home)
+        tables = {original_name(each.body or "") or each.name: self._tables.get(each.table.lower()) for each in entries}
+        return [
+            ObjectId("trigger", name, table.label)
+            for name, table in tables.items()
+            if table is not None and not name.startswith(OWN_PREFIXES)
+        ]
 
     def _shown(self, id: ObjectId) -> list[str]:
         try:
-            row = self._db.show_create(id.kind.upper(), quote(id.name))
+            row = self._reader.show_create(id.kind, (self._home, id.name))
         except pymysql.MySQLError as error:
             if error_number(error) not in (*DENIED, *GONE):
                 raise
