@@ -8,8 +8,10 @@ from typing import Any, ClassVar, NamedTuple, Protocol, runtime_checkable
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.spec import Flow
 
+LISTED_MAX = 900  # values.  MariaDB makes a join of a list of 1,000, which may read the whole table
 ROW_EXISTS = "The table has a row with this key, which the hub has not read yet."  # see `Write.only_new`
 ROW_MISSING = "The table no longer has a row with this key."  # see `Write.only_existing`
 
@@ -20,7 +22,7 @@ def pair_table_name(system: str) -> str:
 
 def look_up_statement(select: str, column: str, values: Sequence[str], spans: Sequence[tuple[int, int]]) -> str:
     """For `Numbering.look_up`.  With OR in place of UNION, SQLite may use only the first column of an index."""
-    conditions = [f"IN ({', '.join(values)})"] if values else []
+    conditions = [f"IN ({', '.join(some)})" for some in chunks(values, LISTED_MAX)]
     conditions += [f"BETWEEN {first} AND {last}" for first, last in spans]
     return " UNION ALL ".join(f"{select} {column} {condition}" for condition in conditions)
 
@@ -51,6 +53,10 @@ class Numbering(ABC):
     @abstractmethod
     def query(self, statement: str) -> list[Any]:
         """The rows of a statement, if it has any.  Texts are str."""
+
+    def queries(self, statements: Sequence[str]) -> list[list[Any]]:
+        """Return the rows of several queries.  No query waits for a lock while it holds those of an earlier one."""
+        return list(map(self.query, statements))
 
     def look_up(self, select: str, column: str, values: Sequence[str], spans: Sequence[tuple[int, int]]) -> list[Any]:
         """In one statement and by an index, the rows whose column has one of some constants or is within a span.

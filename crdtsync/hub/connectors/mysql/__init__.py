@@ -136,7 +136,10 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         with unavailable_on_error():
-            yield from self._scanned(flow, self._snapshot(flow).scan, position)
+            with self._schema.tables.look_at_one():
+                self._schema.reader.expect_status(name := self._schema.tables.name_of(flow.resource))
+                snapshot, total = self._snapshot(flow), self._schema.reader.status(name).estimated_rows
+            yield from self._scanned(flow, partial(snapshot.scan, total=total or None), position)
 
     def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
         with unavailable_on_error():

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import pymysql
 
 from crdtsync.hub.connectors.mysql import services
+from crdtsync.hub.connectors.mysql.batches import CLIENT_ERRORS
 from crdtsync.hub.connectors.mysql.database import Database, error_number, error_text, unavailable_on_error
 from crdtsync.hub.connectors.mysql.refusals import QUOTED_VALUE
 from crdtsync.hub.kit.catalogue import SchemaRefused
@@ -16,21 +17,18 @@ SHORT_WAIT = "SET lock_wait_timeout = 2"
 OUTAGES = (1040, 1053, 1290, 1317, 1836, 1927)  # errors: too many connections, read-only, or a shutdown
 PASSING = (1205, 1213, 1062, 1138, 1263, 1265, 3819, 4025)  # a lock, or rows that may yet change
 UNTRUSTED = (1418, 1419)  # a function or a trigger
-OF_THE_CLIENT = range(2000, 3000)
 
 
 def alter(db: Database, statements: Sequence[str]) -> None:
     """In a session of their own, whose settings they may change.  Raises SchemaRefused or Unavailable."""
-    with unavailable_on_error(), db.apart(is_unhurried=True) as session:  # an index on a large table takes long
-        session.run([SHORT_WAIT])
+    with unavailable_on_error(), db.script_apart() as run:  # an index on a large table takes long
         try:
-            for statement in statements:
-                session.query(statement)
+            run([SHORT_WAIT, *statements])
         except pymysql.MySQLError as error:
-            if error_number(error) in (0, *OUTAGES) or error_number(error) in OF_THE_CLIENT:
+            if error_number(error) in (0, *OUTAGES) or error_number(error) in CLIENT_ERRORS:
                 raise
             if error_number(error) in UNTRUSTED:
-                advice = services.how_to_set(session, ("log_bin_trust_function_creators", "ON"))
+                advice = services.how_to_set(db, ("log_bin_trust_function_creators", "ON"))
                 raise SchemaRefused(
                     f"the server has a binary log and does not trust it. {advice}".rstrip(".")
                 ) from None

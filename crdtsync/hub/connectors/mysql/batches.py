@@ -43,6 +43,22 @@ def first_answers(db: Database, statements: Iterable[str]) -> list[Answer]:
     return answers
 
 
+def raw_results(db: Database, statements: Iterable[str]) -> list[list[Any]]:
+    """Return the rows of each query, as `Database.raw_rows` has them.  Raises the first error."""
+    results = []
+    with db.held() as connection, connection.cursor() as cursor:
+        decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
+        try:
+            for script in within_size(statements, len, SCRIPT_CHARACTERS):
+                cursor.execute(";".join(script))
+                results.append(list(cursor.fetchall()))
+                while cursor.nextset():
+                    results.append(list(cursor.fetchall()))
+        finally:
+            connection.decoders, connection.use_unicode = decoders, True
+    return results
+
+
 def _as_text(value: bytes) -> str:
     return value.decode(errors="replace")
 

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from crdtsync.hub.connector import IDLE_SECONDS
 from crdtsync.hub.connectors.mysql import horizon
+from crdtsync.hub.connectors.mysql.batches import raw_results
 from crdtsync.hub.connectors.mysql.database import DENIED, Ignoring
 from crdtsync.hub.connectors.mysql.referrers import Referrers
 from crdtsync.hub.connectors.mysql.row_events import Row
@@ -19,6 +20,7 @@ from crdtsync.hub.connectors.mysql.transactions import Tally
 from crdtsync.hub.connectors.mysql.watch import Watch
 
 ACTING = ("CASCADE", "SET NULL")
+ROWS_AT_ONCE, TABLES_AT_ONCE = 5000, 100  # that one request reads for the index
 CHANGES_MAX = 100_000  # that are worked out for one page of the stream
 
 
@@ -114,10 +116,18 @@ class Cascades:
         db, deadline = self._watch.schema.db, time.monotonic() + IDLE_SECONDS / 2
         if learning:
             horizon.visible_count(db, self._tally.done.count)
-        while learning and time.monotonic() < deadline:
-            learning[-1].learn()
-            if not learning[-1].is_learning and (finished := learning.pop()).is_kept:
-                finished.exact_from = horizon.logged(db).count
+        while learning:
+            some = learning[:TABLES_AT_ONCE]
+            limit = ROWS_AT_ONCE // len(some)
+            for each, rows in zip(some, raw_results(db, [each.next_rows_sql(limit) for each in some]), strict=True):
+                each.learn(rows, limit)
+            if finished := [each for each in some if each.is_kept and not each.is_learning]:
+                count = horizon.logged(db).count
+                for each in finished:
+                    each.exact_from = count
+            learning = [each for each in learning if each.is_learning]
+            if time.monotonic() >= deadline:
+                break
         return bool(learning)
 
     def take(self) -> tuple[list[Cascaded], set[str]]:

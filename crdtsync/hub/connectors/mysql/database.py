@@ -118,20 +118,42 @@ class Database(Borrower[MySQLSession]):
 
         `is_unhurried` lets its statements take any time.  TCP still notices a dead line.
         """
+        with self._session_apart(is_unhurried=is_unhurried) as other:
+            if is_unhurried:
+                other.run([other._no_time_limit])
+            yield other
+            other.run(self._restoring)
+
+    @contextmanager
+    def script_apart(self) -> Iterator[Callable[[Iterable[str]], None]]:
+        """Yield a function that does in one request what `run` does in an unhurried `apart`."""
+
+        def run(statements: Iterable[str]) -> None:
+            lines = (f"{statement}\n" for statement in statements)  # a routine may end with a comment
+            other.run([other._no_time_limit, *lines, *self._restoring])
+
+        with self._session_apart(is_unhurried=True) as other:
+            yield run
+
+    @contextmanager
+    def _session_apart(self, *, is_unhurried: bool) -> Iterator[Database]:
         with closing(self.another()) as other, other.held() as connection:
             session, read_timeout = other.session, connection._read_timeout
             try:
-                if is_unhurried:
-                    other.run([f"SET {'max_statement_time' if other.server.is_mariadb else 'max_execution_time'} = 0"])
-                    connection._read_timeout = None
+                connection._read_timeout = None if is_unhurried else read_timeout
                 yield other
                 connection._read_timeout = read_timeout
-                other.run(
-                    ["UNLOCK TABLES", f"USE {quote(self.address.database)}", set_up_sql(float(self.settings.timeout))]
-                )
             except BaseException:
                 session.is_retired = True
                 raise
+
+    @property
+    def _no_time_limit(self) -> str:
+        return f"SET {'max_statement_time' if self.server.is_mariadb else 'max_execution_time'} = 0"
+
+    @property
+    def _restoring(self) -> list[str]:
+        return ["UNLOCK TABLES", f"USE {quote(self.address.database)}", set_up_sql(float(self.settings.timeout))]
 
     def open_for_log(self, *, is_stream: bool) -> MySQLSession:
         """Return a new session, which `close_apart` closes."""

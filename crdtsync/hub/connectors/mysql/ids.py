@@ -41,6 +41,10 @@ class MySQLNumbering(Numbering):
         with unavailable_on_error():
             return self._db.texts(statement)
 
+    def queries(self, statements: Sequence[str]) -> list[list[Any]]:
+        with unavailable_on_error():
+            return self._tables.reader.fresh_rows(statements)
+
     def look_up(self, select: str, column: str, values: Sequence[str], spans: Sequence[tuple[int, int]]) -> list[Any]:
         with unavailable_on_error():
             return list(self._db.raw_rows(look_up_statement(select, column, values, spans)))
@@ -57,9 +61,11 @@ class MySQLNumbering(Numbering):
     def reserve(self, flow: Flow, highest: int) -> int:
         """The lock keeps the application from taking an id between the look and the change."""
         with unavailable_on_error():
-            table = self._tables.require(flow.resource)
-            if (given := last_id(self._db, table)) >= highest:
-                return given
+            with self._tables.look_at_one():
+                self._tables.reader.expect_status(self._tables.name_of(flow.resource))
+                table = self._tables.require(flow.resource)
+                if (given := int(self._tables.reader.status(table.full_name).last_id or 0)) >= highest:
+                    return given
             with self._db.apart() as db:
                 # MariaDB alters a locked table only if the sequences of its defaults are locked too.
                 sequences = CALLED_SEQUENCE.findall(table.definition)

@@ -103,6 +103,12 @@ class Reader:
         rows = self.rows(statement)
         return rows[0][0] if rows else None
 
+    def fresh_rows(self, statements: Collection[str]) -> list[list[Any]]:
+        """Return the rows that some statements have now, from one request."""
+        with self.one_look():
+            self.ask_again(statements)
+            return list(map(self.rows, statements))
+
     def ask_again(self, statements: Collection[str]) -> None:
         """Like `expect`, but the look forgets their earlier answers."""
         if look := self._look:
@@ -157,6 +163,9 @@ class Reader:
     def kinds(self, database: str) -> dict[str, str]:
         """Return the `Relation.kind` of each table, view and sequence, in the order of their names."""
         return dict(sorted(self.rows(queries.within(queries.KINDS, database))))
+
+    def expect_status(self, name: Name) -> None:
+        self.expect(queries.about(queries.STATUS, [name]))
 
     def status(self, name: Name) -> Status:
         return Status(*self.by_table(queries.STATUS, [name]).get(name, [()])[0])

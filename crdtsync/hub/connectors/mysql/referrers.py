@@ -17,7 +17,6 @@ from crdtsync.hub.connectors.mysql.snapshot import paging_key
 from crdtsync.hub.connectors.mysql.tables import Reference, Relation
 from crdtsync.hub.store import codec
 
-ROWS_AT_ONCE = 5000
 ROWS_MAX = 10_000_000  # a larger table is not indexed
 
 
@@ -29,7 +28,7 @@ class Referrers:
     """
 
     def __init__(self, schema: Schema, table: Relation, references: Sequence[Reference], columns: set[str]) -> None:
-        self._db, self.table, self.references = schema.db, table, references
+        self.table, self.references = table, references
         self._locator = KeyColumns(table, paging_key(table))
         self.columns = sorted(columns.union(self._locator.names))
         self._format = RowFormat(table, self.columns, schema.charsets)
@@ -53,11 +52,13 @@ class Referrers:
             self._file.execute("DELETE FROM rows")
             self.is_learning, self._last, self._count, self.exact_from = True, (), 0, None
 
-    def learn(self) -> None:
-        """Read the next rows."""
+    def next_rows_sql(self, limit: int) -> str:
         after = self._locator.beyond(self._last, ">") if self._last else "TRUE"
-        order = f"ORDER BY {self.table.quoted(self._locator.names)} LIMIT {ROWS_AT_ONCE}"
-        found = self._db.raw_rows(f"SELECT {self._format.sql} FROM {self.table.sql} WHERE {after} {order}")
+        order = f"ORDER BY {self.table.quoted(self._locator.names)} LIMIT {limit}"
+        return f"SELECT {self._format.sql} FROM {self.table.sql} WHERE {after} {order}"
+
+    def learn(self, found: Iterable[Any], limit: int) -> None:
+        """Take the raw rows of `next_rows_sql`."""
         rows = list(map(self._format.parse, found))
         self._count += len(rows)
         if self._count > ROWS_MAX:
@@ -66,7 +67,7 @@ class Referrers:
             return
         self.put(rows)
         self._last = self._locator.of_row(rows[-1]) if rows else self._last
-        self.is_learning = len(rows) == ROWS_AT_ONCE
+        self.is_learning = len(rows) == limit
 
     def put(self, rows: Iterable[Row]) -> None:
         self._file.executemany(self._put, map(self._entry, rows))

@@ -42,9 +42,8 @@ class MySQLSequences(Sequences, ServerSeries):
         selects = [
             f"SELECT {STATE} FROM {quote(name)} WHERE NOT cycle_option AND increment != 0" for name in self._epochs
         ]
-        with unavailable_on_error(), self._reader.one_look():
-            self._reader.ask_again(selects)
-            rows = dict(zip(self._epochs, map(self._reader.rows, selects), strict=True))
+        with unavailable_on_error():
+            rows = dict(zip(self._epochs, self._reader.fresh_rows(selects), strict=True))
         return {name: list(map(int, found[0])) for name, found in rows.items() if found}
 
     def described(self) -> list[Sequence]:

@@ -14,7 +14,6 @@ from crdtsync.hub.connectors.mysql.charsets import WITH_ASCII
 from crdtsync.hub.connectors.mysql.database import Database, Ignoring, quote
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.paging import TIMED_OUT, Pager
-from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.connectors.mysql.results import RawRow
 from crdtsync.hub.connectors.mysql.rows import Source, version_at
 from crdtsync.hub.connectors.mysql.tables import Column, Relation
@@ -74,8 +73,7 @@ class Snapshot:
         digest = f"SHA2(CONCAT_WS(',', {', '.join(map(_hashed, columns.values()))}), 256)"
         self._hash = f"CAST(CONV(LEFT({digest}, 15), 16, 10) AS UNSIGNED)"
 
-    def scan(self, position: Any) -> Iterator[Page]:
-        total = Reader(self._db).status(self._table.full_name).estimated_rows or None
+    def scan(self, position: Any, total: int | None) -> Iterator[Page]:
         if not self._is_resumable:  # an interrupted scan starts again
             yield from (Page(events, total=total) for events in self._read_at_once())
             return

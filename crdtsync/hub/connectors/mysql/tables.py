@@ -152,9 +152,8 @@ class Tables:
         return table
 
     def find(self, name: Name) -> Relation | None:
-        usual = self._usual() if self.reader.is_looking else []
-        with self.reader.one_look():
-            self.reader.once("usual tables", lambda: self._read_ahead([*usual, name]))
+        with self.look_at_one():
+            self.reader.once("usual tables", lambda: self._read_ahead([*self._usual(), name]))
             found = self._found
             for remaining in reversed(range(DESCRIPTIONS_MAX)):
                 if name not in found:
@@ -169,6 +168,15 @@ class Tables:
         with self.reader.one_look():
             self._read_together(full_names.values())
             return {name: table for name, full_name in full_names.items() if (table := self.find(full_name))}
+
+    @contextmanager
+    def look_at_one(self) -> Iterator[None]:
+        """Like `Reader.one_look`, but a table is read only when it is asked for."""
+        is_outermost = not self.reader.is_looking
+        with self.reader.one_look():
+            if is_outermost:
+                self.reader.once("usual names", list)
+            yield
 
     def expect_usual(self) -> None:
         """Have the look's next request bring the definitions that its first question about a table would read."""

@@ -13,10 +13,11 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.numbering import Numbering, pair_table_name
+from crdtsync.hub.connectors.numbering import LISTED_MAX, Numbering, pair_table_name
 from crdtsync.hub.schema.ids import blocks
 from crdtsync.hub.schema.ids.blocks import Block, Row
 from crdtsync.hub.schema.ids.keys import Spelling, as_value
@@ -24,7 +25,8 @@ from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pages import chunks
 
 ROWS_AT_ONCE = 1000
-VALUES_AT_ONCE = 900  # in one look-up.  MariaDB makes a join of a list of 1,000, which may read the whole table
+VALUES_AT_ONCE = 10_000  # in one look-up
+KEY_CHARACTERS_AT_ONCE = 100_000
 SPANS_AT_ONCE = 100
 DENSE_MIN = 12  # ids of one block, from which on all of the block is read
 HARMLESS = re.compile(r"[A-Za-z0-9_.+-]*")  # characters that no database escapes
@@ -60,9 +62,24 @@ class PairTable:
         """`takes_blocks` says whether every hub that may take the system over can read them."""
         self.db, self.name, self.takes_blocks = db, pair_table_name(system), takes_blocks
         self.sql = db.quote(self.name)
+        self._marks: dict[str, dict[int, str]] = {}  # by resource and kind, within `remembering`
 
     def exists(self) -> bool:
-        return self.db.has_table(self.name)
+        return bool(self._marks) or self.db.has_table(self.name)
+
+    @contextmanager
+    def remembering(self, resources: Collection[str]) -> Iterator[None]:
+        """Read the marks of some tables in one request, for a block that changes none of them."""
+        marks: dict[str, dict[int, str]] = {resource: {} for resource in resources} if self.exists() else {}
+        for some in chunks(marks, LISTED_MAX):
+            where = f"resource IN ({', '.join(self.texts(some))}) AND id = 0 AND since BETWEEN {DRAWN} AND {LOCK}"
+            for resource, kind, text in self.db.query(f"SELECT resource, since, hub_key FROM {self.sql} WHERE {where}"):
+                marks[_text(resource)][int(kind)] = _text(text)
+        self._marks = marks
+        try:
+            yield
+        finally:
+            self._marks = {}
 
     def create(self) -> None:
         """Unless it exists.  Call it outside a transaction."""
@@ -83,6 +100,8 @@ class PairTable:
         self.db.query(f"SELECT id FROM {self.sql} WHERE resource = '' AND id = 0{self.db.for_update}")
 
     def mark(self, resource: str, kind: int) -> str | None:
+        if resource in self._marks:
+            return self._marks[resource].get(kind)
         return next((text for _, since, text in self.select(resource, "id", ["0"]) if since == kind), None)
 
     def resources(self) -> set[str]:
@@ -92,6 +111,10 @@ class PairTable:
 
     def set_mark(self, resource: str, kind: int, text: str) -> None:
         self.insert(resource, [(0, kind, text)])
+
+    def set_marks(self, kind: int, texts: Mapping[str, str]) -> None:
+        """Set a mark of each of some tables.  `texts` are by resource."""
+        self._insert([f"({self.db.text(name)}, 0, {kind}, {self.db.text(text)})" for name, text in texts.items()])
 
     def replace_mark(self, resource: str, kind: int, text: str) -> None:
         """Call it within a transaction."""
@@ -111,16 +134,18 @@ class PairTable:
 
     def insert(self, resource: str, rows: Iterable[Row]) -> None:
         name, text = self.db.text(resource), self.db.text
-        for some in chunks(rows, ROWS_AT_ONCE):
-            listed = ", ".join([f"({name}, {id}, {since}, {text(key)})" for id, since, key in some])
-            self.db.query(f"INSERT INTO {self.sql} (resource, id, since, hub_key) VALUES {listed}")
+        self._insert(f"({name}, {id}, {since}, {text(key)})" for id, since, key in rows)
+
+    def _insert(self, tuples: Iterable[str]) -> None:
+        for some in chunks(tuples, ROWS_AT_ONCE):
+            self.db.query(f"INSERT INTO {self.sql} (resource, id, since, hub_key) VALUES {', '.join(some)}")
 
     def delete(self, resource: str, rows: Iterable[Row]) -> None:
         by_since = defaultdict(list)
         for id, since, _ in rows:
             by_since[since].append(id)
         for since, ids in by_since.items():
-            for some in chunks(ids, VALUES_AT_ONCE):
+            for some in chunks(ids, LISTED_MAX):
                 where = f"resource = {self.db.text(resource)} AND since = {since} AND id IN ({_listed(some)})"
                 self.db.query(f"DELETE FROM {self.sql} WHERE {where}")
 
@@ -218,7 +243,9 @@ class Pairs:
         if self.table is None:
             return []
         found = []
-        for some in chunks(keys if _can_be_key("".join(keys)) else filter(_can_be_key, keys), VALUES_AT_ONCE // 2):
+        possible = keys if _can_be_key("".join(keys)) else list(filter(_can_be_key, keys))
+        longest = max(map(len, possible), default=0)
+        for some in chunks(possible, min(KEY_CHARACTERS_AT_ONCE // (longest + 1) + 1, VALUES_AT_ONCE // 2)):
             wanted, by_block = set(some), blocks.keys_by_block(some)
             for row in self.table.select(self.flow.first_resource, "hub_key", self.table.texts(wanted.union(by_block))):
                 if row[1] <= blocks.SINCE_MAX:
@@ -281,9 +308,13 @@ class Pairs:
 
     # -- the table's own rows
 
+    @property
+    def highest_row_sql(self) -> str:
+        return f"SELECT max({self._id}) FROM {self._rows}"
+
     def highest_row(self) -> int | None:
         """None if the table is empty."""
-        ((highest,),) = self.db.query(f"SELECT max({self._id}) FROM {self._rows}")
+        ((highest,),) = self.db.query(self.highest_row_sql)
         return None if highest is None else int(highest)
 
     def with_rows(self, ids: Collection[int]) -> set[int]:

@@ -6,14 +6,14 @@ import logging
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from functools import cached_property
 
 from crdtsync.hub.config.ids import IdColumns, holds_rows, id_columns
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.extension import extension_of
-from crdtsync.hub.kit.catalogue import Column
+from crdtsync.hub.kit.catalogue import Column, one_look
 from crdtsync.hub.safety.identity.checks import known_connector
 from crdtsync.hub.schema.ids import apis, origins, twins
 from crdtsync.hub.schema.ids.checks import obstacle
@@ -103,6 +103,47 @@ class Tables:
             self._pairs[entity] = self._open(self.local[entity])
         return self._pairs.get(entity)
 
+    def open_together(self, entities: Iterable[str]) -> None:
+        """Do the work of `pairs` for many entities in few requests.  Call it outside a transaction.
+
+        A table that fails, or has rows to be paired, is left to `pairs`, which tells the task that needs it.
+        """
+        if len(tables := [self.local[entity] for entity in entities if entity not in self._pairs]) > 1:
+            with suppress(Unavailable):
+                if new := self._open_ready(tables):
+                    self._set_up({self._new_pairs(table): () for table in new})
+                    self._open_ready(new)
+
+    def _open_ready(self, tables: list[IdColumns]) -> list[IdColumns]:
+        """Open those for which nothing has to be written.  Return those that lack only their mark."""
+        new, resources = [], [table.flow.first_resource for table in tables]
+        with one_look(self._connector.catalogue()), self.pair_table.remembering(resources):
+            for table in tables:
+                with suppress(Unavailable):
+                    if self._is_ready(table):
+                        self.pairs(table.flow.entity)
+                        if table.is_written and self.pair_table.mark(table.flow.first_resource, KEPT):
+                            self.reserve(table.flow.entity)
+                    elif self._starts_without_pairs(table):
+                        new.append(table)
+        return new
+
+    def _is_ready(self, table: IdColumns) -> bool:
+        if self._may_have_twins(table):
+            return False
+        needs_mark = self._store.rows.get(_set_up_key(table)) or self._needs_pairs(table)
+        return not needs_mark or self._has_mark(table.flow.entity)
+
+    def _starts_without_pairs(self, table: IdColumns) -> bool:
+        has_history = self._store.rows.get(_set_up_key(table)) or self._is_shared(table.flow.entity)
+        if has_history or apis.why_table_is_late(self._config, self._store, table.flow):
+            return False
+        return self._has_integer_key(table) and not self._has_rows_to_pair(table)
+
+    def _is_shared(self, entity: str) -> bool:
+        """Return whether the table has ids in common with the first system's, from the time of shared keys."""
+        return self._system in self._origins(entity).shared and not self._spelling(entity).is_plain
+
     def logged_pairs(self, entity: str) -> Pairs | None:
         """Like `pairs`, for a log.  That can have the changes of a table that has been dropped since."""
         table = self.local.get(entity)
@@ -130,7 +171,7 @@ class Tables:
             elif (reason := apis.why_table_is_late(self._config, self._store, flow)) and self._has_rows(flow.entity):
                 raise Unavailable(reason)
             else:
-                is_shared = self._system in self._origins(flow.entity).shared and not pairs.spelling.is_plain
+                is_shared = self._is_shared(flow.entity)
                 with _setting_up[self._system, flow.entity], closing(TemporaryPairs(pairs)) as shared:
                     if is_shared and not (was_set_up or self._has_mark(flow.entity)):
                         for ids in self._shared_ids(table):
@@ -141,10 +182,14 @@ class Tables:
         self._pair_twins(table, pairs)
         return pairs
 
+    def _may_have_twins(self, table: IdColumns) -> bool:
+        holder = decisions.holder_of(self._store, table.flow)
+        return bool(holder.resumed_at and holder.copy is None and table.is_written)
+
     def _pair_twins(self, table: IdColumns, pairs: Pairs) -> None:
         """Once, when the table has returned to the file."""
         entity, holder = table.flow.entity, decisions.holder_of(self._store, table.flow)
-        if not (holder.resumed_at and holder.copy is None and table.is_written):
+        if not self._may_have_twins(table):
             return
         done = f"{_set_up_key(table)}/twins"
         with _setting_up[self._system, entity], ExitStack() as stack:
@@ -241,11 +286,12 @@ class Tables:
             self.pair_table.create()
         with self._connector.transaction():
             self.pair_table.lock()
-            for pairs, pages in found.items():
-                if not self._is_set_up(pairs):
-                    self.pair_table.set_mark(pairs.flow.first_resource, SET_UP, pairs.spelling.key(1))
-                    for page in pages:
-                        pairs.add(page)
+            with self.pair_table.remembering([pairs.flow.first_resource for pairs in found]):
+                new = [pairs for pairs in found if not self._is_set_up(pairs)]
+            self.pair_table.set_marks(SET_UP, {pairs.flow.first_resource: pairs.spelling.key(1) for pairs in new})
+            for pairs in new:
+                for page in found[pairs]:
+                    pairs.add(page)
 
     # -- existing rows
 
@@ -382,17 +428,31 @@ class Tables:
         if pairs is not None and pairs.spelling.is_plain:
             origins.note_highest_id(self._store, entity, pairs.highest_row() or 0)
 
+    def watch(self) -> None:
+        """Note the highest ids of the tables that are read.  One that is missing holds up only its own flows."""
+        with one_look(self._connector.catalogue()):
+            read = [name for name, each in self.local.items() if each.is_read and self.db.has_table(each.flow.resource)]
+        self.open_together(read)
+        plain = [pairs for pairs in map(self.pairs, read) if pairs is not None and pairs.spelling.is_plain]
+        for pairs, ((highest,),) in zip(plain, self.db.queries([each.highest_row_sql for each in plain]), strict=True):
+            origins.note_highest_id(self._store, pairs.flow.entity, int(highest or 0))
+        for entity in read:
+            if entity in self.generated:
+                self.db.watch(self.local[entity].flow)
+
     def reserve(self, entity: str) -> None:
         """Have an empty table, or a copy, keep the first system's ids free.  Call it outside a transaction."""
         pairs = self.pairs(entity)
-        if pairs is None or entity in self._kept or not (highest := origins.highest_id(self._store, entity)):
+        if pairs is None or pairs.spelling.is_plain or entity in self._kept:
+            return
+        if not (highest := origins.highest_id(self._store, entity)):
             return
         if gets_equal_ids(self._config, self.local[entity]):  # a sequence would leave its range
             return
         with _setting_up[self._system, entity]:
             if (mark := self.pair_table.mark(pairs.flow.first_resource, KEPT)) is None:
                 is_copy = self._system in self._origins(entity).shared
-                if pairs.spelling.is_plain or not (is_copy or pairs.highest_row() is None):
+                if not (is_copy or pairs.highest_row() is None):
                     mark = "0 0"
                 else:
                     mark = f"{self.db.reserve(pairs.flow, highest) if entity in self.generated else 0} {highest}"

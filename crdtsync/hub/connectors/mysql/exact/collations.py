@@ -4,15 +4,26 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from weakref import WeakKeyDictionary
 
 from crdtsync.hub.connectors.mysql.charsets import NUMBERED_APART
 from crdtsync.hub.connectors.mysql.database import Database, text_literal
+from crdtsync.hub.connectors.mysql.sessions import MySQLSession
 
 SENSITIVITY = re.compile(r"_(bin|a[is]_c[is]|c[is])(?:_ks)?$")  # to accents and to case
+
+_nearest: WeakKeyDictionary[MySQLSession, dict[str, str]] = WeakKeyDictionary()  # a running server keeps its collations
 
 
 def nearest_in(db: Database, name: str) -> str:
     """Return the name as it is if the server has nothing like it, so that the server says so."""
+    known = _nearest.setdefault(db.session, {})
+    if name not in known:
+        known[name] = _look_up(db, name)
+    return known[name]
+
+
+def _look_up(db: Database, name: str) -> str:
     server, wanted = db.server, candidates(name)
     if server.is_mariadb and server.version >= NUMBERED_APART:
         column, view = "full_collation_name", "collation_character_set_applicability"
