@@ -24,7 +24,7 @@ from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.messages import Event, Page, Problem, Range, Receipt, Request, Result, Write
-from crdtsync.hub.kit.row_locks import RowLocks
+from crdtsync.hub.kit.row_locks import Holders, RowLocks
 from crdtsync.hub.kit.triggers import Triggers
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
@@ -268,6 +268,9 @@ class CanTransact(Capability, Protocol):
         The foreign keys are checked at its end, which raises BrokenReference, or else at the commit.  An exception
         undoes the writes within it, and no others.
         """
+
+    def lock_holders(self, held: RowLocks, seconds: float) -> Holders:
+        """Return who has held a row for at least so long.  If `held` names no row, any lock of its table counts."""
 
     def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
         """Within a `transaction`, lock the rows that exist, table by table.  Raise Locked rather than wait for long.

@@ -12,7 +12,7 @@ from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.messages import Event, Page, Problem, Range, Receipt, Request, Result, Write
-from crdtsync.hub.kit.row_locks import RowLocks
+from crdtsync.hub.kit.row_locks import Holders, RowLocks
 from crdtsync.hub.kit.triggers import Triggers
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
@@ -138,6 +138,9 @@ class Defaults:
         raise NotImplementedError
 
     def deferring(self) -> AbstractContextManager[None]:
+        raise NotImplementedError
+
+    def lock_holders(self, held: RowLocks, seconds: float) -> Holders:
         raise NotImplementedError
 
     def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Literal, NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Any, Literal, NamedTuple
 
 from crdtsync.hub.kit.errors import Unavailable
 from crdtsync.hub.kit.messages import Write
@@ -21,6 +21,34 @@ class RowLocks(NamedTuple):
     flow: Flow
     writes: Sequence[Write]
     purpose: Purpose
+
+    @property
+    def names(self) -> list[RowName]:
+        return [(self.flow.name, write.key) for write in self.writes]
+
+
+class Session(NamedTuple):
+    """A connection to a database.  Its statement is left out, since that may have personal data."""
+
+    id: int
+    user: str
+    client: str
+
+    def __str__(self) -> str:
+        details = ", ".join(filter(None, (self.user, self.client)))
+        return f"session {self.id} ({details})" if details else f"session {self.id}"
+
+
+class Holders(NamedTuple):
+    """The sessions of which one holds a lock, the likeliest first."""
+
+    key: Mapping[str, Any]  # of the row, as its table has it
+    sessions: Sequence[Session]
+    advice: str  # what to do if the hub may not see them
+
+    @classmethod
+    def of(cls, held: RowLocks, sessions: Sequence[Session], advice: str = "") -> Holders:
+        return cls(held.writes[0].key_data if held.writes else {}, sessions, advice)
 
 
 class Locked(Unavailable):

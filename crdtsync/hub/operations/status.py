@@ -452,6 +452,9 @@ def _of_nodes(found: Row, hub: Description, beats: dict[str, Row]) -> Iterator[A
     for task, text in _from_workers(beats, "warnings"):
         kind, _, name = task.partition("/")
         yield alerts.RECEIVER.alert(text, "", name) if kind == "notify" else _setup(text, _system_of_task(hub, task))
+    for task, text in dict.fromkeys(_from_workers(beats, "held_rows")):
+        system = _system_of_task(hub, task) or task.split("/")[1]  # a shared loop is `writer/SYSTEM/FLOW`
+        yield alerts.HELD_ROW.alert(text, system, state.short_digest(text))
     yield from map(alerts.FILE.alert, _refused_files(beats) + differing_files(beats))
 
 

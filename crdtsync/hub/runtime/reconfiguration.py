@@ -219,6 +219,8 @@ def drop_leftovers(pipeline: Pipeline) -> None:
     """Remove the cursors and backfills of flows that have gone or changed, so that one that returns starts again."""
     store, routes = pipeline.state, pipeline.routes
     outbound = {name: route for name, route in routes.items() if route.flow.outbound}
+    for name in [name for name, _ in store.rows.items(state.LOG_PLACES) if name not in outbound]:
+        store.rows.delete(state.LOG_PLACES + name)
     for name, cursor in cursors.load_all(store).items():
         if name in outbound and cursor.fingerprint == outbound[name].fingerprint:
             del outbound[name]  # it reads the change log, and needs no consumer

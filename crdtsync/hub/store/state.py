@@ -60,6 +60,7 @@ PLACES = ROOT + "places/"  # + `Route.places`/key: a `Place`, while a system has
 KEYS_CHANGED = ROOT + "keys-changed/"  # + `Route.places`: the version in which a row last left its key
 SPELLINGS = ROOT + "spellings/"  # + `Route.places`/: a system's own spellings of keys, and the creations under way
 DEPARTURES = ROOT + "departures/"  # + digest of entity and key: where the records went that had the key
+LOG_PLACES = ROOT + "log-places/"  # + flow: by segment of the change log, how many changes it has delivered
 FORCED = ROOT + "forced/"  # + flow: how often an operator has had records delivered again
 UNNOTED = ROOT + "unnoted/"  # + flow: it has delivered records without a row under SENT
 SENT = ROOT + "sent/"  # + digest of flow/key: a digest of what a one-way flow delivered last

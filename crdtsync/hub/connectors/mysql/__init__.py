@@ -63,6 +63,7 @@ from crdtsync.hub.connectors.mysql.delivery_numbers import MySQLNumbers
 from crdtsync.hub.connectors.mysql.history import HistoryWriter
 from crdtsync.hub.connectors.mysql.ids import MySQLNumbering
 from crdtsync.hub.connectors.mysql.inserter import Inserter
+from crdtsync.hub.connectors.mysql.lock_holders import lock_holders
 from crdtsync.hub.connectors.mysql.marks import Marks
 from crdtsync.hub.connectors.mysql.multisets import MultisetWriter
 from crdtsync.hub.connectors.mysql.paging import Pager
@@ -83,7 +84,7 @@ from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumbers
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
-from crdtsync.hub.kit.row_locks import RowLocks
+from crdtsync.hub.kit.row_locks import Holders, RowLocks
 from crdtsync.hub.kit.triggers import KEPT_COLUMNS
 from crdtsync.hub.spec import Flow, System
 
@@ -187,6 +188,10 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
     def deferring(self) -> Iterator[None]:
         with unavailable_on_error(), self._deferred.deferring():
             yield
+
+    def lock_holders(self, held: RowLocks, seconds: float) -> Holders:
+        with unavailable_on_error():
+            return lock_holders(self._db, held, seconds)
 
     def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
         with unavailable_on_error():

@@ -80,6 +80,7 @@ from crdtsync.hub.connectors.postgres.cycles import HeldRows
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, refusal, unavailable_on_error
 from crdtsync.hub.connectors.postgres.ids import PostgresNumbering
 from crdtsync.hub.connectors.postgres.lineage import is_recognised
+from crdtsync.hub.connectors.postgres.lock_holders import lock_holders
 from crdtsync.hub.connectors.postgres.multisets import MultisetWriter
 from crdtsync.hub.connectors.postgres.position import Position, Server
 from crdtsync.hub.connectors.postgres.publication import Publication
@@ -102,7 +103,7 @@ from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.packed import first_of_new_rows
-from crdtsync.hub.kit.row_locks import RowLocks
+from crdtsync.hub.kit.row_locks import Holders, RowLocks
 from crdtsync.hub.spec import Flow, System
 
 
@@ -240,6 +241,10 @@ class Postgres(
                 raise BrokenReference(refusal(error).reason) from None
             finally:
                 self._held = None
+
+    def lock_holders(self, held: RowLocks, seconds: float) -> Holders:
+        with unavailable_on_error():
+            return lock_holders(self.db, held, seconds)
 
     def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
         with unavailable_on_error():

@@ -23,7 +23,7 @@ from crdtsync.hub.store.state import State
 # Logs that a plan does not need, and what points into them.  It reads tables whole, so no transaction stays open.
 LEFT_OUT = (
     state.CHANGES, state.SEGMENTS, state.CURSORS, state.HEARTBEATS, state.CLOSED_CONFLICTS, state.DEAD_LETTERS,
-    copies.HEADS, copies.PAGES, boundaries.OPEN,
+    copies.HEADS, copies.PAGES, boundaries.OPEN, state.LOG_PLACES,
 )  # fmt: skip
 BATCH_ROWS = 1000
 BATCH_BYTES = 1 << 20

@@ -84,7 +84,9 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
         subject.reports_clashes = request.two_way
     written = everything if request.two_way else [each for each in everything[1:] if not each.is_lake]
     ranged = [] if is_interleaved else entities.ranged_systems(everything, earlier, two_way=request.two_way)
-    systems = systems_text(everything, insecure=request.insecure, written=written, ranged=ranged)
+    systems = systems_text(
+        everything, insecure=request.insecure, written=written, ranged=ranged, two_way=request.two_way
+    )
 
     draft = partial(hub_text, systems, source, selection, subjects, targets, two_way=request.two_way)
     load = partial(parse, path=path, environment={**os.environ, **passwords})

@@ -63,6 +63,7 @@ class Revision:
                 written=[] if address.is_lake else [address],
                 ranged=ranged,
                 replica_identity=address.name in self.two_way,
+                two_way=address.name in self.two_way,
             )
             toml.add_tables(tables, after=("systems",))
         keys: list[tuple[str, str, str | bool]] = [(name, "ids", "ranges") for name in ranged]
@@ -70,6 +71,8 @@ class Revision:
             keys.append((source, "guard_triggers", True))
         postgres = [name for name, system in config.systems.items() if system.type == "postgres"]
         keys += [(name, "set_replica_identity", True) for name in self.gaining if name in postgres]
+        locking = [name for name, system in config.systems.items() if system.type in text.LOCKING_ROWS]
+        keys += [(name, "overtake", True) for name in (source, *self.gaining) if self.gaining and name in locking]
         for name, key, value in keys:
             if name in written and key not in written[name]:
                 toml.set(("systems", name, key), value)

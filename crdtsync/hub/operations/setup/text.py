@@ -38,6 +38,8 @@ HEADER = """\
 # Paths are relative to this file.  In any text, ${NAME} is replaced by that environment variable.
 """
 GUARD_TRIGGERS = "guard_triggers = true  # the hub may alter a trigger, so that its effect happens once"
+OVERTAKE = "overtake = true  # a row that the application keeps locked holds up only the changes that depend on it"
+LOCKING_ROWS = ("postgres", "mysql", "mariadb")  # types of system
 RANGES = 'ids = "ranges"  # a row has the same id in all such databases, even if its entity has local ids'
 FLOWS = """\
 # entity = "*" stands for every entity that has no flow of its own in the system.
@@ -71,6 +73,7 @@ def systems_text(
     written: Sequence[Address] = (),
     ranged: Sequence[str] = (),
     replica_identity: bool = True,
+    two_way: bool = False,
 ) -> str:
     """`written` are those of the addresses that the hub writes to.  `replica_identity`: some may lack a key.
 
@@ -84,6 +87,7 @@ def systems_text(
             settings["set_replica_identity"] = True
         lines = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in settings.items()]
         lines += [GUARD_TRIGGERS] if address in written else []
+        lines += [OVERTAKE] if two_way and address.type in LOCKING_ROWS else []
         lines += [RANGES] if address.name in ranged else []
         tables.append("\n".join([f"[systems.{address.name}]", *lines]))
     return "\n\n".join(tables)

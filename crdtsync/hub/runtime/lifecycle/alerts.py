@@ -109,6 +109,9 @@ RECEIVER = _warning(
 WAITING = _warning(
     "waiting", MINUTE, "a flow has waited too long", f"Look at what it awaits. {SEE_STATUS}", follows_outage=True
 )
+HELD_ROW = _warning(
+    "held_row", MINUTE, "a delivery waits for a lock", "End the transaction that holds it.", quotes=True
+)
 SLOW = _warning(
     "slow", 5 * MINUTE, "changes arrive late",
     "Check the load of the systems and the hub, or raise `latency_max`.", follows_outage=True,

@@ -12,7 +12,7 @@ from typing import Any
 from crdtsync.hub.config.ids import IdColumns, holds_rows
 from crdtsync.hub.connector import Connector, Event, Gap, Page, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.extension import RowMatcher, extension_of
-from crdtsync.hub.kit.row_locks import RowLocks
+from crdtsync.hub.kit.row_locks import Holders, RowLocks
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.schema.ids import origins, restores
 from crdtsync.hub.schema.ids.loose import LooseReferences
@@ -203,6 +203,11 @@ class Translator(Connector):
                 yield
         finally:
             self._defers = self._is_locked = False  # a rollback gives up the locks that were taken within it
+
+    def lock_holders(self, held: RowLocks, seconds: float) -> Holders:
+        if held.writes and self._translates(held.flow):
+            held = held._replace(writes=[] if self._unusable else list(self._located(held.flow, held.writes).values()))
+        return self._inner.lock_holders(held, seconds)
 
     def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
         """While a table is not ready, no ids are looked up, so that only its own write reports that."""

@@ -34,6 +34,15 @@ def publish(record: Record, earlier: Earlier | None, levels: Sequence[LevelChang
     merged.time = cause.time or record.clock.time()
     merged.correlation = cause.correlation or _remote_correlation(record) or record.clock.unique_id()[5:]
     record.merged_changed = True
+    changes = _changes(record, earlier, levels)
+    if changes and cause.transactions:
+        named = {(change.system, change.transaction) for change in changes}
+        changes[-1].other_transactions = [each for each in cause.transactions if each not in named]
+    return changes
+
+
+def _changes(record: Record, earlier: Earlier | None, levels: Sequence[LevelChange]) -> list[Change]:
+    merged = record.merged
     if merged.erased:
         return [_change(record, "erase", _source(record, EXISTS), None, None)]
     if earlier is None:

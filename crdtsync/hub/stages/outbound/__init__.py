@@ -26,6 +26,8 @@
 | `spare_keys` | keys under which a row waits during a swap                                |
 | `replication` | in a cluster, moves and two-way creations wait for a standby             |
 | `writer`     | calls the connector through the gate, at the flow's rate                  |
+| `giving_way` | how a transaction goes on after it has met a lock of the application      |
+| `held_rows`  | names the row and the session in the status                               |
 | `old_files`  | deletes a derived entity's old files after an erasure in its sources      |
 | `failures`   | the dead letters of writes that were rejected                             |
 | `retries`    | when to try those again whose cause can end by itself                     |

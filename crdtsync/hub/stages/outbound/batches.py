@@ -15,6 +15,7 @@ from crdtsync.hub.runtime.lifecycle.conditions import CASCADE, COPY_SCHEMA, MIGR
 from crdtsync.hub.stages.core.pages import Item
 from crdtsync.hub.stages.outbound.delivery import Delivery, Postponement
 from crdtsync.hub.stages.outbound.dues import Due
+from crdtsync.hub.stages.outbound.giving_way import GivingWay
 from crdtsync.hub.stages.outbound.one_way import RowSource
 from crdtsync.hub.stages.outbound.retries import Retries
 
@@ -107,6 +108,12 @@ class Batch:
         # Its last write has given way, or has added creations that await a standby.  It has left nothing in the system.
         self.is_postponed = False
         self.pause = 0.0  # s for which the system is to be left to its application after the last write
+        self.giving_way: GivingWay | None = None  # if the system is a database
+
+    def close(self) -> None:
+        """No further attempt is made to write it."""
+        if self.giving_way is not None:
+            self.giving_way.close()
 
     def write(self, connector: Callable[[], Connector]) -> None:
         """Give each item its result, unless the batch `is_postponed` afterwards.  Raises Unavailable."""
@@ -164,6 +171,12 @@ class Batches:
         """The flows of a turn, in the order in which they are written."""
         return with_news
 
+    def prepare_turn(self) -> None:
+        """Ask the system what `find` has to know, which cannot ask under the lock.  Raises Unavailable."""
+
+    def close(self) -> None:
+        """The loop has ended, and may not run again for long."""
+
     def find(self, dues: Dues, *, takes_changes: bool) -> tuple[list[Delivery], list[Piece] | None]:
         """Fill in the changes that are due.
 
@@ -185,6 +198,10 @@ class Batches:
 
     def batch(self, dues: Dues, attempts: Attempts) -> Batch:
         return Batch(dues, attempts)
+
+    def sets_aside(self, batch: Batch) -> bool:
+        """Return whether to end the turn, since the next can do without what this postponed batch waits for."""
+        return False
 
     def note_written(self, batch: Batch) -> None:
         """Its results are confirmed."""

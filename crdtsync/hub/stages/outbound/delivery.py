@@ -50,7 +50,7 @@ OUTCOMES = {"ok": "delivered", "retry": "retried", "stale": "retried", "rejected
 
 
 class Interrupted(Exception):
-    """The worker was stopped or paused in the middle of a batch."""
+    """A turn ends in the middle of a batch, as when the worker is stopped or paused.  What it took is due again."""
 
 
 class Postponement(NamedTuple):
@@ -188,7 +188,8 @@ class Delivery:
     def end_turn(self, due: Due, asked: float) -> None:
         """All of `due`, which was taken after the time `asked`, is delivered."""
         self._note_confirmed()
-        self.dues.commit()
+        if not due.is_partial:
+            self.dues.commit()
         self.is_new = False
         if self._mover is not None and self._mover.freed:
             self._mover.delivered()
@@ -211,6 +212,11 @@ class Delivery:
         self.is_unfinished = not is_done or self._has_places or self.failures.may_be_cured
 
     # -- renames
+
+    @property
+    def has_moves(self) -> bool:
+        """Whether any of its rows is on the way to another key."""
+        return self._mover is not None and Places(Work(self._pipeline.state), self.route).any
 
     def notice_renames(self, due: Due) -> bool:
         """Whether any of the flow's rows may have to change its key."""

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from crdtsync.hub.stages.outbound.ordered.window import Share
 
 REQUESTS_MAX = 250  # in one turn.  Each can name a thousand records
+UNCOMMITTED_MAX = 250  # requests of partial turns.  Further ones wait in their queue
 EARLY_CHANGES_MAX = 25_000  # in the log beside a backfill's rows, with which a first copy can begin there
 EARLY_SHARE_MAX = 0.25  # of the size that the log may have.  Retention would soon overtake a longer one
 
@@ -37,6 +38,7 @@ class Due:
     forced: list[str] = field(default_factory=list)  # that an operator or a verification has asked for
     replayed: dict[str, int] = field(default_factory=dict)  # by key, the attempts that its dead letter had
     is_all: bool = False  # nothing else was due
+    is_partial: bool = False  # some of what was taken is held back, so the flow's stored position has to stay
     has_more: bool = False  # and it can be taken at once
     may_have_more: bool = False  # the next changes may not wake the loop, so it looks again soon
     is_judging: bool = False  # it has yet to find all records whose consent has changed with another record
@@ -148,12 +150,13 @@ class DueRecords:
         assert self._queue is not None
         if self._appends is not None:
             self._appends.take()
-        self._requests = self._queue.take(self._requests_max)
-        if self._requests and not self._is_serving:  # once for a run of requests, such as a backfill
+        requests = self._queue.take(self._requests_max) if len(self._requests) < UNCOMMITTED_MAX else []
+        self._requests += requests
+        if requests and not self._is_serving:  # once for a run of requests, such as a backfill
             counter = state.FORCED + self._flow.name
             self._store.rows.put(counter, self._store.rows.get(counter, 0) + 1)
-        self._is_serving = due.has_more = bool(self._requests)
-        for _, request in self._requests:
+        self._is_serving = due.has_more = bool(requests)
+        for _, request in requests:
             (due.forced if self.is_forced(request) else due.keys).extend(request["keys"])
             if "attempts" in request:
                 due.replayed |= dict.fromkeys(request["keys"], request["attempts"])

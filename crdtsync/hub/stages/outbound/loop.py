@@ -75,6 +75,7 @@ class DeliveryLoop:
                         yield from self._rest()
         finally:
             self._end_turnaround()
+            self._batches.close()
             for delivery in self.active:
                 delivery.close()
 
@@ -157,6 +158,7 @@ class DeliveryLoop:
             return False
         for delivery in flows:
             yield from delivery.do_chores()
+        self._batches.prepare_turn()
         asked, takes_changes = self._clock.time(), self._takes_changes()
         with self._batches.lock:
             # Again, since a transaction that was committed meanwhile may concern further flows.
@@ -239,20 +241,26 @@ class DeliveryLoop:
             yield from self._plan(dues, piece, batch)
         for part in batch.parts.values():
             yield from part.delivery.writer.keep_rate(len(part.items))
+        with closing(batch):
+            yield from self._write_until_answered(dues, batch)
+        outcome = self._confirm(batch, attempts)
+        self._batches.note_written(batch)
+        return outcome
+
+    def _write_until_answered(self, dues: Dues, batch: Batch) -> Steps[None]:
         while True:
             with self._before_sending([batch]):
                 yield from self._await_standby(dues, batch)
             self._write(batch)
             self._rested_at = self._clock.monotonic() + batch.pause
             if not batch.is_postponed:
-                break
+                return
             with self._before_sending([batch]):
+                if self._batches.sets_aside(batch):
+                    raise Interrupted
                 self._stand_by(dues)
                 yield batch.pause
                 self._go_on(dues)
-        outcome = self._confirm(batch, attempts)
-        self._batches.note_written(batch)
-        return outcome
 
     @contextmanager
     def _before_sending(self, batches: Iterable[Batch]) -> Iterator[None]:

@@ -12,11 +12,13 @@ from __future__ import annotations
 import itertools
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.kit.row_locks import RowLocks, lock_behind
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.safety.gate.gate import Gate
@@ -25,6 +27,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound import spare_keys
 from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, hand_over
+from crdtsync.hub.stages.outbound.giving_way import GivingWay, send_apart
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.replication import Replication
 from crdtsync.hub.stages.outbound.two_way import TwoWay
@@ -259,7 +262,7 @@ class Mover:
         carried = [(rows, rows.expect(self._flow.entity, new_keys)) for rows in below]
         self._pipeline.state.node.sync()  # the moves, and the end of those that have freed their keys
         yield from self._replication.wait()
-        results = self._writer.send(list(batch.values()))  # if it fails, the moves stay stored and are repeated
+        results = yield from self._write(list(batch.values()))  # if it fails, the moves stay stored and are repeated
         self._worker.succeeded()
         with self._pipeline.work() as work:
             work.atomic = True
@@ -275,6 +278,25 @@ class Mover:
             yield from self._await_echoes(list(done))
         if delay := max(result.retry_after or self._flow.backoff * (result.status == "retry") for result in results):
             yield delay
+
+    def _write(self, items: list[Item]) -> Steps[list[Result]]:
+        """Send the items once the application holds none of their rows.  Raises Unavailable."""
+        writes = [item.write for item in items if not (item.error or self._flow.is_keyless)]
+        rows = [Write(write.key, write.previous or write.key_data, {}, {}) for write in writes]
+        wanted = [RowLocks(self._flow, rows, "delete")] if rows else []
+
+        def lock() -> None:
+            attempts.begin(self._worker.connector)
+            attempts.lock(self._worker.connector, wanted)
+
+        with closing(GivingWay(self._pipeline, self._worker)) as attempts:
+            while True:
+                try:
+                    return send_apart(self._worker.connector, lock, self._writer.send, items)
+                except Unavailable as error:
+                    if (locked := lock_behind(error)) is None or self._worker.stopping or self._worker.paused:
+                        raise
+                yield attempts.give_way(locked, wanted, self._flow)
 
     def _await_echoes(self, keys: list[str]) -> Steps[None]:
         deadline = self._clock.monotonic() + ECHO_SECONDS

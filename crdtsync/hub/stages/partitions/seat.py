@@ -16,7 +16,7 @@ from typing import Any, Literal, NamedTuple
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, DeliveryNumbers
-from crdtsync.hub.kit.row_locks import RowLocks
+from crdtsync.hub.kit.row_locks import Holders, RowLocks
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.partitions.inlet import WAIT_SECONDS
@@ -128,6 +128,9 @@ class JointConnector(Connector):
         finally:
             self._is_joined = False
             self._round.leave("abort")
+
+    def lock_holders(self, held: RowLocks, seconds: float) -> Holders:
+        return self._own.lock_holders(held, seconds)
 
     def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
         if not self._is_joined:

@@ -73,6 +73,7 @@ class Change(ChangedRecord, gc=False, omit_defaults=True):
     other_version: int = 0  # of a rename, the record's last under the old key
     values: dict[str, Any] | None = None  # of a rename, all that the record has
     was_withdrawn: bool = False  # the record, just before this change
+    other_transactions: list[tuple[str, str]] = []  # (system, transaction) of the further edits that it includes
 
 
 class Entry(NamedTuple):

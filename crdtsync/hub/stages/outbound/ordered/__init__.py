@@ -10,7 +10,11 @@
 | `rewinding`      | the records as they were at the end of a window                       |
 | `tables`         | foreign keys and unique keys, and the order that follows from them    |
 | `transaction`    | writes a set of records, and repeats what another write has cured     |
-| `locking`        | what a transaction locks first, and how it gives way                  |
+| `locking`        | what a transaction locks first                                        |
+| `overtaking`     | leaves out of a turn what depends on a row that stays locked          |
+| `ties`           | which changes depend on each other                                    |
+| `waiting`        | the groups of records that wait for such rows                         |
+| `log_places`     | where the changes of a two-way turn begin in the change log           |
 | `cascades`       | holds back a deletion whose cascade would reach rows that are to stay |
 | `moving_parents` | which rows go before a parent's change of key, and which after it     |
 | `detours`        | the preliminary writes that break a cycle                             |

@@ -62,7 +62,7 @@ class Finder:
             self._behind.clear()
         room = RECORDS_MAX
         for each, due in dues.items():
-            if each not in logged and not self._awaits_span(each):
+            if each not in logged and not self.awaits_span(each):
                 each.dues.take_changes(due, room if each.first_copy.is_done else min(room, CHANGES_MIN))
                 room -= len(due.keys)
 
@@ -133,7 +133,7 @@ class Finder:
                 due.created = share.created
         return window
 
-    def _awaits_span(self, delivery: Delivery) -> bool:
+    def awaits_span(self, delivery: Delivery) -> bool:
         """A two-way flow must also get its turn beside sources that are always inside some transaction."""
         if not (delivery.route.two_way and delivery.flow.entity in self._open_spans):
             return False

@@ -17,6 +17,7 @@ from crdtsync.hub.stages.outbound.ordered.dependencies import Dependencies
 from crdtsync.hub.stages.outbound.ordered.finder import Finder, pieces_of
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
+from crdtsync.hub.stages.outbound.ordered.overtaking import Overtaking
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
 from crdtsync.hub.stages.outbound.retries import Retries
@@ -39,6 +40,9 @@ class Grouping(Batches):
         self._tables: Tables | None = None
         self._tables_read_at, self._schema_changes = 0.0, 0
         self._dependencies = Dependencies(system, compounds, self._read_tables)
+        # A partition sees only its part of a transaction.
+        overtakes = pipeline.config.systems[worker.system].overtake and pipeline.config.partition is None
+        self._overtaking = Overtaking(pipeline, worker, self._read_tables) if overtakes else None
 
     def _read_tables(self) -> Tables:
         changes = self._worker.context.schema_changes[self._worker.system]
@@ -53,6 +57,8 @@ class Grouping(Batches):
     # -- who takes part
 
     def reasons_to_wait(self, flows: Sequence[Delivery], own: Reasons, paused: Set[Delivery]) -> Reasons:
+        if self._overtaking is not None:
+            self._overtaking.keep_only({each.flow.name for each in flows if each not in paused})
         return self._dependencies.reasons_to_wait(flows, own, paused)
 
     def taking_part(self, active: Sequence[Delivery], with_news: Sequence[Delivery]) -> Sequence[Delivery]:
@@ -75,11 +81,22 @@ class Grouping(Batches):
 
     # -- delivering
 
+    def prepare_turn(self) -> None:
+        if self._overtaking is not None:
+            self._overtaking.probe()
+
+    def close(self) -> None:
+        if self._overtaking is not None:
+            self._overtaking.hide()
+
     def find(self, dues: Dues, *, takes_changes: bool) -> tuple[list[Delivery], list[Piece] | None]:
         if takes_changes:
             self.finder.find(dues)
         else:
             self.finder.stay(dues)
+        if self._overtaking is not None:
+            is_between = takes_changes and not any(map(self.finder.awaits_span, dues))
+            self._overtaking.hold_back(dues, is_between_transactions=is_between)
         for each, due in dues.items():
             if due.created and self._is_written_ahead(each):
                 due.created = frozenset()  # the gate would take such a row for another's, if a trigger has changed it
@@ -146,8 +163,16 @@ class Grouping(Batches):
     def batch(self, dues: Dues, attempts: Attempts) -> Transaction:
         cascades = Cascades(self._pipeline, tables := self._read_tables(), self._system)
         parents = MovingParents(self._pipeline.state, tables, self._system)
-        locking = Locking(self._pipeline, self._worker.system, tables)
-        return Transaction(dues, attempts, tables, cascades, parents, self._compounds, locking, self._clock)
+        locking = Locking(self._pipeline, self._worker, tables)
+        batch = Transaction(dues, attempts, tables, cascades, parents, self._compounds, locking, self._clock)
+        batch.giving_way = locking.giving_way
+        return batch
+
+    def sets_aside(self, batch: Batch) -> bool:
+        return bool(self._overtaking and batch.giving_way and self._overtaking.set_aside(batch.giving_way))
+
+    def cures(self, dues: Dues) -> Iterator[Piece]:
+        return super().cures(dues if self._overtaking is None else self._overtaking.unrelated(dues))
 
     def note_written(self, batch: Batch) -> None:
         statuses = {
@@ -163,6 +188,8 @@ class Grouping(Batches):
 
     def advance(self, dues: Dues) -> None:
         """All cursors of a window move in one batch of the store."""
+        if self._overtaking is not None:
+            self._overtaking.end_turn(dues)
         store = self._pipeline.state
         if advanced := {each: due.share.cursor for each, due in dues.items() if due.share and due.share.pages}:
             with store.bucket.batch():

@@ -4,9 +4,9 @@ A backfill creates its records in pages that have all that their rows need.  A o
 log, and its windows end before the next one.  A two-way flow is handed them in memory.  The connector gets each record
 as a write with `only_new`, and may copy them all without looking at any.
 
-This is only an attempt.  If the target refuses a row or has it already, the transaction is undone, and from then on
-each record gets its own result.  A hub that starts in the middle of a first copy takes no pages either: it may have
-committed more than its cursor says, and a window that is repeated must not be shorter.
+This is only an attempt.  If the target refuses a row, has it already or would wait for a lock, the transaction is
+undone, and from then on each record gets its own result.  A hub that starts in the middle of a first copy takes no
+pages either: it may have committed more than its cursor says, and a window that is repeated must not be shorter.
 """
 
 from __future__ import annotations
@@ -16,8 +16,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import takewhile
 from typing import TypeVar
 
-from crdtsync.hub.connector import Connector, Result, TransactionRefused, Write
+from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.row_locks import lock_behind
 from crdtsync.hub.stages.outbound.backlog import ChangedRows
 from crdtsync.hub.stages.outbound.batches import is_for_migration
 from crdtsync.hub.stages.outbound.delivery import Delivery
@@ -119,12 +120,18 @@ def _write_all(connector: Connector, delivery: Delivery, calls: Iterable[Sequenc
     """Make all calls in one transaction, or return False and write nothing.  None is a call that cannot be made."""
     try:
         with connector.transaction():
+            if connector.can("lock_rows"):
+                connector.lock_rows([], queues=False, insists=False)
             if not all(writes is not None and delivery.send_new_rows(writes) for writes in calls):
                 raise _Refused
+        return True
     except (_Refused, TransactionRefused):
-        delivery.takes_whole_pages = False
-        return False
-    return True
+        pass
+    except Unavailable as error:
+        if lock_behind(error) is None:
+            raise
+    delivery.takes_whole_pages = False
+    return False
 
 
 def _calls(pages: Sequence[T], records_of: Callable[[T], int], records_max: int) -> Iterator[list[T]]:

@@ -1,0 +1,131 @@
+"""Decides how a transaction goes on after it has given way to the application.
+
+- Every transaction gives way: it is undone if it meets a lock that does not end in a moment.
+- It then queues for one of the rows that were held, while it holds no other.  So it gets even a row that is never free.
+  That row may be out of order, so every other attempt does without.
+- After many attempts it insists: it queues, before any write, for all rows that it has got in that way.  Those are
+  busy, but nobody keeps them.
+- An insisting write also waits a little for a lock that was not foreseen, as that of a trigger.  InnoDB would end a
+  deadlock at the application's expense, so there it does that only while no transaction has lasted as long as the wait.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.kit.row_locks import Locked, RowLocks, RowName
+from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.outbound.held_rows import HeldRow
+
+INSISTS_AFTER = 8  # attempts
+PAUSE_STEP, PAUSE_MAX = 0.01, 0.5  # s before the next attempt, for each that has failed, and at most
+TIMEOUT = 30.0  # s, for a system without that setting
+LASTING_SECONDS = 2.0  # from which the age of a transaction shows that it keeps its locks
+
+T = TypeVar("T")
+
+
+class GivingWay:
+    """Serves all attempts at one transaction.  Close it after the last."""
+
+    def __init__(self, pipeline: Pipeline, worker: Worker) -> None:
+        self._applications, self._clock, self._worker = pipeline.applications, pipeline.clock, worker
+        self._system = pipeline.config.systems[worker.system]
+        self._failures, self._began_at = 0, 0.0
+        self._blockers: set[RowName] = set()
+        self._busy: set[RowName] = set()  # the blockers that it has got by queuing
+        self._queued_for: Collection[RowName] = ()  # by the next attempt
+        self._queue: list[RowLocks] = []  # the locks of those
+        self._insists = False
+        self.held: HeldRow | None = None  # what it waits for
+        self.is_lasting = False  # it has queued for that row in vain
+
+    def begin(self, connector: Connector) -> None:
+        """Call it at the start of each transaction.  Raises Locked."""
+        if connector.can("lock_rows"):
+            connector.lock_rows(self._queue, queues=True, insists=self._insists)
+
+    def lock(self, connector: Connector, wanted: Sequence[RowLocks]) -> None:
+        """Raises Locked."""
+        if wanted and connector.can("lock_rows"):
+            connector.lock_rows(wanted, queues=False, insists=self._insists)
+
+    def give_way(self, lock: Locked, wanted: Sequence[RowLocks], flow: Flow) -> float:
+        """Return the seconds until the next attempt.  Raises Unavailable once the system's `timeout` has passed.
+
+        `wanted` are all locks of the transaction in their order.  `flow` is blamed if no row is known.
+        """
+        self._applications.note_active(self._system.name)
+        self._began_at = self._began_at or self._clock.monotonic()
+        self.is_lasting = len(self._queued_for) == 1 and all(row in lock.rows for row in self._queued_for)
+        if not self.is_lasting:
+            self._failures += 1
+            self._queued_for = self._next_queue(lock)
+            self._blockers.update(lock.rows)
+        self._queue = _only(wanted, self._queued_for)
+        awaited = self._queue if len(self._queued_for) == 1 else _only(wanted, lock.rows[:1])
+        held = self._note_held(awaited[0] if awaited else RowLocks(flow, [], "update"))
+        if self._clock.monotonic() > self._began_at + getattr(self._system.settings, "timeout", TIMEOUT):
+            raise Unavailable(f"{held.describe()} It has given way for longer than `timeout`. End what holds the lock.")
+        self._insists = self._failures >= INSISTS_AFTER and self._may_insist(held)
+        return PAUSE_STEP if self.is_lasting else min(self._failures * PAUSE_STEP, PAUSE_MAX)
+
+    def close(self) -> None:
+        if self.held is not None:
+            self.held.hide()
+
+    def _next_queue(self, lock: Locked) -> Collection[RowName]:
+        if not lock.rows:
+            return ()
+        if len(self._queued_for) == 1:
+            self._busy.update(self._queued_for)
+            return set(self._busy) if self._failures >= INSISTS_AFTER and len(self._busy) > 1 else self._untried(lock)
+        if self._queued_for:
+            self._busy.difference_update(lock.rows)
+        again = [row for row in lock.rows if row in self._blockers]
+        return [self._clock.random.choice(again) if again else lock.rows[0]]
+
+    def _untried(self, lock: Locked) -> Collection[RowName]:
+        """Return the row to queue for next in order to insist on it too, if it is time for that."""
+        return lock.rows[:1] if self._failures >= INSISTS_AFTER else ()
+
+    def _note_held(self, lock: RowLocks) -> HeldRow:
+        if self.held is None or (self.held.lock.flow.name, self.held.lock.names) != (lock.flow.name, lock.names):
+            self.close()
+            self.held = HeldRow(self._worker, lock)
+        self.held.show()
+        return self.held
+
+    def _may_insist(self, held: HeldRow) -> bool:
+        if not connector_class(self._system.type).ends_deadlocks_at_once:
+            return True
+        if held.lock.writes or self._failures % INSISTS_AFTER:
+            return False
+        return self._clock.monotonic() >= self._began_at + LASTING_SECONDS and not held.holders().sessions
+
+
+def _only(wanted: Sequence[RowLocks], rows: Collection[RowName]) -> list[RowLocks]:
+    found = [(each, [write for write in each.writes if (each.flow.name, write.key) in rows]) for each in wanted]
+    return [each._replace(writes=writes) for each, writes in found if writes]
+
+
+def send_apart(
+    connector: Connector, lock: Callable[[], None], send: Callable[[list[T]], list[Result]], items: list[T]
+) -> list[Result]:
+    """Send items in a transaction of their own, which `lock` begins and which gives way.  Raises Unavailable.
+
+    If that is refused as a whole, each item is committed by itself, so that none is held while another waits.
+    """
+    if not connector.can("lock_rows"):
+        return send(items)
+    for _ in range(2):  # the second defers no constraint
+        with suppress(TransactionRefused), connector.transaction():
+            lock()
+            return send(items)
+    return [result for item in items for result in send([item])]

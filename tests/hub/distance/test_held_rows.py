@@ -1,0 +1,171 @@
+"""The application keeps a row locked.  The hub names it, holds no other, and delivers what does not depend on it."""
+
+from contextlib import contextmanager
+
+import pytest
+
+from crdtsync.hub.stages.outbound import held_rows
+from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.ordered import overtaking
+from tests.hub.helpers import until
+from tests.hub.whole_databases.databases import Postgres, has
+
+pytestmark = pytest.mark.long
+
+SERVERS = ["postgres", "mariadb", "mysql"]
+TABLES = ["stock", "sale", "remark"]
+SCHEMA = [
+    "CREATE TABLE stock (sku varchar(9) PRIMARY KEY, quantity int, shelf int UNIQUE)",
+    "CREATE TABLE sale (code varchar(9) PRIMARY KEY)",
+    """CREATE TABLE remark (
+        code varchar(9) PRIMARY KEY, sale varchar(9), FOREIGN KEY (sale) REFERENCES sale (code) ON DELETE CASCADE)""",
+    "INSERT INTO stock VALUES ('a', 100, 1), ('b', 100, 2), ('c', 100, 3), ('d', 100, 4)",
+    "INSERT INTO sale VALUES ('old'), ('older')",
+    "INSERT INTO remark VALUES ('first', 'old')",
+]
+SALES = "SELECT code FROM sale WHERE code NOT LIKE 'old%' ORDER BY 1"
+QUANTITIES = "SELECT quantity FROM stock ORDER BY sku"
+
+
+@pytest.fixture
+def shops(two_sites, monkeypatch):
+    def shops(kind, *, overtake=True):
+        sites = two_sites(kind)
+        sites.near.run(*SCHEMA)
+        sites.init("--counters", "stock.quantity")
+        if not overtake:
+            sites.file.write_text(sites.file.read_text().replace("overtake = true", ""))
+        sites.start()
+        sites.wait_for(*TABLES)
+        until(lambda: {flow["phase"] for flow in sites.status()["flows"]} == {"following"})
+        keys = "SELECT count(*) FROM information_schema.referential_constraints WHERE constraint_schema = "
+        has(sites.far, keys + ("'public'" if kind == "postgres" else "DATABASE()"), [(1,)])
+        return sites
+
+    monkeypatch.setattr(held_rows, "SHOWN_AFTER", 1)
+    return shops
+
+
+@contextmanager
+def holding(database, row):
+    """Yield the number of a session that has locked the row."""
+    with database.cursor() as cursor:
+        cursor.execute("BEGIN")
+        cursor.execute(f"SELECT * FROM {row} FOR UPDATE")
+        cursor.execute("SELECT pg_backend_pid()" if isinstance(database, Postgres) else "SELECT CONNECTION_ID()")
+        yield cursor.fetchone()[0]
+
+
+def sell(sites, code, *skus):
+    updates = [f"UPDATE stock SET quantity = quantity - 1 WHERE sku = '{sku}'" for sku in skus]
+    sites.near.run("BEGIN", *updates, f"INSERT INTO sale VALUES ('{code}')", "COMMIT")
+
+
+def is_named(sites, *words):
+    return any(all(word in warning for word in words) for warning in sites.status()["warnings"])
+
+
+def assert_ends_right(sites):
+    sites.wait_for(*TABLES)
+    until(lambda: not is_named(sites, "held by"))
+    assert sites.status()["dead_letters"] == 0
+
+
+@pytest.mark.parametrize("kind", SERVERS)
+def test_whole_transactions_overtake_and_a_restart_loses_nothing(shops, kind):
+    sites = shops(kind)
+    with holding(sites.far, "stock WHERE sku = 'a'") as session:
+        sell(sites, "blocked", "a", "b")
+        sell(sites, "follows", "b")
+        sell(sites, "free", "c")
+        has(sites.far, SALES, [("free",)])
+        until(lambda: is_named(sites, "stock with sku = a", f"held by session {session} "))
+        sites.stop()
+        sell(sites, "second", "a")
+        sell(sites, "third", "a")
+        sell(sites, "later", "c", "d")
+        sites.start()
+        has(sites.far, SALES, [("free",), ("later",)])
+        assert sites.far.run(QUANTITIES) == [(100,), (100,), (98,), (99,)]
+    assert_ends_right(sites)
+    assert sites.far.run(QUANTITIES) == [(97,), (98,), (98,), (99,)]
+
+
+@pytest.mark.parametrize("kind", ["postgres", "mariadb"])
+def test_foreign_and_unique_keys_make_a_transaction_wait(shops, kind):
+    sites = shops(kind)
+    first = ["UPDATE stock SET shelf = 9 WHERE sku = 'a'", "INSERT INTO sale VALUES ('new')"]
+    with holding(sites.far, "stock WHERE sku = 'a'"):
+        sites.near.run("BEGIN", *first, "UPDATE remark SET sale = 'new'", "COMMIT")
+        for code, statement in {
+            "child": "INSERT INTO remark VALUES ('second', 'new')",
+            "unique": "UPDATE stock SET shelf = 1 WHERE sku = 'b'",
+            "cascade": "DELETE FROM sale WHERE code = 'old'",
+            "free": "INSERT INTO remark VALUES ('third', 'older')",
+        }.items():
+            sites.near.run("BEGIN", statement, f"INSERT INTO sale VALUES ('{code}')", "COMMIT")
+        has(sites.far, SALES, [("free",)])
+        assert sites.far.run("SELECT * FROM remark ORDER BY 1") == [("first", "old"), ("third", "older")]
+    assert_ends_right(sites)
+    assert sites.near.run("SELECT count(*) FROM remark") == [(3,)]
+
+
+@pytest.mark.parametrize("kind", ["postgres", "mariadb"])
+def test_each_held_row_keeps_only_its_own_transactions(shops, kind):
+    sites = shops(kind)
+    with holding(sites.far, "sale WHERE code = 'older'"):
+        with holding(sites.far, "stock WHERE sku = 'a'"):
+            sites.near.run("INSERT INTO remark VALUES ('second', 'older')")
+            until(lambda: is_named(sites, "sale with code = older"))
+            sell(sites, "blocked", "a")
+            sell(sites, "free", "c")
+            has(sites.far, SALES, [("free",)])
+        has(sites.far, SALES, [("blocked",), ("free",)])
+    assert_ends_right(sites)
+
+
+@pytest.mark.parametrize("cause", ["no option", "too much waits"])
+def test_otherwise_the_order_is_kept(shops, monkeypatch, cause):
+    sites = shops("postgres", overtake=cause != "no option")
+    if cause == "too much waits":
+        monkeypatch.setattr(overtaking, "TIES_MAX", 0)
+    monkeypatch.setattr(held_rows, "SHOWN_AFTER", 3)
+    with holding(sites.far, "stock WHERE sku = 'd'"), holding(sites.far, "stock WHERE sku = 'a'") as session:
+        sell(sites, "blocked", "a")
+        sell(sites, "later", "c")
+        until(lambda: is_named(sites, "stock with sku = a", f"held by session {session} "))
+        assert sites.far.run(SALES) == []
+    assert_ends_right(sites)
+
+
+@pytest.mark.parametrize("kind", SERVERS)
+def test_a_change_of_keys_waits_without_holding_other_rows(shops, kind):
+    sites = shops(kind)
+    with holding(sites.far, "stock WHERE sku = 'c'"):
+        sites.near.run("UPDATE stock SET sku = concat(sku, '2')")
+        until(lambda: is_named(sites, "stock with sku = c"))
+        for sku in "abd":
+            sites.far.run(f"SELECT * FROM stock WHERE sku = '{sku}' FOR UPDATE NOWAIT")
+    assert_ends_right(sites)
+
+
+@pytest.mark.parametrize("kind", ["postgres", "mariadb"])
+def test_a_first_copy_gives_way_to_an_uncommitted_row(two_sites, monkeypatch, kind):
+    monkeypatch.setattr(held_rows, "SHOWN_AFTER", 1)
+    sites = two_sites(kind)
+    sites.near.run("CREATE TABLE note (id int PRIMARY KEY, size int)")
+    sites.near.run("INSERT INTO note VALUES " + ", ".join(f"({id}, 0)" for id in range(1, 501)))
+    sites.init()
+    send = Delivery.send_new_rows
+    with sites.far.cursor() as cursor:
+
+        def after_the_application(delivery, writes):
+            cursor.execute("BEGIN")
+            cursor.execute("INSERT INTO note VALUES (500, 0)")
+            return send(delivery, writes)
+
+        monkeypatch.setattr(Delivery, "send_new_rows", after_the_application)
+        sites.start()
+        until(lambda: is_named(sites, "its write to note", "held by session"))
+        cursor.execute("INSERT INTO note VALUES (1, 0)")  # a hub that waited with this row would cause a deadlock
+    sites.wait_for("note")
