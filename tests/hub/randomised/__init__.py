@@ -20,6 +20,9 @@ Seeds from 300 to 399 have interleaved ids, which have to be equal in all databa
 Seeds from 10,000 to 99,999 have `contention`.  Their sites add to the same numbers, edit the same fields, delete and
 insert the same rows, and share a queue of jobs, while lines are cut and the hub is killed.  No transfer may fail.
 
+Seeds from 100,000 to 199,999 have that too, over lines with a delay, which also fall silent and lose answers.  A site
+keeps rows locked, and the hub has to name them and deliver what does not depend on them.
+
 In all other tables, no two sites touch the same field, key or parent between two agreements; see `claims`.  So there is
 always one right result, and the comparison exempts no row.
 

@@ -77,6 +77,7 @@ class Contention:
         self._leaving = [f"leaving{number}" for number in range(LEAVING_CUSTOMERS)]
         self._weights, self._worker = {}, None
         self._editors = {}  # by tag, the site whose turn it is
+        self.held = {}  # by site, table and tag, the connection that keeps the row locked
         self._edited_until = 0.0  # the latest time that a log can give to any change so far
 
     def create_tables(self, dice):
@@ -109,6 +110,31 @@ class Contention:
     def write(self, dice):
         """Run one transaction of the mix, or a few that belong together."""
         dice.weighted(self._weights)(dice)
+
+    # -- rows that stay locked
+
+    def hold_row(self, site, dice):
+        """Lock a row until `release_rows`, and have another site add to it."""
+        table, tag = self._schema[dice.choice(("accounts", "tills"))], dice.choice(HOT_ROWS)
+        if any(held[1:] == (table.name, tag) for held in self.held):
+            return
+        self._trial.journal.note(site.name, f"-- a session keeps {tag} of {table.name} locked")
+        (key,) = table.key  # without an index, InnoDB would lock all rows
+        (row,) = site.read(table, [key], [tag])
+        connection = self.held[site, table.name, tag] = site.database.connect()
+        connection.cursor().execute("BEGIN")
+        connection.cursor().execute(f"SELECT * FROM {table.name} WHERE {key} = '{row[key]}' FOR UPDATE")
+        self._run(dice.one(set(self._trial.writers) - {site}), Add(table, tag, "balance", Decimal("0.01")))
+
+    def release_rows(self):
+        while self.held:
+            self.held.popitem()[1].close()
+
+    def _would_wait(self, site, statement):
+        """Whether it may need a held row.  Statements find rows by tag, for which InnoDB may lock a whole table."""
+        tags = statement.tags if isinstance(statement, Insert | Delete) else [statement.tag]
+        is_scan = site.kind == MARIADB and statement.table.key != ("tag",)
+        return any(held[:2] == (site, statement.table.name) and (is_scan or held[2] in tags) for held in self.held)
 
     # -- counters
 
@@ -204,6 +230,8 @@ class Contention:
                     raise
 
     def _attempt(self, site, statements, pause=0):
+        if any(self._would_wait(site, statement) for statement in statements):
+            return
         oracle, texts, effective = self._trial.oracle, [], []
         site.begin()
         try:

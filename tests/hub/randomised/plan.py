@@ -22,6 +22,20 @@ SERVER_OUTAGES = {
     ("cut_line", "kill_and_start_hub", "mend_lines"): 2,
     ("restart_server",): 2,
 }
+LINE_OUTAGES = {
+    ("silence_line", "mend_lines"): 2,
+    ("lose_an_answer", "mend_lines"): 2,
+    ("lose_an_answer", "reset_lines"): 3,
+    ("lose_an_answer", "kill_and_start_hub", "mend_lines"): 2,
+    ("cut_line", "mend_lines"): 2,
+    ("reset_lines", "reset_lines"): 1,
+}
+HOLDS = {
+    ("hold_row", "await_overtaking", "release_rows"): 3,
+    ("hold_row", "hold_row", "await_overtaking", "release_rows"): 2,
+    ("hold_row", "await_overtaking", "kill_and_start_hub", "release_rows"): 2,
+    ("hold_row", "await_overtaking", "lose_an_answer", "release_rows", "reset_lines"): 2,
+}
 FLOODED_AFTERMATH = 3  # s.  A longer one is the hub's restart of its tasks, which a flood may meet instead
 
 
@@ -40,6 +54,8 @@ class Plan(NamedTuple):
         setup = Setup.of(seed)
         if setup.migrates:
             events = _migrating_events(setup, Dice(seed, "migrations"))
+        elif setup.is_distant:
+            events = _distant_events(setup, Dice(seed, "distance"))
         elif setup.is_contended:
             events = _contended_events(setup, Dice(seed, "contention"))
         else:
@@ -143,6 +159,16 @@ def _contended_events(setup, dice):
     yield from ["create_contended_tables", "start_hub"]
     for each in (["contend"] * 2, *rounds) if dice.chance(0.5) else rounds:
         yield from ["agree", *each]
+
+
+def _distant_events(setup, dice):
+    """Yield a plan whose lines mostly get their delay after the first copy, which would take most of the time."""
+    rounds = [list(_outage(dice.weighted(each), dice)) for each in (LINE_OUTAGES, HOLDS, LINE_OUTAGES | OUTAGES)]
+    dice.shuffle(rounds)
+    yield from ["create_tables_for_migrations"] * (not setup.uses_mysql and dice.chance(0.5))
+    yield from ["create_contended_tables", "start_hub", *["delay_lines"] * dice.chance(0.2)]
+    for each in rounds:
+        yield from ["agree", "delay_lines", *each]
 
 
 def _outage(steps, dice):

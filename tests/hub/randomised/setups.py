@@ -13,6 +13,7 @@ MIGRATING_SEEDS = range(200, 300)  # they rename, drop and convert
 INTERLEAVED_SEEDS = range(300, 400)  # each MariaDB database has a server of its own, with its own offset
 INTERLEAVED_PAIRS = [(MARIADB, MARIADB), (MARIADB, POSTGRES), (MARIADB, MARIADB), (POSTGRES, MARIADB)]
 CONTENDED_SEEDS = range(10_000, 100_000)  # their sites write the same rows
+DISTANT_SEEDS = range(100_000, 200_000)  # the same over long lines that fall silent, and with rows that stay locked
 ID_STEP = 10
 
 
@@ -28,6 +29,7 @@ class Setup(NamedTuple):
     is_interleaved: bool = False
     is_contended: bool = False
     uses_mysql: bool = False  # in place of MariaDB.  It lacks some of the types, so no tables are invented
+    is_distant: bool = False
 
     @classmethod
     def of(cls, seed):
@@ -35,7 +37,9 @@ class Setup(NamedTuple):
         if seed in INTERLEAVED_SEEDS:
             return cls._interleaved(seed)
         if seed in CONTENDED_SEEDS:
-            return cls._contended(seed)
+            return cls._contended(seed, PAIRS[: len(KINDS) ** 2])
+        if seed in DISTANT_SEEDS:
+            return cls._contended(seed, [pair for pair in PAIRS if set(pair) != {SQLITE}])._replace(is_distant=True)
         dice, (lap, pair) = Dice(seed, "setup"), divmod(seed, len(PAIRS))
         changes_file, is_two_way = seed in CHANGING_SEEDS, (lap + pair) % 3 != 0
         third = [dice.choice(KINDS)] if dice.chance(0.6 if changes_file else 0.2) else []
@@ -54,10 +58,10 @@ class Setup(NamedTuple):
         return cls((*pair, *third), True, starts_two_way, changes_file, adds_database, is_interleaved=True)
 
     @classmethod
-    def _contended(cls, seed):
-        """Any nine seeds in a row have each pair of kinds."""
+    def _contended(cls, seed, pairs):
+        """The seeds take the pairs of kinds in turn."""
         dice = Dice(seed, "setup")
-        kinds = (*PAIRS[seed % len(KINDS) ** 2], *[dice.choice(KINDS)] * dice.chance(0.35))
+        kinds = (*pairs[seed % len(pairs)], *[dice.choice(KINDS)] * dice.chance(0.35))
         return cls(kinds, True, True, is_contended=True, uses_mysql=MARIADB in kinds and dice.chance(0.25))
 
     def __str__(self):

@@ -16,8 +16,8 @@ from tests.hub.servers.mysql import MariaDBServer
 from tests.lengths import long_share
 
 STEADY_FILE, CHANGING_FILE, MIGRATING = range(60), range(100, 130), range(200, 260)
-INTERLEAVED, CONTENDED = range(300, 330), range(10_000, 10_030)
-SEEDS = [*STEADY_FILE, *CHANGING_FILE, *MIGRATING, *INTERLEAVED, *CONTENDED]
+INTERLEAVED, CONTENDED, DISTANT = range(300, 330), range(10_000, 10_030), range(100_000, 100_030)
+SEEDS = [*STEADY_FILE, *CHANGING_FILE, *MIGRATING, *INTERLEAVED, *CONTENDED, *DISTANT]
 QUICK = (7, 33)
 HAVE_FAILED = (257, 329, 1002)  # and have no test of their own
 PATIENCE = float(os.environ.get("RANDOMISED_PATIENCE", "120"))
@@ -33,7 +33,7 @@ def numbers(text):
 def seeds():
     chosen = numbers(os.environ.get("RANDOMISED_SEEDS", ""))
     later = [*long_share(CHANGING_FILE, at_least=6), *long_share(MIGRATING), *long_share(INTERLEAVED, at_least=2)]
-    later += long_share(CONTENDED, at_least=9)
+    later += [*long_share(CONTENDED, at_least=9), *long_share(DISTANT, at_least=4)]
     share = sorted({*QUICK, *STEADY_FILE, *later, *HAVE_FAILED})
     return chosen or [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
 

@@ -6,6 +6,7 @@ import re
 import time
 from contextlib import ExitStack, contextmanager
 
+from crdtsync.devtools.demo.line import Line
 from tests.hub.careless.hub import Hub
 from tests.hub.randomised import catalogues, dialects, rows
 from tests.hub.randomised.application import Application
@@ -21,7 +22,6 @@ from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import MARIADB, SQLITE
 from tests.hub.randomised.sites import empty_site
 from tests.hub.randomised.statements import Insert, Update
-from tests.hub.servers.relay import Relay
 from tests.hub.whole_databases.databases import ERRORS, Database, init
 
 LOG_LINES = 40
@@ -54,8 +54,8 @@ def trial_of(plan, folder, server_of, patience):
             site.is_interleaved = setup.is_interleaved
         trial = Trial(plan, folder, oracle, sites, patience)
         for line in trial.lines.values():
-            line.start()
-            stack.callback(line.kill)
+            stack.enter_context(line)
+        stack.callback(trial.contention.release_rows)
         stack.callback(trial.end_reports)
         stack.callback(trial.hub.kill)
         yield trial
@@ -82,7 +82,7 @@ class Trial:
         self.plan, self.questions = plan, Questions(self)
         self.contention = Contention(self)
         # The hub reaches a server through its line, and the application directly.
-        self.lines = {site: Relay(site.server.port) for site in sites if site.server and plan.setup.is_contended}
+        self.lines = {site: Line(site.server.port) for site in sites if site.server and plan.setup.is_contended}
         self.reports = []  # the connections of long transactions, which end before an agreement
         self._folder, self._patience = folder, patience
         self._markers, self._agreed_at, self.migrated_at = 0, 0.0, 0.0
@@ -146,12 +146,12 @@ class Trial:
 
     def _database_for_hub(self, site):
         if line := self.lines.get(site):
-            return Database(site.database.url.replace(f":{line.target}/", f":{line.port}/"))
+            return Database(line.through(site.database.url))
         return site.database
 
     def mend_lines(self):
         for line in self.lines.values():
-            line.start()
+            line.heal()
 
     def end_reports(self):
         while self.reports:
@@ -160,6 +160,7 @@ class Trial:
     def agree(self):
         """Wait until all databases equal the oracle and the status is healthy.  Then any site may write anything."""
         self.end_reports()
+        self.contention.release_rows()
         self.mend_lines()
         self.start_hub()
         if not self.has_agreed:

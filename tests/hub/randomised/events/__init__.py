@@ -2,6 +2,7 @@
 
 from tests.hub.randomised.events import (
     contention,
+    distance,
     drops,
     failures,
     file_changes,
@@ -12,4 +13,7 @@ from tests.hub.randomised.events import (
     traffic,
 )
 
-__all__ = ["contention", "drops", "failures", "file_changes", "migrations", "new_types", "renames", "rules", "traffic"]
+__all__ = [
+    "contention", "distance", "drops", "failures", "file_changes", "migrations", "new_types", "renames", "rules",
+    "traffic",
+]  # fmt: skip

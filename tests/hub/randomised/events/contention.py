@@ -36,7 +36,7 @@ def cut_line(trial, dice):
     """The hub loses one database, whose application goes on."""
     if site := dice.one(trial.lines):
         trial.journal.note(site.name, "-- the line is cut")
-        trial.lines[site].kill()
+        trial.lines[site].cut()
         if _can_contend(trial) and dice.chance(0.5):
             trial.contention.remove_customer(dice, site)
 
