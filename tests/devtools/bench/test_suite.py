@@ -74,13 +74,15 @@ def test_suite_has_every_target_with_its_goal() -> None:
         "H15": ["≥ 1.5 of the peer"] * 2, "H19": ["≤ 1.3 of the peer"] * 2 + ["≤ 500 MB"] * 2,
         "H20": ["≥ 0.9 of the peer"] * 4, "H21": ["≥ 0.95 of the peer"],
         "H22": ["≤ 0 transactions", "≤ 1.2 of the peer", "≤ 100 ms"],
+        "W1": ["≤ 1 trips"] * 2, "W2": ["≤ 30 trips"] * 2, "W3": ["≤ 40 trips"] * 2, "W4": ["≤ 400 trips"] * 2,
+        "W5": ["≤ 5 MB"] * 2, "W6": ["≤ 3 connections"] * 2,
         "S11": ["≥ 1.2 of the peer", "≤ 1.5 of the peer"],
         "R1": ["≥ 0.9 of the peer"] * 5, "R2": ["≥ 0.7 of the peer"] * 5,
         "H11": ["≥ 1.8 of the peer", "≥ 1.8 of the peer"],
         "Q2": ["≥ 0.8 of the peer", "≥ 0.5 of the peer"], "Q5": ["≥ 0.8 of the peer", "≥ 0.5 of the peer"],
         "H4": ["≤ 1.25", "≤ 1.25", "≤ 400 MB"], "S1": ["≤ 15 s"], "S3": ["≤ 300 MB"],
     }  # fmt: skip
-    assert list(goals)[-4:] == ["S9", "S10", "S11", "S12"]
+    assert [id for id in goals if id.startswith("S")][-4:] == ["S9", "S10", "S11", "S12"]
     assert all(bool(each.targets) == bool(each.suite) for each in map(workload.find, workload.names()))
     assert sum(each.suite.seconds for each in workload.suite() if each.suite) <= 25 * 60
 
@@ -165,7 +167,7 @@ def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypa
     assert [name for name in before | after if before.get(name) != after.get(name)] == ["hub-tables-suite.json"]
     page = (root / publish.PAGE).read_text()
     assert "The results come from 2 separate runs, of commits abc, def." in page
-    assert re.search(r"^C1, .* H4, H7, .* S12: run on 2020-01-01 at 10:00 UTC\. .* commit abc\.", page, re.M)
+    assert re.search(r"^C1, .* H4, H7, .* S12, .* W6: run on 2020-01-01 at 10:00 UTC\. .* commit abc\.", page, re.M)
     assert re.search(r"^H5, H6, H8, H9, H10, H11, H17: run on .* commit def\.", page, re.M)
 
 

@@ -82,6 +82,8 @@ ADAPTERS = {
     "hub-ledger": ("crdtsync.devtools.bench.adapters.stock", "HubLedger"),
     "hub-shop-10x": ("crdtsync.devtools.bench.adapters.shop_copies", "HubLargeShop"),
     "hub-shop-two-way-10x": ("crdtsync.devtools.bench.adapters.shop_copies", "HubLargeShopTwoWay"),
+    "hub-far-postgres": ("crdtsync.devtools.bench.adapters.far_sites", "FarPostgres"),
+    "hub-far-mariadb": ("crdtsync.devtools.bench.adapters.far_sites", "FarMariaDB"),
     "hub-banks": ("crdtsync.devtools.bench.adapters.bank_sites", "HubBanks"),
     "hub-banks-counters": ("crdtsync.devtools.bench.adapters.bank_sites", "HubBanksWithCounters"),
     "separate-banks": ("crdtsync.devtools.bench.adapters.bank_sites", "SeparateBanks"),
