@@ -26,7 +26,7 @@ from crdtsync.hub.stages.outbound.held_rows import HeldRow
 INSISTS_AFTER = 8  # attempts
 PAUSE_STEP, PAUSE_MAX = 0.01, 0.5  # s before the next attempt, for each that has failed, and at most
 TIMEOUT = 30.0  # s, for a system without that setting
-LASTING_SECONDS = 2.0  # from which the age of a transaction shows that it keeps its locks
+LASTING_SECONDS = 1.5  # from which a lock counts as kept.  A connector queues a little longer for a single row
 
 T = TypeVar("T")
 
@@ -37,24 +37,24 @@ class GivingWay:
     def __init__(self, pipeline: Pipeline, worker: Worker) -> None:
         self._applications, self._clock, self._worker = pipeline.applications, pipeline.clock, worker
         self._system = pipeline.config.systems[worker.system]
-        self._failures, self._began_at = 0, 0.0
+        self._failures, self._began_at, self._failed_at = 0, 0.0, 0.0
         self._blockers: set[RowName] = set()
         self._busy: set[RowName] = set()  # the blockers that it has got by queuing
         self._queued_for: Collection[RowName] = ()  # by the next attempt
-        self._queue: list[RowLocks] = []  # the locks of those
-        self._insists = False
+        self.queue: list[RowLocks] = []  # the locks of those
+        self.insists = False
         self.held: HeldRow | None = None  # what it waits for
         self.is_lasting = False  # it has queued for that row in vain
 
     def begin(self, connector: Connector) -> None:
         """Call it at the start of each transaction.  Raises Locked."""
         if connector.can("lock_rows"):
-            connector.lock_rows(self._queue, queues=True, insists=self._insists)
+            connector.lock_rows(self.queue, queues=True, insists=self.insists)
 
     def lock(self, connector: Connector, wanted: Sequence[RowLocks]) -> None:
         """Raises Locked."""
         if wanted and connector.can("lock_rows"):
-            connector.lock_rows(wanted, queues=False, insists=self._insists)
+            connector.lock_rows(wanted, queues=False, insists=self.insists)
 
     def give_way(self, lock: Locked, wanted: Sequence[RowLocks], flow: Flow) -> float:
         """Return the seconds until the next attempt.  Raises Unavailable once the system's `timeout` has passed.
@@ -62,18 +62,20 @@ class GivingWay:
         `wanted` are all locks of the transaction in their order.  `flow` is blamed if no row is known.
         """
         self._applications.note_active(self._system.name)
-        self._began_at = self._began_at or self._clock.monotonic()
-        self.is_lasting = len(self._queued_for) == 1 and all(row in lock.rows for row in self._queued_for)
+        now = self._clock.monotonic()
+        has_queued = len(self._queued_for) == 1 and now >= self._failed_at + LASTING_SECONDS
+        self._began_at, self._failed_at = self._began_at or now, now
+        self.is_lasting = has_queued and all(row in lock.rows for row in self._queued_for)
         if not self.is_lasting:
             self._failures += 1
             self._queued_for = self._next_queue(lock)
             self._blockers.update(lock.rows)
-        self._queue = _only(wanted, self._queued_for)
-        awaited = self._queue if len(self._queued_for) == 1 else _only(wanted, lock.rows[:1])
+        self.queue = _only(wanted, self._queued_for)
+        awaited = self.queue if len(self._queued_for) == 1 else _only(wanted, lock.rows[:1])
         held = self._note_held(awaited[0] if awaited else RowLocks(flow, [], "update"))
-        if self._clock.monotonic() > self._began_at + getattr(self._system.settings, "timeout", TIMEOUT):
+        if now > self._began_at + getattr(self._system.settings, "timeout", TIMEOUT):
             raise Unavailable(f"{held.describe()} It has given way for longer than `timeout`. End what holds the lock.")
-        self._insists = self._failures >= INSISTS_AFTER and self._may_insist(held)
+        self.insists = self._failures >= INSISTS_AFTER and self._may_insist(held)
         return PAUSE_STEP if self.is_lasting else min(self._failures * PAUSE_STEP, PAUSE_MAX)
 
     def close(self) -> None:
@@ -93,7 +95,7 @@ class GivingWay:
 
     def _untried(self, lock: Locked) -> Collection[RowName]:
         """Return the row to queue for next in order to insist on it too, if it is time for that."""
-        return lock.rows[:1] if self._failures >= INSISTS_AFTER else ()
+        return [row for row in lock.rows if row not in self._busy][:1] if self._failures >= INSISTS_AFTER else ()
 
     def _note_held(self, lock: RowLocks) -> HeldRow:
         if self.held is None or (self.held.lock.flow.name, self.held.lock.names) != (lock.flow.name, lock.names):

@@ -40,7 +40,8 @@ class Locking:
         if self._applications.is_active(self._system.name):
             return True
         is_two_way = any(part.delivery.route.two_way for part in parts.values())
-        return is_two_way and connector_class(self._system.type).ends_deadlocks_at_once
+        is_single = sum(len(part.items) for part in parts.values()) == 1  # it would wait in the server, unnamed
+        return is_two_way and (is_single or connector_class(self._system.type).ends_deadlocks_at_once)
 
     def begin(self, connector: Connector, parts: Parts) -> None:
         """Call it at the start of each transaction.  Raises Locked."""
