@@ -6,6 +6,7 @@
 | `sessions`    | opens a session, and sets it up                           |
 | `database`    | connections and transactions                              |
 | `relations`   | what the catalog says about a table                       |
+| `reader/`     | reads the catalog, for all tables at once                 |
 | `fence`       | keeps out a node that has lost its role                   |
 | `delivery_numbers` | commits and fences the numbers of deliveries         |
 | `poolers`     | refuses a pooler that shares sessions                     |
@@ -127,6 +128,7 @@ class Postgres(
         self.db.own_ids = lambda flow, column: self.own_ids(flow, column)  # the hub sets both later
         self.db.set_column = lambda flow, key, column, value: self.set_column(flow, key, column, value)
         self.db.json_nulls, self.db.as_text = self._json_nulls, partial(columns_read_as_text, flows)
+        self.db.catalog.resources = list(dict.fromkeys(flow.resource for flow in flows))
         self.publication = Publication(self.db, system.name, [flow for flow in flows if flow.inbound])
         self.publication.inventory = lambda: self.stored_inventory  # the hub sets that later too
         self._epochs = identity.Epochs(self.db)
@@ -141,7 +143,7 @@ class Postgres(
         return not flow.is_keyless and flow.options.mode != "history"
 
     def check(self) -> list[Problem]:
-        with unavailable_on_error():
+        with unavailable_on_error(), self.db.catalog.one_look():
             return list(checks.check(self.db, self.publication, self.flows))
 
     def check_fence(self) -> list[Problem]:
@@ -192,7 +194,7 @@ class Postgres(
             return identity.leave_mark(self.db, mark)
 
     def hub_objects(self, use: Use) -> list[HubObject]:
-        with unavailable_on_error():
+        with unavailable_on_error(), self.db.catalog.one_look():
             return list(removal.Finder(self.db, self.publication, self.stored_inventory, use).objects())
 
     def remove_hub_object(self, found: HubObject) -> None:

@@ -6,9 +6,10 @@ Where the role may not run a statement itself, the advice says who may.
 from __future__ import annotations
 
 import re
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple
 
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.postgres.reader.catalog import Catalog
+from crdtsync.hub.connectors.sql import literal, quote
 
 LAST_STATEMENT = re.compile(r"(?:^|(?<=\. ))(?=(?:(?!\. ).)*[Rr]un: )")  # before the sentence that has the SQL
 
@@ -37,9 +38,9 @@ SERVICES = {
 }
 NEON_LOGICAL = "Enable logical replication in the project's settings in Neon's console, which restarts the server."
 NEON_ROLE = "Connect as a role that was made in Neon's console, and not with SQL."
-ROLE = """
+ROLE = f"""
     SELECT current_user, rolsuper, coalesce(current_setting('allow_alter_system', true), 'on') = 'on',
-        ARRAY(SELECT rolname::text FROM pg_roles WHERE rolname = ANY (%s))
+        ARRAY(SELECT rolname::text FROM pg_roles WHERE rolname IN ({", ".join(map(literal, SERVICES))}))
     FROM pg_roles WHERE rolname = current_user
 """
 # The owner of each kind of object, unless the role has its rights.  From version 15, `public` is the database owner's.
@@ -48,7 +49,6 @@ OWNER = """
     FROM pg_database, ({}) object (owner) WHERE datname = current_database() AND NOT pg_has_role(owner, 'USAGE')
 """
 OWNERS = {
-    "table": "SELECT relowner FROM pg_class WHERE oid = %s::oid",
     "schema": "SELECT nspowner FROM pg_namespace WHERE nspname = %s",
     "publication": "SELECT pubowner FROM pg_publication WHERE pubname = %s",
     "database": "SELECT datdba FROM pg_database WHERE datname = %s",
@@ -60,18 +60,10 @@ def needing(who: str, message: str) -> str:
     return LAST_STATEMENT.sub(lambda _: f"The SQL needs {who}. ", message, 1) if who else message
 
 
-class Queries(Protocol):
-    """What an `Advisor` needs of `database.Database`."""
-
-    def query(self, statement: str, /, *parameters: Any) -> list[Any]: ...
-
-    def one(self, statement: str, /, *parameters: Any) -> Any: ...
-
-
 class Advisor:
-    def __init__(self, db: Queries) -> None:
-        self._db = db
-        ((user, self._is_superuser, self._takes_alter_system, roles),) = db.query(ROLE, list(SERVICES))
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+        ((user, self._is_superuser, self._takes_alter_system, roles),) = catalog.rows(ROLE)
         self.user = quote(user)
         self._administrators = next((role for role in SERVICES if role in roles), "")
         self.service = SERVICES.get(self._administrators)
@@ -83,22 +75,27 @@ class Advisor:
             return ""
         return "the service's administrator" if self.service else "a superuser, or the administrator of a hosted server"
 
-    def owner(self, kind: str, name: str | int) -> str:
-        """Who owns a table by its OID, or a schema, publication or database.  Empty if the role has those rights."""
-        owner = self._db.one(OWNER.format(OWNERS[kind]), name)
+    def owner(self, kind: str, name: str) -> str:
+        """Who owns a schema, publication or database.  Empty if the role has those rights."""
+        owner = self._catalog.one(OWNER.format(OWNERS[kind]) % literal(name))
         return f"the role {owner}, which owns the {kind}" if owner else ""
 
+    def table_owner(self, oid: int) -> str:
+        """Return who owns a table, or an empty string if the role has those rights."""
+        access = self._catalog.access(oid)
+        return "" if access.is_owner else f"the role {access.owner}, which owns the table"
+
     def on_database(self, message: str) -> str:
-        return needing(self.owner("database", self._db.one("SELECT current_database()")), message)
+        return needing(self.owner("database", self._catalog.one("SELECT current_database()")), message)
 
     def schema_grant(self, schema: str | None, problem: str) -> str:
         """How the role gets to create tables in a schema.  Empty if it may.  None stands for an empty search path."""
         query = "SELECT has_schema_privilege(oid, 'CREATE') FROM pg_namespace WHERE nspname = %s"
-        allowed = self._db.one(query, schema)
+        allowed = self._catalog.one(query % literal(schema)) if schema else None
         if allowed is False and schema:
             fix = f"GRANT CREATE ON SCHEMA {quote(schema)} TO {self.user};"
             return needing(self.owner("schema", schema), f"The role cannot create {problem} in {schema}. Run: {fix}")
-        if allowed or (schema and self._db.one("SELECT has_database_privilege(current_database(), 'CREATE')")):
+        if allowed or (schema and self._catalog.one("SELECT has_database_privilege(current_database(), 'CREATE')")):
             return ""
         if schema:
             return self.on_database(f"The role cannot create the schema {schema}. Run: {self.database_grant}")
@@ -107,7 +104,7 @@ class Advisor:
 
     @property
     def database_grant(self) -> str:
-        return f"GRANT CREATE ON DATABASE {quote(self._db.one('SELECT current_database()'))} TO {self.user};"
+        return f"GRANT CREATE ON DATABASE {quote(self._catalog.one('SELECT current_database()'))} TO {self.user};"
 
     def replication(self) -> str:
         """No role inherits that right from another."""

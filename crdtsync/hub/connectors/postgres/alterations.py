@@ -5,27 +5,18 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from typing import Any
 
 from crdtsync.hub.connectors.postgres import rules
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
-from crdtsync.hub.connectors.postgres.relations import column_names_sql, table_name
+from crdtsync.hub.connectors.postgres.reader import aspects
+from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import VALIDATION, SchemaWriter
 from crdtsync.hub.connectors.sql import ddl, quote, quoted
 from crdtsync.hub.kit.alterations import Alterations, counting
 from crdtsync.hub.kit.catalogue import Column, ForeignKey, ObjectId, SchemaObject, SchemaRefused, TableDefinition
 
-FOREIGN_KEYS = f"""
-    SELECT conname, {column_names_sql("conrelid", "conkey")} FROM pg_constraint
-    WHERE contype = 'f' AND conparentid = 0 AND conrelid = to_regclass(%s) AND confrelid = to_regclass(%s)"""
-INDEXED = f"""
-    SELECT {column_names_sql("indrelid", "indkey[:indnkeyatts - 1]")} FROM pg_index
-    WHERE indrelid = to_regclass(%s) AND indisvalid AND indpred IS NULL AND indexprs IS NULL"""
-UNIQUE_KEYS = f"""
-    SELECT indexrelid::regclass::text, {column_names_sql("indrelid", "indkey[:indnkeyatts - 1]")},
-        (SELECT conname FROM pg_constraint WHERE conindid = indexrelid AND contype = 'u')
-    FROM pg_index WHERE indrelid = to_regclass(%s) AND indisunique AND NOT indisprimary
-        AND indpred IS NULL AND indexprs IS NULL"""
 DIGEST = "SELECT concat(count(*), ':', sum(hashtextextended(ROW(t.*)::text, 0))) FROM {} t"
 NUMBERS, TIMES = ("integer", "float", "decimal"), ("date", "datetime")
 LAST_NAME = re.compile(r'(?:"(?:[^"]|"")*"|[^." ]+)$')
@@ -43,9 +34,9 @@ class PostgresAlterations(Alterations):
         if statements:
             self._writer.create(PostgresObject(ObjectId("alteration", ""), statements))
 
-    def _query(self, query: str, *tables: str) -> list[tuple[str, ...]]:
+    def _about(self, table: str, aspect: aspects.Aspect) -> list[Any]:
         with unavailable_on_error():
-            return list(self._db.query(query, *map(table_name, tables)))
+            return self._db.catalog.about(table_name(table), aspect)
 
     def rename_table(self, table: str, name: str) -> None:
         """A name without a schema is in the default one."""
@@ -73,7 +64,8 @@ class PostgresAlterations(Alterations):
         self._run(f"ALTER TABLE {table_name(table)} ADD {self._dialect.later_foreign_key(table, key)} NOT VALID")
 
     def complete_foreign_key(self, table: str, key: ForeignKey) -> None:
-        if not any(tuple(columns[: len(key.columns)]) == key.columns for (columns,) in self._query(INDEXED, table)):
+        indexed = self._about(table, aspects.INDEXED_COLUMNS)
+        if not any(tuple(columns[: len(key.columns)]) == key.columns for (columns,) in indexed):
             self._run(self._dialect.foreign_key_index(table, key.columns))
         if not self._names_of(table, key):
             self.add_foreign_key(table, key)
@@ -94,14 +86,16 @@ class PostgresAlterations(Alterations):
         self._writer.create(PostgresObject(ObjectId(VALIDATION, ""), (statement,)))
 
     def _names_of(self, table: str, key: ForeignKey) -> list[str]:
-        return [name for name, columns in self._query(FOREIGN_KEYS, table, key.table) if tuple(columns) == key.columns]
+        with unavailable_on_error():
+            wanted = [list(key.columns), self._db.oid_of(key.table)]
+        return [name for name, *found in self._about(table, aspects.FOREIGN_KEYS) if found == wanted]
 
     def drop_foreign_key(self, table: str, key: ForeignKey) -> None:
         names = self._names_of(table, key)
         self._run(*(f"ALTER TABLE {table_name(table)} DROP CONSTRAINT {quote(name)}" for name in names))
 
     def drop_unique_key(self, table: str, columns: tuple[str, ...]) -> None:
-        for index, names, constraint in self._query(UNIQUE_KEYS, table):
+        for index, names, constraint in self._about(table, aspects.UNIQUE_KEYS):
             if set(names) == set(columns):
                 dropping = f"ALTER TABLE {table_name(table)} DROP CONSTRAINT {quote(constraint or '')}"
                 self._run(dropping if constraint else f"DROP INDEX {index}")

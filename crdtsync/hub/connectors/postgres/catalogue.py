@@ -13,8 +13,9 @@ from psycopg2.errors import InsufficientPrivilege
 from crdtsync.hub.connectors.postgres import details, guards, migrations, rules
 from crdtsync.hub.connectors.postgres.alterations import PostgresAlterations
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
-from crdtsync.hub.connectors.postgres.relations import OTHER_KINDS, column_names_sql, table_name, tree_sql
-from crdtsync.hub.connectors.postgres.schema import extensions, queries, reading
+from crdtsync.hub.connectors.postgres.reader import aspects
+from crdtsync.hub.connectors.postgres.relations import OTHER_KINDS, table_name
+from crdtsync.hub.connectors.postgres.schema import extensions, reading
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter
 from crdtsync.hub.connectors.postgres.sequences import PostgresSequences
@@ -73,54 +74,6 @@ CITEXT = """
 CAST = re.compile(r"::[\w .\"]+$")
 # The snapshot changes whenever a transaction that has written ends, anywhere on the server.  A restore restarts that.
 DATA_VERSION = "SELECT extract(epoch FROM pg_postmaster_start_time())::text || '/' || pg_current_snapshot()::text"
-
-
-def _resource(oid: str) -> str:
-    """SQL for the shortest resource that names a table."""
-    return f"""(
-        SELECT CASE WHEN pg_table_is_visible(r.oid) AND strpos(relname, '.') = 0 THEN relname::text
-            ELSE nspname || '.' || relname END
-        FROM pg_class r JOIN pg_namespace s ON s.oid = r.relnamespace WHERE r.oid = {oid})"""
-
-
-# A column of a domain is described by the type at the bottom of the domain.  Without OFFSET, the planner reads all of
-# pg_type for each column.
-TABLES = f"""
-    SELECT {_resource("c.oid")}, relname, CASE WHEN pg_table_is_visible(c.oid) THEN '' ELSE nspname END, relkind,
-        relpersistence = 'p',
-        has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(n.oid, 'USAGE'),
-        (SELECT json_agg(json_build_object(
-                'name', attname, 'declared', format_type(base.oid, base.modifier), 'type', typname,
-                'built_in', typnamespace = 'pg_catalog'::regnamespace, 'enum', typtype = 'e',
-                'array', typcategory = 'A', 'not_null', {queries.HAS_NO_NULLS}, 'identity', attidentity != '',
-                'computed', attgenerated != '', 'default', pg_get_expr(adbin, adrelid)) ORDER BY attnum)
-            FROM pg_attribute LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum, LATERAL (
-                WITH RECURSIVE chain (oid, modifier, depth) AS (
-                    SELECT atttypid, atttypmod, 0 UNION ALL
-                    SELECT typbasetype, typtypmod, depth + 1
-                    FROM chain, LATERAL (SELECT * FROM pg_type WHERE oid = chain.oid AND typtype = 'd' OFFSET 0) d)
-                SELECT * FROM chain ORDER BY depth DESC LIMIT 1) base JOIN pg_type t ON t.oid = base.oid
-            WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
-        (SELECT json_agg(json_build_array(indisprimary, {column_names_sql("c.oid", "indkey[:indnkeyatts - 1]")})
-                ORDER BY indexrelid)
-            FROM pg_index WHERE indrelid = c.oid AND indisunique AND indisvalid
-                AND indpred IS NULL AND indexprs IS NULL),
-        (SELECT json_agg(json_build_array(
-                {column_names_sql("conrelid", "conkey")}, {_resource("confrelid")},
-                {column_names_sql("confrelid", "confkey")}, confdeltype, confupdtype, condeferrable,
-                convalidated AND conrelid = c.oid) ORDER BY conrelid != c.oid, f.oid)
-            FROM pg_constraint f WHERE contype = 'f' AND conrelid = ANY (CASE relkind
-                WHEN 'p' THEN ARRAY(SELECT oid FROM ({tree_sql("c.oid")}) tree) ELSE ARRAY[c.oid] END)
-            AND (conparentid = 0 OR conrelid = c.oid) AND NOT EXISTS (
-                SELECT FROM pg_constraint whole WHERE whole.oid = f.conparentid AND whole.conrelid = c.oid))
-    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE relkind IN ('r', 'p', 'v', 'm', 'f')
-"""
-USERS_OWN = """
-    AND NOT relispartition AND nspname != 'information_schema' AND nspname !~ '^pg_'
-    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')
-    ORDER BY 1
-"""
 
 
 class PostgresDialect(ddl.Dialect):
@@ -209,13 +162,16 @@ class PostgresCatalogue(Catalogue):
 
     def tables(self) -> list[TableDefinition]:
         with unavailable_on_error():
-            rows = self._db.query(TABLES + USERS_OWN)
+            rows = self._db.query(aspects.USERS_DEFINITIONS)
         return [_table(*row) for row in rows if not row[1].startswith(OWN_PREFIXES)]
 
     def table(self, name: str) -> TableDefinition | None:
         with unavailable_on_error():
-            rows = self._db.prepared("crdtsync_definition", f"{TABLES} AND c.oid = to_regclass($1)", table_name(name))
+            rows = self._db.catalog.about(table_name(name), aspects.DEFINITION)
         return _table(*rows[0]) if rows else None
+
+    def one_look(self) -> AbstractContextManager[None]:
+        return self._db.catalog.one_look()
 
     def data_version(self) -> str:
         with unavailable_on_error():
@@ -223,7 +179,8 @@ class PostgresCatalogue(Catalogue):
 
     def create_tables(self, tables: Sequence[TableDefinition]) -> None:
         with unavailable_on_error():
-            missing = [table for table in tables if self._db.oid_of(table.name) is None]
+            with self.one_look():
+                missing = [table for table in tables if self._db.oid_of(table.name) is None]
             schemas = {table.name.partition(".")[0] for table in missing if "." in table.name}
             statements = [f"CREATE SCHEMA {quote(name)}" for name in sorted(schemas) if not self._has_schema(name)]
             columns = [(column, table) for table in missing for column in table.columns]
@@ -314,7 +271,7 @@ class PostgresCatalogue(Catalogue):
         """`installs`: it creates the extension that they need."""
         if not any(column.ignores_case for column in columns):
             return PostgresDialect()
-        ((has_citext, may_create),) = self._db.query(CITEXT)
+        ((has_citext, may_create),) = self._db.catalog.rows(CITEXT)
         if installs and may_create:
             with suppress(InsufficientPrivilege):
                 self._db.query("CREATE EXTENSION IF NOT EXISTS citext")

@@ -31,16 +31,10 @@ REPLICATION = """
             OR EXISTS (SELECT FROM pg_roles r WHERE r.rolname = 'rds_replication' AND pg_has_role(r.oid, 'USAGE'))
     FROM pg_roles WHERE rolname = current_user
 """
-REQUIRED = """
-    SELECT attname FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
-    WHERE attrelid = %s::oid AND attnum > 0 AND attnotnull AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL
-        AND NOT attisdropped AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = attrelid AND NOT tgisinternal)
-    ORDER BY attnum
-"""
 
 
 def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iterator[Problem]:
-    advisor, published, expects_more = Advisor(db), {}, False
+    advisor, published, expects_more = Advisor(db.catalog), {}, False
     if publication.flows:
         yield from _replication(db, publication, advisor)
     for flow in flows:
@@ -60,7 +54,7 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
             yield Problem(needing(advisor.owner("schema", schema), message), flow, "resource")
             continue
         for problem in _table(db, table, flow, flows, advisor.user):
-            yield replace(problem, message=needing(advisor.owner("table", table.oid), problem.message))
+            yield replace(problem, message=needing(advisor.table_owner(table.oid), problem.message))
         if flow.inbound:
             published[table.oid] = table
             if obstacle := publication.generated_obstacle(table):
@@ -89,7 +83,7 @@ def _missing(db: Database, flow: Flow, error: MissingTable, advisor: Advisor) ->
 def _table(db: Database, table: Relation, flow: Flow, flows: Sequence[Flow], user: str) -> Iterator[Problem]:
     """What the table's owner can correct."""
     yield from _privileges(db, flow, table, user)
-    yield from checks.server_column_problems(flow, table, TYPES, [row[0] for row in db.query(REQUIRED, table.oid)])
+    yield from checks.server_column_problems(flow, table, TYPES, db.catalog.access(table.oid).required)
     yield from sequence_problems(db, flow) if flow.outbound and flow.options.mode != "history" else ()
     for reason in hidden_rows(db, table, flow, flows) if flow.options.mode != "outbox" or flow.backfill else ():
         yield Problem(reason, flow, "resource", warning=not (flow.inbound and flow.backfill))
@@ -131,12 +125,13 @@ def _publication(
     other_owner = advisor.owner("publication", publication.name)
     if omission := publication.omissions(tables):
         yield Problem(needing(other_owner, omission), key="publication")
-    missing = [table for table in tables if publication.membership(table) is None]
+    members = publication.memberships(tables)
+    missing = [table for table in tables if table.oid not in members]
     if not (missing or expects_more):
         return
-    if foreign := [table for table in missing if advisor.owner("table", table.oid)]:
+    if foreign := [table for table in missing if advisor.table_owner(table.oid)]:
         yield Problem(_publishing_by_hand(db, publication, missing, foreign[0], advisor), key="publication")
-    elif other_owner and not db.one("SELECT puballtables FROM pg_publication WHERE pubname = %s", publication.name):
+    elif other_owner and not publication.state().has_all_tables:
         fix = f"ALTER PUBLICATION {quote(publication.name)} OWNER TO {advisor.user};"
         message = f"The role cannot add tables to the publication {publication.name}. Run: {fix}"
         yield Problem(needing(advisor.administrator, message), key="publication")
@@ -151,7 +146,7 @@ def _publishing_by_hand(
     """Only a role that owns both a table and the publication can add the one to the other."""
     problem = (
         f"The role cannot publish the tables, such as {example.name}. Make it a member of "
-        f"{advisor.owner('table', example.oid)}, or publish them by hand."
+        f"{advisor.table_owner(example.oid)}, or publish them by hand."
     )
     safe = [table for table in missing if not any([*obstacles(db, table, ()), publication.generated_obstacle(table)])]
     if not safe:
@@ -162,14 +157,16 @@ def _publishing_by_hand(
 
 
 def _privileges(db: Database, flow: Flow, table: Relation, user: str) -> Iterator[Problem]:
-    query = "SELECT has_table_privilege(%s::oid, %s)"
-    if lacking := ", ".join(name for name in checks.privileges(flow) if not db.one(query, table.oid, name)):
+    granted = db.catalog.access(table.oid).privileges
+    if lacking := ", ".join(name for name in checks.privileges(flow) if name not in granted):
         grant = f"GRANT {lacking} ON {table.sql} TO {user};"
         yield Problem(f"The role lacks privileges on {table.name}. Run: {grant}", flow, "resource")
 
 
 def _schema_of(db: Database, flow: Flow) -> str | None:
-    schema: str | None = flow.resource.partition(".")[0] if "." in flow.resource else db.one("SELECT current_schema()")
+    schema: str | None = (
+        flow.resource.partition(".")[0] if "." in flow.resource else db.catalog.one("SELECT current_schema()")
+    )
     return schema
 
 
@@ -180,8 +177,7 @@ def _key(flow: Flow, table: Relation) -> Iterator[Problem]:
 
 
 def _sets_identity(db: Database, table: Relation) -> bool:
-    owns = "SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = %s::oid"
-    return bool(db.settings.set_replica_identity and table.logged and db.one(owns, table.oid))
+    return bool(db.settings.set_replica_identity and table.logged and db.catalog.access(table.oid).is_owner)
 
 
 def _old_rows(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:
@@ -207,7 +203,7 @@ def _identity(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:
         and flow.options.mode != "outbox"
         and not set(keys) <= set(table.identity)
     ):
-        fixes = " ".join(identity_fix(part, keys) for part in (table, *db.partitions(table)))
+        fixes = " ".join(identity_fix(part, keys) for part in (table, *db.catalog.partitions(table)))
         message = (
             f"The replica identity of {table.name} does not cover the key, so the hub must store an alias for each "
             f"row and cannot delete the record of a row that it never read. Run: {fixes}"

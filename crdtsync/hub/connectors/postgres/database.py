@@ -17,20 +17,14 @@ from crdtsync.hub.connector import Result, Unavailable
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.delivery_numbers import PostgresNumbers, storing_sql
 from crdtsync.hub.connectors.postgres.fence import enter
-from crdtsync.hub.connectors.postgres.relations import (
-    OTHER_KINDS,
-    TABLE,
-    Column,
-    Relation,
-    table_name,
-    tree_sql,
-)
+from crdtsync.hub.connectors.postgres.reader.catalog import Catalog
+from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.postgres.sessions import PostgresSession, ServerInfo, open_session
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sql import literal as plain_literal
 from crdtsync.hub.connectors.sql.borrower import Borrower
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
-from crdtsync.hub.connectors.sql.tables import Index, MissingTable, NotATable
+from crdtsync.hub.connectors.sql.tables import MissingTable
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.row_locks import Locked
 from crdtsync.hub.spec import Flow
@@ -106,7 +100,7 @@ class Database(Borrower[PostgresSession]):
         self.as_text: Callable[[str, list[str]], Collection[str]] = lambda _resource, _names: ()
         self.needs_stand_ins: set[str] = set()  # the flows of which the server has refused a value
         self.has_met_rows: set[str] = set()  # the flows whose last rows were not as new as their writes had said
-        self._parsers: dict[int, values.Parser | None] = dict(values.PARSERS)
+        self.catalog = Catalog(self)
         self.is_joined = False  # within `joined`
         self.deferred: list[str] = []  # the statements that go before the next of a `Transaction`; see `defer`
         self.depth = self.unreleased = 0  # the `Transaction`s that are open, and those that have left their savepoints
@@ -224,10 +218,9 @@ class Database(Borrower[PostgresSession]):
             needs_savepoint = self.is_joined and name not in self.answers  # a transaction stays in one session
             try:
                 with Transaction(self) if needs_savepoint else nullcontext(self) as session:
-                    if name not in names:
-                        session.query(f"PREPARE {name} AS {statement}")
-                        names.add(name)
-                    rows = session.query(f"{planning}EXECUTE {name} ({literal})")
+                    preparing = "" if name in names else f"PREPARE {name} AS {statement}; "
+                    names.add(name)  # it stays even if its first run fails
+                    rows = session.query(f"{preparing}{planning}EXECUTE {name} ({literal})")
                 self.answers[name] = True
                 return rows
             except (errors.InvalidSqlStatementName, errors.DuplicatePreparedStatement):
@@ -255,19 +248,12 @@ class Database(Borrower[PostgresSession]):
         """How far the server has flushed its write-ahead log."""
         return int(self.one("SELECT pg_current_wal_flush_lsn() - '0/0'"))
 
-    def parser(self, oid: int) -> values.Parser | None:
-        """The parser of a type; None if its values stay text."""
-        if oid not in self._parsers:
-            query = "SELECT typbasetype, typelem, typinput = 'array_in'::regproc AND typdelim = ',' FROM pg_type"
-            base, element, is_array = next(iter(self.query(f"{query} WHERE oid = %s", oid)), (0, 0, False))
-            if base:
-                self._parsers[oid] = self.parser(base)
-            else:
-                self._parsers[oid] = values.ArrayParser(self.parser(element)) if is_array else None
-        return self._parsers[oid]
-
     def table(self, resource: str) -> Relation:
-        table = self._describe(table_name(resource), resource)
+        try:
+            table = self.catalog.relation(resource)
+        except MissingTable:
+            self.answers.clear()  # the transaction may go on to create it
+            raise
         if names := [name for name, column in table.columns.items() if column.parser is jsontext.loads]:
             table.json_nulls = self.json_nulls(resource, names)
         if names := [name for name, column in table.columns.items() if column.parser is values.interval]:
@@ -275,31 +261,7 @@ class Database(Borrower[PostgresSession]):
         return table
 
     def oid_of(self, resource: str) -> int | None:
-        oid: int | None = self.one("SELECT to_regclass(%s)::oid", table_name(resource))
-        return oid
-
-    def partitions(self, table: Relation) -> list[Relation]:
-        query = (
-            f"SELECT oid::regclass::text FROM ({tree_sql('%s::oid')}) t JOIN pg_class USING (oid) WHERE relkind != 'p'"
-        )
-        return [self._describe(name, name) for (name,) in self.query(query, table.oid)] if table.partitioned else []
-
-    def _describe(self, name_sql: str, shown: str) -> Relation:
-        if not (rows := self.remembered("crdtsync_table", TABLE, name_sql)):
-            self.answers.clear()  # the transaction may go on to create it
-            kind = self.one("SELECT relkind FROM pg_class WHERE oid = to_regclass(%s)", name_sql)
-            raise MissingTable(shown) if kind is None else NotATable(shown, OTHER_KINDS.get(kind, "not a table"))
-        oid, schema, name, sql, kind, identity, logged, attributes, index_rows, *reactions = rows[0]
-        columns = {
-            column: Column(nullable, generated, type_, self.parser(type_oid), *rest)
-            for column, nullable, generated, type_, type_oid, *rest in attributes or ()
-        }
-        indexes = [Index(*row[:-1]) for row in index_rows or ()]
-        reported = list(columns) if identity == "f" else next((row[0] for row in index_rows or () if row[-1]), [])
-        own_rows = sql if kind == "p" else f"ONLY {sql}"
-        return Relation(
-            schema, name, shown, sql, own_rows, columns, indexes, oid, kind == "p", logged, reported, *reactions
-        )
+        return self.catalog.oid_of(resource)
 
 
 class Transaction:

@@ -14,11 +14,13 @@ from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.relations import Relation, tree_sql
 from crdtsync.hub.kit.waiting import looks
 
-WRITERS = f"""
-    SELECT virtualtransaction, pid FROM pg_locks
-    WHERE relation IN (SELECT oid FROM ({tree_sql("%s::oid")}) tree)
-        AND granted AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
-        AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+# The LSN has to be read before the locks, so their subquery depends on it.
+LSN_AND_WRITERS = f"""
+    SELECT lsn, (SELECT coalesce(json_object_agg(virtualtransaction, pid), '{{}}') FROM pg_locks
+        WHERE lsn IS NOT NULL AND relation IN (SELECT oid FROM ({tree_sql("%s::oid")}) tree)
+            AND granted AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
+            AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))
+    FROM (SELECT (pg_current_wal_flush_lsn() - '0/0')::int8 OFFSET 0) log (lsn)
 """
 
 
@@ -30,8 +32,7 @@ class Horizon:
         self.candidate, self.writers = 0, dict[str, int]()
 
     def advance(self) -> int:
-        lsn = self.db.lsn()
-        writers = dict(self.db.query(WRITERS, self.table.oid))
+        ((lsn, writers),) = self.db.query(LSN_AND_WRITERS, self.table.oid)
         self.writers = {name: pid for name, pid in self.writers.items() if name in writers}
         if not self.writers:
             self.safe = self.candidate if writers else lsn

@@ -6,19 +6,24 @@ import time
 import zlib
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
+from itertools import compress
 from typing import Any
+from weakref import WeakKeyDictionary
 
+import msgspec
 from psycopg2 import errors
 
 from crdtsync.hub.connectors.postgres import shapes
-from crdtsync.hub.connectors.postgres.database import WITHHELD, Database
+from crdtsync.hub.connectors.postgres.database import PATIENCE, WITHHELD, Database
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
+from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
-from crdtsync.hub.connectors.postgres.sessions import PROCESS
+from crdtsync.hub.connectors.postgres.sessions import PROCESS, PostgresSession
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow
 
@@ -28,8 +33,9 @@ UPSERT = f"""
     ON CONFLICT (hub, system_name) DO UPDATE SET counter = greatest(mark.counter, excluded.counter)
 """
 SERVER = f"""
-    SELECT process.*, inet_server_port(), pg_is_in_recovery(), has_table_privilege(to_regclass('{TABLE}'), 'SELECT')
-    FROM ({PROCESS}) process
+    SELECT oid::int8, started, inet_server_port(), pg_is_in_recovery(),
+        has_table_privilege(to_regclass('{TABLE}'), 'SELECT')
+    FROM ({PROCESS}) process (oid, started)
 """
 SYSTEM = "SELECT system_identifier::text FROM pg_control_system()"
 TIMELINE = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)"
@@ -39,28 +45,31 @@ PROMOTED = (
     "SELECT extract(epoch FROM now() - checkpoint_time) - 1 FROM pg_control_checkpoint() "
     "WHERE timeline_id = {timeline}",
 )
-SLOT = "SELECT confirmed_flush_lsn - '0/0' FROM pg_replication_slots WHERE slot_name = %s AND datoid = %s"
+SLOTS = "SELECT slot_name, confirmed_flush_lsn - '0/0' FROM pg_replication_slots WHERE database = current_database()"
+TABLES_TOGETHER = 500  # in one statement, since a transaction has only so many locks
 
-# A table's OID, and the session that answers.  Behind a proxy, that can change although the connection lasts.
-TABLE_AND_SESSION = f"""
-    SELECT (SELECT oid FROM pg_class WHERE oid = to_regclass(%s) AND relkind IN ('r', 'p')), pg_backend_pid(), process.*
-    FROM ({PROCESS}) process
-"""
+# The session that answers.  Behind a proxy, that can change although the connection lasts.
+SESSION = f"SELECT pg_backend_pid(), oid::int8, started FROM ({PROCESS}) process (oid, started)"
 # A crash of one backend empties unlogged tables and resets the statistics, but does not restart the server.
 CONTROL = """
     SELECT system_identifier, timeline_id, pg_stat_get_bgwriter_stat_reset_time()::text
     FROM pg_control_system(), pg_control_checkpoint()
 """
 
+# The queries of `identify` that each session has answered.  One that the server refuses would fail the others too.
+_answered = WeakKeyDictionary[PostgresSession, list[str]]()
+
 
 def identify(db: Database, publication: Publication, flows: Sequence[Flow], stored: Any) -> Identity:
     """`stored` is the stream's position.  Later connections of `db` have to reach the same running server."""
-    with db.unfenced():
-        ((database, started, port, is_standby, has_marks),) = db.query(SERVER)
+    with db.unfenced(), db.held(), db.catalog.one_look():
+        answers = _ask_server(db)
+        ((database, started, port, is_standby, _),) = answers[SERVER]
         db.process = (database, started)
-        rows = db.query(hub_marks.SELECT) if has_marks else []
-        marks, system, info = [Mark(*row) for row in rows], _if_allowed(db, SYSTEM), db.server
-        timeline = 0 if is_standby else int(_if_allowed(db, TIMELINE) or "0", 16)
+        marks, info = [Mark(*row) for row in answers.get(hub_marks.SELECT, ())], db.server
+        system = answers[SYSTEM][0][0] if SYSTEM in answers else None
+        timeline = int(answers[TIMELINE][0][0], 16) if TIMELINE in answers else 0
+        filled = cache(partial(_tables_with_rows, db, flows))
         ids = {"server": system, "database": str(database)} if system else {"database": str(database)}
         position = Position.load(stored, db.settings.lsn_offset) if stored else None
         read = position.server if position else None
@@ -69,7 +78,7 @@ def identify(db: Database, publication: Publication, flows: Sequence[Flow], stor
             ids,
             hub_marks.address_of(info.host, info.port, info.database, port),
             marks,
-            hub_marks.is_empty(publication.system, flows, marks, partial(_has_rows, db)),
+            hub_marks.is_empty(publication.system, flows, marks, lambda resource: resource in filled()),
             are_ids_unique=bool(system),
             renewable_ids=["database"],
             instance=f"{database}/{started}",
@@ -79,8 +88,27 @@ def identify(db: Database, publication: Publication, flows: Sequence[Flow], stor
             ids_in_position={"server": read.system, "database": str(read.database)} if read and system else {},
             is_past_position=position is not None
             and is_same_log
-            and (db.one(SLOT, publication.slot, database) or 0) > position.server_lsn,
+            and (dict(answers.get(SLOTS, ())).get(publication.slot) or 0) > position.server_lsn,
         )
+
+
+def _ask_server(db: Database) -> dict[str, list[Any]]:
+    """Return the rows of the queries that the server allows.  That is one request, or two in a new session."""
+    catalog, answered = db.catalog, _answered.get(db.session)
+    with suppress(*WITHHELD):  # the table of marks may have gone since
+        catalog.together(*answered or ())
+    ((*_, is_standby, has_marks),) = catalog.rows(SERVER)
+    needed = [SERVER, hub_marks.SELECT] if has_marks else [SERVER]
+    optional = [SYSTEM, SLOTS] if is_standby else [SYSTEM, SLOTS, TIMELINE]
+    if answered is None:
+        with suppress(*WITHHELD):
+            catalog.together(*needed, *optional)
+    answers = {query: catalog.rows(query) for query in needed}
+    for query in optional:
+        with suppress(*WITHHELD):
+            answers[query] = catalog.rows(query)
+    _answered[db.session] = list(answers)
+    return answers
 
 
 def _if_allowed(db: Database, query: str) -> Any:
@@ -96,15 +124,17 @@ def _promoted(db: Database, timeline: int) -> float | None:
     return None
 
 
-def _has_rows(db: Database, resource: str) -> bool:
-    """True if that is unknown, as when a migration has locked the table, or a policy may hide rows."""
-    query = f"SELECT EXISTS (SELECT FROM {table_name(resource)})"
+def _tables_with_rows(db: Database, flows: Sequence[Flow]) -> set[str]:
+    """Return their resources, or all if that is unknown: a migration has locked a table, or a policy may hide rows."""
+    resources, found = {flow.resource for flow in flows}, set[str]()
     try:
-        return bool(db.one(f"SET LOCAL lock_timeout = 200; SET LOCAL row_security = off; {query}"))
-    except (errors.UndefinedTable, errors.InvalidSchemaName):
-        return False
+        for some in chunks(sorted(filter(db.oid_of, resources)), TABLES_TOGETHER):
+            tests = ", ".join(f"EXISTS (SELECT FROM {table_name(resource)})" for resource in some)
+            (answers,) = db.query(f"{PATIENCE}; SET LOCAL row_security = off; SELECT {tests}")
+            found.update(compress(some, answers))
     except (errors.LockNotAvailable, *WITHHELD):
-        return True
+        return resources
+    return found
 
 
 def leave_mark(db: Database, mark: Mark) -> bool:
@@ -127,8 +157,10 @@ class Epochs:
         self._session_control: object = None  # a crash or a restart, which changes it, ends the session
 
     def of(self, resource: str) -> str:
-        ((oid, backend, database, started),) = self._db.query(TABLE_AND_SESSION, table_name(resource))
-        entries = shapes.read_catalog(self._db, [oid or self._db.table(resource).oid]).values()  # `table` raises
+        ((backend, database, started),) = self._db.catalog.rows(SESSION)
+        if not (rows := self._db.catalog.about(table_name(resource), aspects.SHAPE)):
+            self._db.table(resource)  # raises the reason
+        entries = msgspec.convert(rows, list[shapes.Entry])
         storage = [(entry.parts, [each.digest for each in entry.attributes]) for entry in entries]
         if self._session != (session := (backend, database, started)):
             self._session, self._session_control = session, self._control()

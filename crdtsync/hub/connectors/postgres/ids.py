@@ -22,6 +22,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import Drawn, Numbering
 from crdtsync.hub.connectors.postgres.advice import Advisor
 from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Transaction, unavailable_on_error
+from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.rows import version_at
 from crdtsync.hub.kit.packed import column_values, plain_numbers
@@ -30,26 +31,6 @@ from crdtsync.hub.spec import Flow
 STEPS_MAX = 200_000  # take about 50 ms
 LOCKED_STEPS_MIN = 1000  # fewer are cheaper than an ALTER
 RANGE_GAP_MIN = 50_000  # unused numbers, beyond which those of a two-way table are taken for another database's range
-# The sequence that a column's default names, or that of its identity.
-SEQUENCES = """
-    SELECT attname, seqrelid::regclass::text, seqrelid::int8, seqstart, seqincrement, seqmax,
-        has_sequence_privilege(seqrelid, 'usage'), has_sequence_privilege(seqrelid, 'update'), quote_ident(current_user)
-    FROM pg_attribute JOIN pg_sequence ON seqincrement > 0 AND seqrelid = coalesce(
-        (SELECT refobjid FROM pg_attrdef d JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = d.oid
-            JOIN pg_class s ON s.oid = refobjid AND refclassid = 'pg_class'::regclass AND s.relkind = 'S'
-            WHERE adrelid = attrelid AND adnum = attnum AND pg_get_expr(adbin, adrelid) LIKE 'nextval(%' LIMIT 1),
-        CASE WHEN attidentity != '' THEN pg_get_serial_sequence(attrelid::regclass::text, attname)::regclass::oid END)
-    WHERE attrelid = to_regclass($1::text) AND (atthasdef OR attidentity != '') AND NOT attisdropped
-"""
-NUMBERING_DEFAULT = """
-    SELECT CASE
-        WHEN attidentity != ''
-            THEN format('nextval(%%L)', pg_get_serial_sequence(attrelid::regclass::text, attname))
-        WHEN strpos(expression, 'nextval(') > 0 THEN format('(%%s)::%%s', expression, format_type(atttypid, -1)) END
-    FROM pg_attribute LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum,
-        pg_get_expr(adbin, adrelid) expression
-    WHERE attrelid = to_regclass(%s) AND attname = %s
-"""
 
 
 class Sequence(NamedTuple):
@@ -130,7 +111,7 @@ class Sequence(NamedTuple):
 
 def sequences_of(db: Database, resource: str) -> dict[str, Sequence]:
     """By column, the rising sequences that number a table's rows."""
-    rows = db.remembered("crdtsync_sequences", SEQUENCES, table_name(resource))
+    rows = db.catalog.about(table_name(resource), aspects.SEQUENCES)
     return {column: Sequence(*rest) for column, *rest in rows}
 
 
@@ -166,7 +147,8 @@ def with_numbers(db: Database, flow: Flow, error: psycopg2.Error, writes: list[W
     if not isinstance(error, errors.NotNullViolation) or not (column := error.diag.column_name):
         return None
     new = [at for at, write in enumerate(writes) if write.data.get(column, 0) is None and write.changed == write.data]
-    if not new or not (default := db.one(NUMBERING_DEFAULT, table_name(flow.resource), column)):
+    defaults = dict(db.catalog.about(table_name(flow.resource), aspects.NUMBERING_DEFAULTS)) if new else {}
+    if not (default := defaults.get(column)):
         return None
     found = {}
     for place, (value,) in zip(new, db.query(f"SELECT {default} FROM generate_series(1, {len(new)})"), strict=True):
@@ -221,7 +203,9 @@ class PostgresNumbering(Numbering):
 
     def obstacle_to_table(self) -> str:
         with unavailable_on_error():
-            return Advisor(self._db).schema_grant(self._db.one("SELECT current_schema()"), "the table of local ids")
+            return Advisor(self._db.catalog).schema_grant(
+                self._db.one("SELECT current_schema()"), "the table of local ids"
+            )
 
     def version(self, flow: Flow) -> int:
         with unavailable_on_error():

@@ -7,6 +7,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.shapes import Attribute
 from crdtsync.hub.kit.migrations import TableIdentity
@@ -16,16 +17,12 @@ SPACE = """
     SELECT concat_ws('.', (SELECT oid FROM pg_database WHERE datname = current_database()), system_identifier)
     FROM pg_control_system()"""
 MAY_READ_SPACE = "SELECT has_function_privilege('pg_control_system()', 'EXECUTE')"
-NUMBERS = """
-    SELECT place, attrelid::int8, json_object_agg(attname, attnum::text)
-    FROM unnest(%s::text[]) WITH ORDINALITY names (name, place) JOIN pg_attribute ON attrelid = to_regclass(name)
-    WHERE attnum > 0 AND NOT attisdropped GROUP BY 1, 2"""
 
 
 def identities(db: Database, names: Sequence[str]) -> dict[str, TableIdentity]:
     space = db.one(SPACE) if db.one(MAY_READ_SPACE) else db.server.database
-    rows = db.query(NUMBERS, [table_name(name) for name in names])
-    return {names[place - 1]: TableIdentity(space, f"{space}/{oid}", columns) for place, oid, columns in rows}
+    found = zip(names, db.catalog.about_each(list(map(table_name, names)), aspects.COLUMN_NUMBERS), strict=True)
+    return {name: TableIdentity(space, f"{space}/{oid}", columns) for name, rows in found for oid, columns in rows}
 
 
 class Logged(NamedTuple):

@@ -9,13 +9,13 @@ from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.spec import Flow
 
-OWNS = "SELECT bool_and(pg_has_role(relowner, 'USAGE')) FROM pg_class WHERE oid = ANY (%s::oid[])"
-WITH_COLUMN_LIST = """
-    SELECT min(pubname) FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
-    WHERE prrelid = ANY (%s::oid[]) AND prattrs IS NOT NULL
+# These two give a name for the OID of each table that has such a thing.
+COLUMN_LISTS = """
+    SELECT prrelid::int8, pubname FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
+    WHERE prattrs IS NOT NULL
 """
-UNPUBLISHED_COLUMN = """
-    SELECT min(attname) FROM pg_attribute WHERE attrelid = %s::oid AND NOT attisdropped
+UNPUBLISHED_COLUMNS = """
+    SELECT attrelid::int8, attname FROM pg_attribute WHERE NOT attisdropped
         AND (attgenerated = 'v' OR attgenerated = 's' AND EXISTS (SELECT FROM pg_publication WHERE pubgencols != 's'))
 """
 
@@ -24,7 +24,7 @@ def lacking_parts(db: Database, table: Relation, flow: Flow) -> list[Relation]:
     """Return the table and its partitions, as far as the flow needs their old rows and the log lacks those."""
     if not sql.counter_columns([flow], table.columns):
         return []
-    return [part for part in (table, *db.partitions(table)) if len(part.identity) < len(part.columns)]
+    return [part for part in (table, *db.catalog.partitions(table)) if len(part.identity) < len(part.columns)]
 
 
 def statements(parts: Sequence[Relation]) -> str:
@@ -37,8 +37,12 @@ def obstacle(db: Database, table: Relation, parts: Sequence[Relation]) -> str:
     The server refuses the application's updates if a publication leaves out a column of the replica identity.
     """
     oids, version = [part.oid for part in parts], db.server.version
-    if version >= 15_0000 and (name := db.one(WITH_COLUMN_LIST, [table.oid, *oids])):
+    if version >= 15_0000 and (name := _first_name(db, COLUMN_LISTS, [table.oid, *oids])):
         return f"The publication {name} lists columns of the table, which rules out REPLICA IDENTITY FULL."
-    if version >= 18_0000 and (name := db.one(UNPUBLISHED_COLUMN, table.oid)):
+    if version >= 18_0000 and (name := _first_name(db, UNPUBLISHED_COLUMNS, [table.oid])):
         return f"The generated column {name!r} is not published, which rules out REPLICA IDENTITY FULL."
-    return "" if db.one(OWNS, oids) else f"Run: {statements(parts)}"
+    return "" if all(db.catalog.access(oid).is_owner for oid in oids) else f"Run: {statements(parts)}"
+
+
+def _first_name(db: Database, query: str, tables: Sequence[int]) -> str:
+    return min((name for oid, name in db.catalog.rows(query) if oid in tables), default="")

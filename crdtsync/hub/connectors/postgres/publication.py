@@ -6,7 +6,8 @@ import re
 import time
 import zlib
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
 from typing import NamedTuple, TypeVar
@@ -18,8 +19,10 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import old_rows
 from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, explain
 from crdtsync.hub.connectors.postgres.position import Server
+from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.postgres.rows import Source
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.hub_objects import REPLICA_IDENTITY_OF, SLOT, HubObject, Inventory
 from crdtsync.hub.spec import Flow
 
@@ -27,18 +30,17 @@ T = TypeVar("T")
 
 SLOT_ATTEMPTS = 20  # the server takes a moment to release the slot of a closed connection
 PUBLISH_GENERATED = "publish_generated_columns = stored"
-MEMBERSHIP = """
-    SELECT coalesce(r.oid, %s::oid) FROM pg_publication p
-    LEFT JOIN pg_publication_rel r ON prpubid = p.oid AND prrelid = %s::oid
-    WHERE pubname = %s AND (r.oid IS NOT NULL OR EXISTS (
-        SELECT FROM pg_publication_tables t WHERE t.pubname = p.pubname AND (schemaname, tablename) = (%s, %s)))
+TABLES_TOGETHER = 500  # that one statement adds, since a transaction has only so many locks
+STATE = """
+    SELECT oid::int8, pubinsert AND pubupdate AND pubdelete, pubtruncate, pubviaroot, puballtables,
+        to_json(p) ->> 'pubgencols' != 's'
+    FROM pg_publication p WHERE pubname = {name}
 """
-# A table's name, and its replica identity as ALTER TABLE takes it.
-REPLICA_IDENTITY = """
-    SELECT format('%%I.%%I', nspname, relname), CASE relreplident WHEN 'f' THEN 'FULL' WHEN 'd' THEN 'DEFAULT'
-        ELSE coalesce((SELECT 'USING INDEX ' || quote_ident(x.relname) FROM pg_index
-            JOIN pg_class x ON x.oid = indexrelid WHERE indrelid = c.oid AND indisreplident), 'NOTHING') END
-    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = %s::oid
+MEMBERSHIPS = """
+    SELECT c.oid, coalesce(r.oid, c.oid) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    LEFT JOIN pg_publication_rel r ON prrelid = c.oid AND prpubid = (SELECT oid FROM pg_publication WHERE pubname = %s)
+    WHERE c.oid = ANY (%s::oid[]) AND (r.oid IS NOT NULL
+        OR (nspname, relname) IN (SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = %s))
 """
 PUBLICATION, ENTRY, IDENTITY = "publication", "entry in the publication", REPLICA_IDENTITY_OF  # kinds of `HubObject`
 
@@ -50,6 +52,17 @@ def entry(publication: str, resource: str, oid: int) -> HubObject:
 class Slot(NamedTuple):
     confirmed: int
     lost: bool  # the server has removed log that it needs
+
+
+class State(NamedTuple):
+    """It has a publication's options.  The defaults stand for one that does not exist."""
+
+    oid: int = 0
+    has_all_changes: bool = True
+    has_truncate: bool = False
+    is_via_root: bool = True
+    has_all_tables: bool = False
+    lacks_generated: bool | None = None  # None before version 18
 
 
 class Published(NamedTuple):
@@ -67,7 +80,7 @@ def _name(*parts: str) -> str:
 
 def obstacles(db: Database, table: Relation, keys: Sequence[str], *, is_keyless: bool = False) -> Iterator[str]:
     """Why a table must not be published, with the SQL that removes each reason."""
-    for part in (table, *db.partitions(table)):
+    for part in (table, *db.catalog.partitions(table)):
         if not part.logged:
             yield f"The table {part.name} is unlogged, so it cannot be read. Run: ALTER TABLE {part.sql} SET LOGGED;"
         if not part.identity:
@@ -86,7 +99,7 @@ def lacks_identity(table: Relation, keys: Sequence[str], *, is_keyless: bool) ->
 
 def identity_fixes(db: Database, table: Relation, flow: Flow) -> list[str]:
     """The statements that a table and its partitions need before they are published."""
-    keys, parts = sql.identifying_columns(flow, table.columns), (table, *db.partitions(table))
+    keys, parts = sql.identifying_columns(flow, table.columns), (table, *db.catalog.partitions(table))
     return [identity_fix(part, keys) for part in parts if lacks_identity(part, keys, is_keyless=flow.is_keyless)]
 
 
@@ -127,8 +140,8 @@ class Publication:
     def _can_publish_generated(self) -> bool:
         return bool(self.db.server.version >= 18_0000)
 
-    def add_sql(self, table: Relation) -> str:
-        return f"ALTER PUBLICATION {sql.quote(self.name)} ADD TABLE {table.rows};"
+    def add_sql(self, *tables: Relation) -> str:
+        return f"ALTER PUBLICATION {sql.quote(self.name)} ADD TABLE {', '.join(table.rows for table in tables)};"
 
     @property
     def drop_slot_sql(self) -> str:
@@ -141,26 +154,28 @@ class Publication:
             f"the hub make a new slot and read the tables again. For that, run: {self.drop_slot_sql}"
         )
 
+    def state(self) -> State:
+        return State(*next(iter(self.db.catalog.rows(STATE.format(name=sql.literal(self.name)))), ()))
+
     def oid(self) -> int:
         """0 if it does not exist."""
-        return int(self.db.one("SELECT oid FROM pg_publication WHERE pubname = %s", self.name) or 0)
+        return self.state().oid
 
-    def membership(self, table: Relation) -> int | None:
-        """A number that changes whenever the table joins the publication; None if it is not published."""
-        found: int | None = self.db.one(MEMBERSHIP, table.oid, table.oid, self.name, table.schema, table.name)
-        return found
+    def memberships(self, tables: Iterable[Relation]) -> dict[int, int]:
+        """For the OID of each table that is published, return a number that changes whenever it joins again."""
+        oids = [table.oid for table in tables]
+        return dict(self.db.query(MEMBERSHIPS, self.name, oids, self.name)) if oids else {}
 
     def omissions(self, tables: Sequence[Relation]) -> str:
         """What is wrong with a publication that somebody else created, or an empty string."""
-        query = "SELECT pubinsert AND pubupdate AND pubdelete, pubviaroot FROM pg_publication WHERE pubname = %s"
-        for complete, via_root in self.db.query(query, self.name):
-            only_inserts = all(flow.options.mode == "outbox" for flow in self.flows)
-            if not (complete or only_inserts) or (not via_root and any(table.partitioned for table in tables)):
-                return (
-                    f"The publication {self.name} leaves changes out. Run: ALTER PUBLICATION {sql.quote(self.name)} "
-                    "SET (publish = 'insert, update, delete, truncate', publish_via_partition_root = true);"
-                )
-        return ""
+        state, only_inserts = self.state(), all(flow.options.mode == "outbox" for flow in self.flows)
+        lacks_partitions = not state.is_via_root and any(table.partitioned for table in tables)
+        if (state.has_all_changes or only_inserts) and not lacks_partitions:
+            return ""
+        return (
+            f"The publication {self.name} leaves changes out. Run: ALTER PUBLICATION {sql.quote(self.name)} "
+            "SET (publish = 'insert, update, delete, truncate', publish_via_partition_root = true);"
+        )
 
     def generated_obstacle(self, table: Relation) -> str:
         """From version 18, a generated column in the replica identity has to be published.  Says so if it is not."""
@@ -172,7 +187,7 @@ class Publication:
         )
         if name := self.db.one(virtual, table.oid, names):
             remedy = "Give the table a primary key, and REPLICA IDENTITY DEFAULT."
-        elif self.db.one("SELECT pubgencols != 's' FROM pg_publication WHERE pubname = %s", self.name):
+        elif self.state().lacks_generated:
             remedy = f"Run: ALTER PUBLICATION {sql.quote(self.name)} SET ({PUBLISH_GENERATED});"
         else:
             return ""
@@ -182,28 +197,29 @@ class Publication:
         )
 
     def has_truncate(self) -> bool:
-        return bool(self.db.one("SELECT pubtruncate FROM pg_publication WHERE pubname = %s", self.name))
+        return self.state().has_truncate
 
     def publish(self) -> Published:
         """Publish the tables of the inbound flows.  What is wrong with one flow blocks only that."""
         tables: dict[str, Relation] = {}
         blocked: dict[str, str] = {}
-        for flow in self.flows:
-            try:
-                tables[flow.resource] = self._readable_table(flow)
-            except Unavailable as error:
-                blocked[flow.name] = str(error)
-            except errors.InsufficientPrivilege as error:
-                blocked[flow.name] = explain(error)
-        if len({table.oid for table in tables.values()}) < len(tables):
-            raise Unavailable("Two flows name one table in different ways. Give them the same `resource`.")
-        if tables:
-            self._prepare(list(tables.values()))
-            self._note_entries(tables)
+        with self.db.catalog.one_look():
+            for flow in self.flows:
+                try:
+                    tables[flow.resource] = self._readable_table(flow)
+                except Unavailable as error:
+                    blocked[flow.name] = str(error)
+                except errors.InsufficientPrivilege as error:
+                    blocked[flow.name] = explain(error)
+            if len({table.oid for table in tables.values()}) < len(tables):
+                raise Unavailable("Two flows name one table in different ways. Give them the same `resource`.")
+            if tables:
+                self._prepare(list(tables.values()))
+        members = self._add_together(tables)
         memberships = {}
         for resource, table in tables.items():
             try:
-                memberships[resource] = self.membership(table) or self._add(table)
+                memberships[resource] = members.get(table.oid) or self._add(table)
             except (errors.InsufficientPrivilege, errors.UndefinedTable) as error:
                 blocked |= {flow.name: explain(error) for flow in self.flows if flow.resource == resource}
         readable: dict[str, list[Flow]] = defaultdict(list)
@@ -232,12 +248,13 @@ class Publication:
         try:
             self.db.query(f"{PATIENCE}; {old_rows.statements(parts)}")
         except errors.LockNotAvailable:
-            if self.membership(table):
+            if self.memberships([table]):
                 return False
             raise Unavailable(
                 f"The counters of {table.name} need REPLICA IDENTITY FULL. The hub sets that once no long transaction "
                 "uses the table."
             ) from None
+        self.db.catalog.forget(table)
         return True
 
     def tables_with_old_rows(self) -> list[int]:
@@ -249,30 +266,41 @@ class Publication:
         """Whether it has changed anything.  While it waits for the table's lock, the table's users wait behind it."""
         if not (fixes := identity_fixes(self.db, table, flow)):
             return False
-        keys, parts = sql.identifying_columns(flow, table.columns), (table, *self.db.partitions(table))
+        keys, parts = sql.identifying_columns(flow, table.columns), (table, *self.db.catalog.partitions(table))
         lacking = (part for part in parts if lacks_identity(part, keys, is_keyless=flow.is_keyless))
         self._note_identities(flow, {part.oid: identity_for(part, keys) for part in lacking})
         try:
             self.db.query(f"SET LOCAL lock_timeout = '2s'; {' '.join(fixes)}")
         except (errors.InsufficientPrivilege, errors.LockNotAvailable):
             return False
+        self.db.catalog.forget(table)
         return True
 
     def _note_identities(self, flow: Flow, settings: dict[int, str], *, is_for_counters: bool = False) -> None:
         """Record the coming settings, by OID.  If the hub has set one before, the setting from before that counts."""
         inventory = self.inventory()
         earlier = {each.name: each.former for each in inventory.objects() if each.kind == IDENTITY and each.former}
-        for oid, setting in settings.items():
-            ((name, was),) = self.db.query(REPLICA_IDENTITY, oid)
+        present = self.db.catalog.about_each(list(settings), aspects.REPLICA_IDENTITY)
+        for (oid, setting), ((name, was),) in zip(settings.items(), present, strict=True):
             if name in earlier and earlier[name]["now"] == was:
                 was = earlier[name]["was"]
             former = {"oid": oid, "was": was, "now": setting, "is_for_counters": is_for_counters}
             inventory.note(HubObject(IDENTITY, name, flow.resource, True, is_shared=True, former=former))
 
-    def _note_entries(self, tables: dict[str, Relation]) -> None:
+    def _add_together(self, tables: dict[str, Relation]) -> dict[int, int]:
+        """Publish the tables, and return their `memberships`.  If one is locked or refused, some are left out."""
+        members = self.memberships(tables.values())
+        self._note_entries(tables, members)
+        new = [table for table in tables.values() if table.oid not in members]
+        for some in chunks(new, TABLES_TOGETHER):
+            with suppress(errors.InsufficientPrivilege, errors.UndefinedTable, errors.LockNotAvailable):
+                self.db.query(f"{PATIENCE}; {self.add_sql(*some)}")
+        return members | self.memberships(new)
+
+    def _note_entries(self, tables: dict[str, Relation], members: dict[int, int]) -> None:
         """All of the hub's own publication, and in another those that the hub is about to add."""
         is_own = self.name == self.default_name
-        ours = (each for each in tables.items() if is_own or not self.membership(each[1]))
+        ours = (each for each in tables.items() if is_own or each[1].oid not in members)
         self.inventory().note(*(entry(self.name, resource, table.oid) for resource, table in ours))
 
     def _prepare(self, tables: Sequence[Relation]) -> None:
@@ -294,7 +322,7 @@ class Publication:
 
     def _add(self, table: Relation) -> int | None:
         self.db.query(self.add_sql(table))
-        return self.membership(table)
+        return self.memberships([table]).get(table.oid)
 
     def slot_state(self) -> Slot | None:
         """None if there is no slot."""

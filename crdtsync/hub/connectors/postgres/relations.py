@@ -31,44 +31,6 @@ def rows_sql(entry: str) -> str:
     return f"CASE {entry}.relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || {entry}.oid::regclass::text"
 
 
-PRIMARY_KEY = "(SELECT conkey FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p' AND NOT condeferrable)"
-TABLE = f"""
-    SELECT c.oid, nspname, relname, format('%I.%I', nspname, relname), relkind, relreplident, relpersistence = 'p',
-        (SELECT json_agg(json_build_array(
-                attname, NOT attnotnull, attgenerated != '', format_type(atttypid, atttypmod), atttypid::int8,
-                (SELECT typtype IN ('b', 'e') AND typarray != 0 AND typdelim = ',' AND typname != 'json'
-                    AND (atttypmod < 0 OR typname IN ('numeric', 'timestamp', 'timestamptz', 'varchar'))
-                    FROM pg_type WHERE oid = atttypid),
-                CASE WHEN atttypid = 'varchar'::regtype AND atttypmod >= 0 THEN atttypmod - 4 END,
-                attlen < 0 AND atttypid != 'numeric'::regtype,
-                EXISTS (SELECT FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic)
-                    OR EXISTS (SELECT FROM pg_type t JOIN pg_type base ON base.oid IN (t.oid, t.typbasetype)
-                        WHERE t.oid = atttypid AND base.typname = 'citext'),
-                attidentity = 'a',
-                EXISTS (SELECT FROM pg_type WHERE oid = (SELECT typelem FROM pg_type WHERE oid = atttypid)
-                    AND typarray = atttypid AND typtype IN ('b', 'e') AND typdelim = ','
-                    AND typname NOT IN ('json', 'jsonb'))
-            ) ORDER BY attnum)
-            FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
-        (SELECT json_agg(json_build_array(
-                {column_names_sql("c.oid", "indkey[:indnkeyatts - 1]")},
-                indexrelid::regclass::text, indisunique AND indpred IS NULL, indimmediate,
-                indimmediate AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident)
-            ) ORDER BY NOT indisprimary, indexrelid)
-            FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indexprs IS NULL),
-        relkind = 'p' OR relhasrules OR relrowsecurity
-            OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND (NOT tgisinternal OR tgfoid IN (
-                '"RI_FKey_cascade_upd"'::regproc, '"RI_FKey_setnull_upd"'::regproc, '"RI_FKey_setdefault_upd"'::regproc
-            ))),
-        relhasrules,
-        NOT (relhasrules OR relrowsecurity),
-        relkind = 'p' OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgtype & 7 = 7),
-        {column_names_sql("c.oid", PRIMARY_KEY)}
-    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE c.oid = to_regclass($1::text) AND relkind IN ('r', 'p')
-"""
-
-
 @dataclass
 class Column(tables.Column):
     type: str  # as SQL

@@ -21,10 +21,10 @@ from crdtsync.hub.connectors.postgres.publication import (
     ENTRY,
     IDENTITY,
     PUBLICATION,
-    REPLICA_IDENTITY,
     Publication,
     entry,
 )
+from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name, tree_sql
 from crdtsync.hub.connectors.postgres.sequences import PostgresSequences
 from crdtsync.hub.connectors.postgres.user_triggers import LOCK_SECONDS, PostgresTriggers
@@ -36,7 +36,6 @@ from crdtsync.hub.kit.triggers import GuardRefused, Trigger
 
 UNRECORDED = "The hub has no record of whether it has {}. If it has, run: {}"
 SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE database = current_database() AND plugin = 'pgoutput'"
-OIDS = "SELECT to_regclass(name)::oid FROM unnest(%s::text[]) WITH ORDINALITY t (name, rank) ORDER BY rank"
 ENTRIES = """
     SELECT prrelid, prrelid::regclass::text FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid
     WHERE pubname = %s ORDER BY 2
@@ -82,8 +81,8 @@ class Finder:
     def _resources(self) -> dict[int, str]:
         """By OID.  A table that has had two names in the file gets the present one."""
         names = [*filter(None, self._use.resources), *(flow.resource for flow in self._publication.flows)]
-        oids = self._db.query(OIDS, [table_name(name) for name in names])
-        return {oid: name for (oid,), name in zip(oids, names, strict=True) if oid}
+        oids = self._db.catalog.about_each([table_name(name) for name in names], aspects.OID)
+        return {oid: name for rows, name in zip(oids, names, strict=True) for (oid,) in rows}
 
     def _written_tables(self) -> dict[str, str]:
         """Their resources, by their names in the catalogue."""
@@ -151,7 +150,7 @@ class Finder:
     def _as_set(self, recorded: HubObject) -> HubObject | None:
         """Under the table's present name.  None if it has gone, or somebody has changed its identity since."""
         oid = self._db.one("SELECT to_regclass(%s)::oid", recorded.name) or recorded.former["oid"]
-        for name, setting in self._db.query(REPLICA_IDENTITY, oid):
+        for name, setting in self._db.catalog.about(oid, aspects.REPLICA_IDENTITY):
             if setting == recorded.former["now"]:
                 root = self._db.one("SELECT coalesce(pg_partition_root(%s::oid)::oid, %s::oid)", oid, oid)
                 return replace(recorded, name=name, table=self._resources.get(root, recorded.table))
@@ -162,7 +161,9 @@ class Finder:
             return
         for oid, table in self._resources.items():
             parts = self._db.query(f"SELECT oid FROM ({tree_sql('%s::oid')}) t", oid) if table in self._use.read else ()
-            for name, setting in (row for (part,) in parts for row in self._db.query(REPLICA_IDENTITY, part)):
+            for name, setting in (
+                row for (part,) in parts for row in self._db.catalog.about(part, aspects.REPLICA_IDENTITY)
+            ):
                 if setting not in ("DEFAULT", "NOTHING"):
                     stays = UNRECORDED.format("set it", f"ALTER TABLE {name} REPLICA IDENTITY DEFAULT;")
                     yield HubObject(IDENTITY, name, table, serves_reading=True, stays=stays)

@@ -65,7 +65,7 @@ class Replication:
         self._schema_version = ""  # at the last report of a migration
         self._report_migration()
         gaps = self._resume(is_first=not stored)
-        self.decoder = Decoder(publication.slot, self.position.offset, db.parser)
+        self.decoder = Decoder(publication.slot, self.position.offset, db.catalog.parser)
         self.decoder.lsn, self.decoder.gaps = self.position.server_lsn, gaps
         self.decoder.is_current = lambda source: db.oid_of(source.resource) == source.table.oid
         self.decoder.attributes_of = self.watch.attributes_of

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.sql import ddl, quote
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.rules import Rule
-
-LABELS = """
-    SELECT enumlabel::text, atttypid::regtype::text FROM pg_attribute JOIN pg_enum ON enumtypid = atttypid
-    WHERE attrelid = to_regclass(%s) AND attname = %s
-"""
 
 
 def beside(table: str, name: str) -> str:
@@ -23,7 +19,8 @@ def beside(table: str, name: str) -> str:
 def statements(db: Database, dialect: ddl.Dialect, table: TableDefinition, rule: Rule) -> list[str]:
     """They replace what the table has under the rule's name.  Run them in one transaction."""
     name, in_sql = ddl.name_of(rule, table), table_name(table.name)
-    if rule.kind == "enum" and (present := db.query(LABELS, in_sql, rule.name)):
+    labels = db.catalog.about(in_sql, aspects.ENUM_LABELS) if rule.kind == "enum" else []
+    if present := [rest for column, *rest in labels if column == rule.name]:
         return _new_labels(db, present[0][1], {label for label, _ in present}, rule.labels)
     definition = dialect.definition_of(rule, table)
     if rule.kind in ("check", "enum"):

@@ -13,15 +13,18 @@ import psycopg2
 from psycopg2 import errors
 
 from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, unavailable_on_error
+from crdtsync.hub.connectors.postgres.reader.catalog import together_sql
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.sequences import Busy, Limit, Place, Position, Sequence, Sequences, highest_row_sql
 from crdtsync.hub.connectors.series import SteppedSequences
 from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.kit.batching import chunks
 
 BUSY = (errors.LockNotAvailable, errors.UndefinedTable, errors.InternalError_)  # the last two: it was dropped just now
 NEXTVAL = r"nextval\('{name}'::regclass\)"
 PLAIN = re.compile(rf"\(?{NEXTVAL.format(name='[^()]+')}(\)::[\w ]+)?")
 LAST_BOUND = re.compile(r" TO \('?(\d+)'?[,)]")
+SEQUENCES_TOGETHER = 1000  # in one statement, which can have only so many columns
 TRIED = {2**53 - 1, 2**31 - 1, 2**15 - 1, *(10**digits - 1 for digits in range(2, 16))}
 
 USERS_OWN = """
@@ -108,28 +111,32 @@ class PostgresSequences(Sequences, SteppedSequences):
     def positions(self, *, is_thorough: bool) -> dict[str, Position]:
         """`pg_sequence_last_value` is null for an unused sequence.  Its row says more, and is read once."""
         rows, known = self._query(POSITIONS), self._unused
-        found, self._unused = {}, {}
+        found, self._unused, unread = {}, {}, []
         for name, sign, step, epoch, may_read, value in rows:
-            last = None if value is None else sign * value
-            if may_read and last is None:
+            found[name] = Position(None if value is None else sign * value, epoch)
+            if may_read and value is None:
                 if name in known and (known[name][0].epoch, known[name][1]) == (epoch, step):
-                    last = known[name][0].last
+                    found[name], self._unused[name] = known[name][0], known[name]
                 else:
-                    ((value, is_called),) = self._query(f"SELECT last_value, is_called FROM {name}")
-                    last = sign * value - (0 if is_called else step)
-                self._unused[name] = Position(last, epoch), step
-            found[name] = Position(last, epoch)
+                    unread.append((name, sign, step))
+        for some in chunks(unread, SEQUENCES_TOGETHER):
+            reads = (f"(SELECT ARRAY[last_value, is_called::int] FROM {name})" for name, _, _ in some)
+            (states,) = self._query(f"SELECT {', '.join(reads)}")
+            for (name, sign, step), (value, is_called) in zip(some, states, strict=True):
+                found[name] = found[name]._replace(last=sign * value - (0 if is_called else step))
+                self._unused[name] = found[name], step
         return found
 
     def described(self) -> list[Sequence]:
+        ((use_rows, rule_rows, sequences),) = self._query(together_sql([USES, RULES, DESCRIBED]))
         uses = defaultdict(list)
-        for oid, resource, column, type_, default in self._query(USES):
+        for oid, resource, column, type_, default in use_rows:
             uses[oid].append((Place(resource, column), type_, default))
         rules = defaultdict(list)
-        for resource, column, *rule in self._query(RULES):
+        for resource, column, *rule in rule_rows:
             rules[Place(resource, column)].append(Rule(*rule))
         found = []
-        for oid, name, namespace, start, step, lowest, highest, may_set, is_cached, owns in self._query(DESCRIBED):
+        for oid, name, namespace, start, step, lowest, highest, may_set, is_cached, owns in sequences:
             sign, fills = (1 if step > 0 else -1), tuple(dict.fromkeys(place for place, _, _ in uses[oid]))
             expressions = [each for each in uses[oid] if each[2] and not PLAIN.fullmatch(each[2])]
             plain = tuple(place for place in fills if all(place != each[0] for each in expressions))

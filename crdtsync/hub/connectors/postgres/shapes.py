@@ -14,24 +14,8 @@ from msgspec import Struct
 
 from crdtsync.hub.connector import Gap
 from crdtsync.hub.connectors.postgres.database import Database
-from crdtsync.hub.connectors.postgres.relations import tree_sql
+from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.rows import Source
-
-# The parameter is in a subquery, or the server would plan the query again for each value.
-CATALOG = f"""
-    SELECT json_agg(json_build_array(c.oid::int8,
-        (SELECT json_agg(json_build_array(
-                oid::int8, joined, (SELECT relfilenode::int8 FROM pg_class WHERE oid = tree.oid)) ORDER BY oid)
-            FROM ({tree_sql("c.oid")}) tree),
-        (SELECT coalesce(json_agg(json_build_array(attnum, attname, atttypid::int8, a.xmin::text,
-                (SELECT string_agg(enumlabel, ',' ORDER BY oid) FROM pg_enum WHERE enumtypid = (
-                    SELECT coalesce(nullif(typelem, 0), nullif(typbasetype, 0), oid) FROM pg_type WHERE oid = atttypid))
-            ) ORDER BY attnum), '[]')
-            FROM pg_attribute a WHERE attrelid = c.oid AND attnum > 0),
-        ARRAY(SELECT oid::int8 FROM pg_publication_rel WHERE prrelid = c.oid ORDER BY 1),
-        nspname, relname) ORDER BY c.oid)::text
-    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = ANY ((SELECT $1::oid[])::oid[])
-"""
 
 
 class Part(Struct, array_like=True):
@@ -76,7 +60,6 @@ class Shape(Struct, array_like=True):
     files: int
 
 
-_decode_entries = msgspec.json.Decoder(list[Entry]).decode
 _decode_shapes = msgspec.msgpack.Decoder(dict[str, Shape]).decode
 
 
@@ -86,8 +69,8 @@ def _digest(values: list[Any]) -> int:
 
 def read_catalog(db: Database, oids: Iterable[int]) -> dict[int, Entry]:
     """By OID.  A table that has been dropped is left out."""
-    ((found,),) = db.prepared("crdtsync_catalog", CATALOG, "{" + ",".join(map(str, oids)) + "}")
-    return {entry.oid: entry for entry in _decode_entries(found or "[]")}
+    found = [row for rows in db.catalog.about_each(list(oids), aspects.SHAPE) for row in rows]
+    return {entry.oid: entry for entry in msgspec.convert(found, list[Entry])}
 
 
 def pack(shapes: dict[str, Shape]) -> bytes:

@@ -13,19 +13,15 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import paging
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.horizon import Horizon
-from crdtsync.hub.connectors.postgres.relations import Relation, tree_sql
+from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
 from crdtsync.hub.connectors.sql import literal, quote
 from crdtsync.hub.connectors.sql.share_filter import Dialect, KeyPart, ShareFilter
 from crdtsync.hub.spec import Flow
 
-PAGE_ROWS = 5000  # of a scan, which needs three queries for each page
+PAGE_ROWS = 5000  # of a scan, which needs two queries for each page
 RANGE_ROWS = 1000  # one difference has them all read again
-ESTIMATE = f"""
-    SELECT sum(reltuples)::int8 FROM ({tree_sql("%s::oid")}) tree JOIN pg_class USING (oid)
-    WHERE relkind = 'r' AND reltuples > 0
-"""
 
 Key = dict[str, str | bytes]  # of a row: the columns that order the rows, as `Database.storable` gives their text
 
@@ -74,7 +70,7 @@ class Snapshot:
         self._hash = f"hashtextextended(ROW({self._columns})::text, 0)"
 
     def scan(self, position: Any) -> Iterator[Page]:
-        total = self._db.one(ESTIMATE, self.table.oid)
+        total = self._db.catalog.estimate(self.table)
         self._require_all_rows()
         yield from (Page() for _ in self._await_horizon())
         if not self._resumable:  # an interrupted scan starts again
@@ -83,13 +79,13 @@ class Snapshot:
             return
         last, is_full = position if position and list(position) == self._order else None, True
         while is_full:
-            if not self._source.outbox:
-                self._advance_horizon()
             rows, is_full = self._pager.read(self._columns, self._page(last, None, PAGE_ROWS), PAGE_ROWS)
             if not is_full:
                 self._require_all_rows()
             last = self._key(rows[-1]) if rows else last
             yield Page(self._events(rows, packs=True), last, total)
+            if is_full and not self._source.outbox:
+                self._advance_horizon()
 
     def read_range(self, after: Any, until: Any, known: str) -> Range:
         """`CanScan.read_range`."""

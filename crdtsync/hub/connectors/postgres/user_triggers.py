@@ -12,6 +12,7 @@ from psycopg2 import errors
 
 from crdtsync.hub.connectors.postgres import guards
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, explain, unavailable_on_error
+from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.tokens import find, tokens
@@ -41,16 +42,16 @@ VERSION = f"""
         UNION ALL SELECT xmin FROM pg_proc WHERE oid >= {FIRST_USER_OID}) objects
 """
 TRIGGERS = """
-    SELECT tgname, tgrelid, tgtype, tgenabled, pg_get_triggerdef(oid), tgfoid, tgargs FROM pg_trigger
-    WHERE NOT tgisinternal AND tgparentid = 0 AND tgname NOT LIKE 'crdtsync\\_%' ORDER BY oid
+    SELECT tgname, tgrelid::int8, tgtype, tgenabled, pg_get_triggerdef(oid), tgfoid::int8, encode(tgargs, 'hex')
+    FROM pg_trigger WHERE NOT tgisinternal AND tgparentid = 0 AND tgname NOT LIKE 'crdtsync\\_%' ORDER BY oid
 """
 RULES = f"""
-    SELECT rulename, ev_class, ev_type, ev_enabled, pg_get_ruledef(oid) FROM pg_rewrite
+    SELECT rulename, ev_class::int8, ev_type, ev_enabled, pg_get_ruledef(oid) FROM pg_rewrite
     WHERE oid >= {FIRST_USER_OID} AND ev_type != '1' ORDER BY oid
 """
 # A function that is not volatile cannot write.  Nor does one that an extension has written in C, except for dblink's.
 ROUTINES = f"""
-    SELECT p.oid, lower(nspname), lower(proname), lanname,
+    SELECT p.oid::int8, lower(nspname), lower(proname), lanname,
         coalesce(pg_get_function_sqlbody(p.oid), prosrc), proargmodes && '{{o,b}}'
     FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_language l ON l.oid = prolang
     WHERE p.oid IN (SELECT tgfoid FROM pg_trigger WHERE NOT tgisinternal)
@@ -58,28 +59,10 @@ ROUTINES = f"""
             OR NOT EXISTS (SELECT FROM pg_depend WHERE classid = p.tableoid AND objid = p.oid AND deptype = 'e'))
 """
 TABLES = f"""
-    SELECT c.oid, lower(nspname), lower(relname), c.oid::regclass::text, relkind = 'v', pg_table_is_visible(c.oid),
-        (SELECT inhparent FROM pg_inherits WHERE inhrelid = c.oid AND relispartition)
+    SELECT c.oid::int8, lower(nspname), lower(relname), c.oid::regclass::text, relkind = 'v',
+        pg_table_is_visible(c.oid), (SELECT inhparent::int8 FROM pg_inherits WHERE inhrelid = c.oid AND relispartition)
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE c.oid >= {FIRST_USER_OID} AND relkind IN ('r', 'p', 'v', 'f')
-"""
-TRIGGER = """
-    SELECT oid, pg_get_triggerdef(oid), obj_description(oid, 'pg_trigger') FROM pg_trigger
-    WHERE tgrelid = {table} AND tgname = {name}
-"""
-RULE = "SELECT pg_get_ruledef(oid) FROM pg_rewrite WHERE ev_class = {table} AND rulename = {name}"
-RIGHTS = """
-    SELECT quote_ident(current_user), relowner::regrole::text, pg_has_role(relowner, 'USAGE'),
-        (SELECT tgfoid::regprocedure::text FROM pg_trigger
-            WHERE tgrelid = c.oid AND tgname = %s AND NOT has_function_privilege(tgfoid, 'EXECUTE'))
-    FROM pg_class c WHERE oid = %s::regclass
-"""
-# Of a trigger and of its copies on partitions, parents first.
-STATES = """
-    WITH RECURSIVE copies AS (
-        SELECT oid, tgrelid, tgenabled, 0 AS depth FROM pg_trigger WHERE oid = {oid}
-        UNION ALL SELECT t.oid, t.tgrelid, t.tgenabled, depth + 1 FROM pg_trigger t JOIN copies c ON tgparentid = c.oid)
-    SELECT tgrelid::regclass::text, tgenabled FROM copies ORDER BY depth
 """
 
 
@@ -93,12 +76,14 @@ class PostgresTriggers(Triggers):
 
     def read(self, resources: Collection[str]) -> list[Trigger]:
         with unavailable_on_error():
-            triggers, rules = self._db.query(TRIGGERS), self._db.query(RULES)
+            triggers, rules = self._db.catalog.together(TRIGGERS, RULES)
             if not (triggers or rules):
                 return []
-            query = "SELECT to_regclass(name)::oid FROM unnest(%s::text[]) WITH ORDINALITY t (name, rank) ORDER BY rank"
-            oids = [oid for (oid,) in self._db.query(query, [table_name(each) for each in resources])]
-            code = _Code(self._db.query(ROUTINES), self._db.query(TABLES), dict(zip(oids, resources, strict=True)))
+            oids = self._db.catalog.about_each([table_name(each) for each in resources], aspects.OID)
+            routines, tables = self._db.catalog.together(ROUTINES, TABLES)
+        code = _Code(
+            routines, tables, {oid: name for name, rows in zip(resources, oids, strict=True) for (oid,) in rows}
+        )
         return [*(code.trigger(*row) for row in triggers), *(code.rule(*row) for row in rules)]
 
     def set_guard(self, trigger: Trigger, *, is_wanted: bool) -> None:
@@ -123,32 +108,39 @@ class PostgresTriggers(Triggers):
 
     def _replacement(self, trigger: Trigger, *, is_wanted: bool) -> Iterator[str]:
         db, change, name = self._db, guards.guarded if is_wanted else guards.unguarded, quote(trigger.name)
-        which = {"table": f"{db.literal(trigger.address)}::regclass", "name": db.literal(trigger.name)}
         if trigger.kind == "rule":
-            for (definition,) in db.query(RULE.format(**which)):
+            for (definition,) in self._about(trigger, aspects.RULES):
                 if not guards.can_be_guarded(definition):
                     raise GuardRefused("A rule with INSTEAD cannot have a guard. Replace it with a trigger.")
                 yield change(definition).rstrip(";").replace("CREATE", "CREATE OR REPLACE", 1)
             return
-        for oid, definition, comment in db.query(TRIGGER.format(**which)):
+        for definition, comment, states, _ in self._about(trigger, aspects.TRIGGERS):
             if definition.startswith("CREATE CONSTRAINT"):  # which cannot be replaced
                 yield from (f"DROP TRIGGER {name} ON {trigger.address}", change(definition))
                 yield f"COMMENT ON TRIGGER {name} ON {trigger.address} IS {db.literal(comment)}"
             else:
                 yield change(definition).replace("CREATE", "CREATE OR REPLACE", 1)
-            states = db.query(STATES.format(oid=oid))
             for table, state in states if any(state in ENABLING for _, state in states) else ():
                 yield f"ALTER TABLE {table} {ENABLING.get(state, 'ENABLE')} TRIGGER {name}"
 
+    def _about(self, trigger: Trigger, aspect: aspects.Aspect) -> list[Any]:
+        return [rest for name, *rest in self._db.catalog.about(trigger.address, aspect) if name == trigger.name]
+
     def obstacle(self, trigger: Trigger) -> str:
         with unavailable_on_error():
-            ((user, owner, owns, function),) = self._db.query(RIGHTS, trigger.name, trigger.address)
+            user, access = (
+                self._db.catalog.one("SELECT quote_ident(current_user)"),
+                self._db.catalog.access(trigger.address),
+            )
+            function = next((forbidden for *_, forbidden in self._about(trigger, aspects.TRIGGERS)), None)
             try:
                 statements = "; ".join(self._replacement(trigger, is_wanted=not trigger.is_guarded))
             except GuardRefused as error:
                 return str(error)
-        if not owns:
-            return f"Make {user} the owner of {trigger.address}, or have {owner} run: BEGIN; {statements}; COMMIT;"
+        if not access.is_owner:
+            return (
+                f"Make {user} the owner of {trigger.address}, or have {access.owner} run: BEGIN; {statements}; COMMIT;"
+            )
         return f"Have the function's owner run: GRANT EXECUTE ON FUNCTION {function} TO {user};" if function else ""
 
 
@@ -174,11 +166,11 @@ class _Code:
         self._body = cache(self._read_routine)
 
     def trigger(
-        self, name: str, table: int, bits: int, state: str, definition: str, function: int, arguments: memoryview
+        self, name: str, table: int, bits: int, state: str, definition: str, function: int, arguments: str
     ) -> Trigger:
         body = self._body(function)
         if (named := KNOWN_FUNCTIONS.get(self._routines[function][0])) and body.unreadable:
-            body = Body(stamps=set(bytes(arguments).decode(errors="replace").lower().split("\0")[:-1][named]))
+            body = Body(stamps=set(bytes.fromhex(arguments).decode(errors="replace").lower().split("\0")[:-1][named]))
         body = self._whole(body if state in FIRES else Body())
         return Trigger(
             name,

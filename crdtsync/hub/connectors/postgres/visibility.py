@@ -5,26 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import Relation, table_name
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.spec import Flow
 
-# Policies hide nothing if one of them allows every row and none restricts that.
-HIDDEN = """
-    SELECT row_security_active(c.oid) AND NOT (
-            SELECT coalesce(bool_or(polpermissive AND is_true) AND bool_and(polpermissive OR is_true), false)
-            FROM pg_policy, LATERAL (SELECT pg_get_expr(polqual, polrelid) = 'true') test (is_true)
-            WHERE polrelid = c.oid AND polcmd IN ('r', '*') AND polqual IS NOT NULL
-                AND EXISTS (SELECT FROM unnest(polroles) role WHERE role = 0 OR pg_has_role(role, 'USAGE'))),
-        ARRAY(SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = c.oid AND relkind = 'r' ORDER BY 1),
-        current_user
-    FROM pg_class c WHERE oid = $1::oid
-"""
-
 
 def hidden_rows(db: Database, table: Relation, flow: Flow, flows: Sequence[Flow]) -> Iterator[str]:
     """Each reason why a scan would miss rows, with what to do about it."""
-    for by_policies, children, user in db.prepared("crdtsync_hidden", HIDDEN, str(table.oid)):
+    for by_policies, children, user in db.catalog.about(table.oid, aspects.HIDDEN_ROWS):
         if by_policies:
             yield (
                 f"Row-level security can hide rows of {table.name} from the role, so the hub does not read the table "

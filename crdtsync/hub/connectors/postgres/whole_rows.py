@@ -15,9 +15,9 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, reason_of, refusal, unavailable_on_error
-from crdtsync.hub.connectors.postgres.relations import Relation, column_names_sql, rows_sql, tree_sql
+from crdtsync.hub.connectors.postgres.reader import aspects
+from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.postgres.rowsets import row_sets
-from crdtsync.hub.connectors.postgres.snapshot import ESTIMATE
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.dialect import ACTIONS, CONSTANT, ForeignKey, Row, SqlRows, Unreadable
 from crdtsync.hub.connectors.sql.refusals import Refused
@@ -41,24 +41,6 @@ COMPARABLE: dict[str, ColumnKind] = {
     "timestamp": "datetime",
     "uuid": "uuid",
 }
-# Also those to a partition of the table, or to the table whose partition it is.
-FOREIGN_KEYS = f"""
-    SELECT nspname, child.relname, pg_table_is_visible(child.oid), has_schema_privilege(n.oid, 'usage'),
-        {column_names_sql("conrelid", "conkey")}, {rows_sql("parent")}, {column_names_sql("confrelid", "confkey")},
-        CASE confdeltype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' END,
-        row_security_active(child.oid)
-    FROM pg_constraint JOIN pg_class child ON child.oid = conrelid JOIN pg_class parent ON parent.oid = confrelid
-        JOIN pg_namespace n ON n.oid = child.relnamespace
-    WHERE contype = 'f' AND conparentid = 0 AND confrelid = ANY (ARRAY(
-        SELECT oid FROM ({tree_sql("$1::oid")}) tree UNION SELECT relid::oid FROM pg_partition_ancestors($1::oid)))
-    ORDER BY pg_constraint.oid
-"""
-# A column's default is its own, that of its domain, or its identity.
-DEFAULTS = """
-    SELECT attname, attidentity, coalesce(pg_get_expr(adbin, adrelid), typdefault, 'NULL')
-    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
-    WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped
-"""
 
 
 class PostgresRows(SqlRows[Relation]):
@@ -102,8 +84,7 @@ class PostgresRows(SqlRows[Relation]):
         return self._relations[address]
 
     def estimate(self, table: Relation) -> int | None:
-        rows: int | None = self._db.one(ESTIMATE, table.oid)
-        return rows
+        return self._db.catalog.estimate(table)
 
     def resources(self) -> dict[Address, str]:
         """Not by to_regclass, which fails for a schema that the role may not use."""
@@ -117,7 +98,7 @@ class PostgresRows(SqlRows[Relation]):
 
     def foreign_keys_to(self, table: Relation) -> list[ForeignKey]:
         if table.address not in self._foreign_keys:
-            rows = self._db.prepared("crdtsync_foreign_keys", FOREIGN_KEYS, str(table.oid))
+            rows = self._db.catalog.about(table.oid, aspects.REFERRERS)
             self._foreign_keys[table.address] = [self._foreign_key(row) for row in rows]
         return self._foreign_keys[table.address]
 
@@ -132,7 +113,7 @@ class PostgresRows(SqlRows[Relation]):
     def _defaults_of(self, table: Relation) -> dict[str, tuple[str, str]]:
         """By column, its kind of identity and its default in SQL."""
         if table.address not in self._defaults:
-            rows = self._db.query(DEFAULTS, table.oid)
+            rows = self._db.catalog.about(table.oid, aspects.DEFAULTS)
             self._defaults[table.address] = {name: (identity, default) for name, identity, default in rows}
         return self._defaults[table.address]
 

@@ -57,7 +57,8 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
         selection = select(catalogue, request.tables)
         tables, found = selection.tables, {source.name: catalogue.tables()}
         left_out = {table.name: reason for table in tables if (reason := entities.obstacle(table))}
-        usable = [catalogue.fitted(table) for table in tables if table.name not in left_out]
+        with catalogue.one_look():
+            usable = [catalogue.fitted(table) for table in tables if table.name not in left_out]
     notes = [f"Left out {name}: {reason}." for name, reason in left_out.items()] + selection.notes
     if not usable:
         raise Rejected(" ".join([f"{source.name} has no table that the hub can follow.", *notes]))

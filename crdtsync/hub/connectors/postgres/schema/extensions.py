@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from crdtsync.hub.connectors.postgres.advice import Advisor
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.schema import queries
+from crdtsync.hub.connectors.sql import literal
 
 # `condition` is the WHERE clause that leaves out the rows which the extension has brought itself, or is empty.
 TABLES = """
@@ -18,7 +19,8 @@ TABLES = """
         JOIN pg_class c ON c.oid = relation AND relkind IN ('r', 'p')
     WHERE has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(relnamespace, 'USAGE')
         AND (extname = 'postgis' AND relname = 'spatial_ref_sys') ="""
-COPIED = f"SELECT {queries.ADDRESS}, c.oid::regclass::text, condition {TABLES} true"
+COPIED = f"""
+    SELECT {queries.ADDRESS}, format('%s.%I', relnamespace::regnamespace, relname) AS name, condition {TABLES} true"""
 NOT_COPIED = f"SELECT extname, {queries.resource_name('c')}, c.oid::regclass::text, condition {TABLES} false ORDER BY 2"
 REFERENCE_SYSTEMS = """
     SELECT 'srid/' || srid AS address, 'spatial reference system' AS kind, srid::text AS name, {owner} AS owner,
@@ -37,19 +39,15 @@ MISSING = """
     WHERE name NOT IN (SELECT extname FROM pg_extension) ORDER BY name"""
 
 
-def queries_of_copied_rows(db: Database) -> list[str]:
-    """Return queries like those of `queries`, whose objects are the rows that are copied."""
-    return [
-        REFERENCE_SYSTEMS.format(
-            owner=db.literal(extension), table=table, table_literal=db.literal(table), condition=condition
-        )
-        for extension, table, condition in db.query(COPIED)
-    ]
+def query_of_rows(address: str, name: str, condition: str) -> str:
+    """For a row of COPIED, return a query like those of `queries`, whose objects are the table's rows."""
+    return REFERENCE_SYSTEMS.format(
+        owner=literal(address), table=name, table_literal=literal(name), condition=condition
+    )
 
 
-def version_of_copied_rows(db: Database) -> str:
-    """Return a text that changes whenever those rows do."""
-    tables = [table for _, table, _ in db.prepared("crdtsync_extensions", f"{COPIED} AND $1::text = ''", "")]
+def version_of_rows(db: Database, tables: Sequence[str]) -> str:
+    """Return a text that changes whenever the rows of these tables do."""
     return "".join(db.one(f"SELECT concat(':', count(*), ':', sum(xmin::text::int8)) FROM {each}") for each in tables)
 
 
@@ -70,7 +68,7 @@ def obstacles(db: Database, wanted: Sequence[str]) -> dict[str, str]:
     """Return what a person has to do for each extension that is missing, and that the role cannot create."""
     found = {}
     for name, is_available, needs_superuser in db.query(MISSING, list(wanted)) if wanted else ():
-        advisor = Advisor(db)
+        advisor = Advisor(db.catalog)
         if not is_available:
             found[name] = "Install it on the server before the first start."
         elif needs_superuser and advisor.administrator and not advisor.service:  # a service has rules of its own

@@ -375,12 +375,13 @@ AFTER_TABLES = (
 # (address, the address that it depends on, whether it is only a part of that).  A default is a part of its column.
 # A sequence comes before the column that owns it.
 DEPENDENCIES = f"""
-    SELECT concat_ws('/', classid, objid, nullif(objsubid, 0)),
+    SELECT json_agg(json_build_array(concat_ws('/', classid, objid, nullif(objsubid, 0)),
         concat_ws('/', refclassid, refobjid, nullif(refobjsubid, 0)),
         deptype IN ('e', 'i') AND objsubid = 0 OR (classid, deptype) = ('pg_attrdef'::regclass, 'a')
+    ) ORDER BY classid, objid, objsubid, refclassid, refobjid, refobjsubid)
     FROM pg_depend WHERE objid >= {FIRST_USER_OID} AND refobjid >= {FIRST_USER_OID}
         AND NOT (deptype = 'a' AND classid = 'pg_class'::regclass AND objid IN (SELECT seqrelid FROM pg_sequence))
-    ORDER BY classid, objid, objsubid, refclassid, refobjid, refobjsubid"""
+"""
 
 # A change of an object gives its row another xmin.  Temporary tables do not count.
 LASTING = "IN (SELECT oid FROM lasting)"
@@ -407,4 +408,4 @@ WATCHED = {
 ROWS = " UNION ALL ".join(f"SELECT xmin FROM {catalog} WHERE {condition}" for catalog, condition in WATCHED.items())
 VERSION = f"""
     WITH lasting AS MATERIALIZED (SELECT oid FROM pg_class WHERE oid >= {FIRST_USER_OID} AND relpersistence != 't')
-    SELECT concat_ws(':', count(*), sum(xmin::text::int8)) || $1::text FROM ({ROWS}) watched"""
+    SELECT concat_ws(':', count(*), sum(xmin::text::int8)) FROM ({ROWS}) watched"""

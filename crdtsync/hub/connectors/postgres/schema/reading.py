@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import TypeVar
 from weakref import WeakKeyDictionary
 
 import msgspec
@@ -20,23 +20,29 @@ T = TypeVar("T")
 
 ATTEMPTS = 3
 RESOURCES = f"""
-    SELECT concat_ws('/', x.tableoid, x.oid), {queries.resource_name("x")}
+    SELECT json_object_agg(concat_ws('/', x.tableoid, x.oid), {queries.resource_name("x")})
     FROM pg_class x WHERE relkind IN ('r', 'p') AND x.oid >= {queries.FIRST_USER_OID}"""
 RELATION_KINDS = ("table", "partition", "unlogged table", "view", "materialized view")
 NAME = r'(?:"[^"]+"|\w+)'
 NAMED_RELATION = re.compile(rf"\b(?:into|update|from|join)\s+(?:only\s+)?(?:({NAME})\.)?({NAME})", re.IGNORECASE)
 REMARK = re.compile(r"--[^\n]*|/\*.*?\*/", re.DOTALL)
 
-_versions = WeakKeyDictionary[Any, tuple[str, str]]()  # by session: a snapshot, and the version that it had
+# The parameter is the moment of the last answer.  Nothing has changed while no transaction has ended.
+VERSION = f"""
+    SELECT moment, CASE WHEN moment != $1::text THEN ({queries.VERSION}) END,
+        ARRAY(SELECT name FROM ({extensions.COPIED}) copied)
+    FROM concat(hashtextextended(concat(pg_postmaster_start_time(), pg_current_snapshot()), 0)) moment"""
+
+_versions = WeakKeyDictionary[Database, tuple[str, str]]()  # a moment, and the version at that moment
 
 
 def version(db: Database) -> str:
-    """Nothing has changed while no transaction has ended, except in the connection's own."""
-    snapshot = "" if db.in_transaction else db.one("SELECT pg_current_snapshot()::text")
-    seen, found = _versions.get(db.session, ("", ""))
-    if not snapshot or snapshot != seen:
-        found = db.prepared("crdtsync_schema", queries.VERSION, "")[0][0] + extensions.version_of_copied_rows(db)
-        _versions[db.session] = snapshot, found
+    """Return `Catalogue.schema_version`.  A transaction's own changes do not show in the moment."""
+    seen, found = ("", "") if db.in_transaction else _versions.get(db, ("", ""))
+    ((moment, changed, tables),) = db.prepared("crdtsync_schema", VERSION, seen)
+    if changed is not None:
+        found = changed + extensions.version_of_rows(db, tables)
+        _versions[db] = "" if db.in_transaction else moment, found
     return found
 
 
@@ -58,19 +64,24 @@ def read_objects(db: Database, own_identities: Iterable[int] = ()) -> list[Postg
 def _read(db: Database) -> tuple[list[Entry], list[tuple[str, str, bool]]]:
     with Transaction(db) as transaction:
         transaction.add("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
-        resources = dict(transaction.query(RESOURCES))
-        transaction.query("SET LOCAL search_path = ''")
-        entries = _rows(db, [*queries.BEFORE_TABLES, *extensions.queries_of_copied_rows(db)], Entry)
-        found = _rows(db, [relations.RELATIONS], relations.Relation)
-        entries += relations.entries_of({each.address: each for each in found}, resources)
-        entries += _rows(db, queries.AFTER_TABLES, Entry)
-        return entries, transaction.query(queries.DEPENDENCIES)
+        ((resources, copied),) = transaction.query(f"SELECT ({RESOURCES}), {_as_json(extensions.COPIED)}")
+        before = [*queries.BEFORE_TABLES, *(extensions.query_of_rows(**table) for table in copied)]
+        columns = map(_as_json, [relations.RELATIONS, *before, *queries.AFTER_TABLES])
+        (texts,) = db.texts(f"SET LOCAL search_path = ''; SELECT ({queries.DEPENDENCIES}), {', '.join(columns)}")
+    dependencies, tables, *others = texts
+    found = {each.address: each for each in _decoded(tables, list[relations.Relation])}
+    groups = [_decoded(text, list[Entry]) for text in others]
+    groups.insert(len(before), list(relations.entries_of(found, resources or {})))
+    return [entry for group in groups for entry in group], _decoded(dependencies or "[]", list[tuple[str, str, bool]])
 
 
-def _rows(db: Database, statements: Iterable[str], kind: type[T]) -> list[T]:
+def _as_json(query: str) -> str:
+    return f"(SELECT coalesce(json_agg(q), '[]') FROM ({query}) q)"
+
+
+def _decoded(text: str, kind: type[T]) -> T:
     """In an SQL_ASCII database, a byte that is no character becomes a question mark."""
-    texts = (text for query in statements for (text,) in db.texts(f"SELECT to_json(q) FROM ({query}) q"))
-    return [msgspec.json.decode(text.encode(errors="replace"), type=kind) for text in texts]
+    return msgspec.json.decode(text.encode(errors="replace"), type=kind)
 
 
 def _is_foreign(entry: Entry) -> bool:

@@ -14,10 +14,11 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres import guards
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, reason_of, unavailable_on_error
+from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.schema import reading
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, PostgresObject
 from crdtsync.hub.connectors.postgres.schema.relations import default_change
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import literal, quote
 from crdtsync.hub.kit.catalogue import NOT_NULL, ObjectId, SchemaObject, SchemaRefused, in_order
 
 # The table's users queue behind a statement that waits for its lock.  It gives up before the server looks for a
@@ -91,8 +92,9 @@ class SchemaWriter:
             statements = self._requiring(wanted) if wanted.id.kind == NOT_NULL else _creation(wanted)
             try:
                 with self._transaction() as transaction:
-                    self._run(transaction, statements)
-                    if wanted.id.kind == "table" and self._db.oid_of(wanted.id.name) is None:
+                    transaction.add("\n; ".join(statements) + "\n")  # one may end with a comment
+                    is_missing = f"SELECT true WHERE to_regclass({literal(table_name(wanted.id.name))}) IS NULL"
+                    if wanted.id.kind == "table" and transaction.query(is_missing):
                         raise SchemaRefused(f"its schema {wanted.namespace} is not in the search path there")
             except (errors.CheckViolation, errors.NotNullViolation) as error:
                 if wanted.id.kind == "column":  # its domain takes no NULL, and waiting does not help
