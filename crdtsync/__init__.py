@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from crdtsync.config import ClusterSettings, Config, ConnectConfig, ServeConfig
     from crdtsync.handles import (
         BoundedCounter,
+        DecimalCounter,
         Flag,
         FWWRegister,
         GCounter,
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
         PNCounter,
         RankedRegister,
         Reservation,
+        SortedSet,
     )
     from crdtsync.node import Bucket, Change, ChangeBatch, Consumer, ConsumerInfo, Item, Node, Watcher, open
     from crdtsync.node.exchange import SyncProgress
@@ -60,6 +62,7 @@ __all__ = [
     "Consumer",
     "ConsumerInfo",
     "CrdtsyncError",
+    "DecimalCounter",
     "FWWRegister",
     "Flag",
     "GCounter",
@@ -80,6 +83,7 @@ __all__ = [
     "Rows",
     "ServeConfig",
     "Server",
+    "SortedSet",
     "SyncProgress",
     "Texts",
     "Watcher",

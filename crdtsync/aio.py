@@ -15,12 +15,14 @@ if TYPE_CHECKING:
     from crdtsync.client.aio.client import AsyncClient as AsyncClient
     from crdtsync.client.aio.client import Connecting
     from crdtsync.client.aio.extension_handles import AsyncBoundedCounter as AsyncBoundedCounter
+    from crdtsync.client.aio.extension_handles import AsyncDecimalCounter as AsyncDecimalCounter
     from crdtsync.client.aio.extension_handles import AsyncFWWRegister as AsyncFWWRegister
     from crdtsync.client.aio.extension_handles import AsyncLedger as AsyncLedger
     from crdtsync.client.aio.extension_handles import AsyncMaxRegister as AsyncMaxRegister
     from crdtsync.client.aio.extension_handles import AsyncMinRegister as AsyncMinRegister
     from crdtsync.client.aio.extension_handles import AsyncRankedRegister as AsyncRankedRegister
     from crdtsync.client.aio.extension_handles import AsyncReservation as AsyncReservation
+    from crdtsync.client.aio.extension_handles import AsyncSortedSet as AsyncSortedSet
     from crdtsync.client.aio.handles import AsyncFlag as AsyncFlag
     from crdtsync.client.aio.handles import AsyncGCounter as AsyncGCounter
     from crdtsync.client.aio.handles import AsyncGSet as AsyncGSet

@@ -59,6 +59,7 @@ def limit_table() -> Iterator[str]:
             "an error, and its writes are discarded",
         ),
         ("all loaded scripts", size(limits.SCRIPT_CACHE_BYTES_MAX), "the least recently used gets `NOSCRIPT`"),
+        ("indexed members of a database", f"{limits.INDEXED_MAX:,}", "the least recently used index is dropped"),
         ("watched keys of a connection", f"{limits.WATCHED_MAX:,}", "an error"),
         ("a pipeline", f"{size(limits.READ_BYTES)} are read at a time", "the rest waits in the network"),
         (

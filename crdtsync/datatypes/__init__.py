@@ -5,7 +5,7 @@ merges anything itself: it is built from the row kinds whose joins `crdtsync.ker
 `crdtsync.rows.txn.Txn` and do no I/O of their own.
 
 - Basic types: `gcounter`, `pncounter`, `gset`, `orset`, `flag`, `lwwregister`, `mvregister`, `map` (with `record`).
-- Extension types: `ranked`, `ledger`, `bounded` (with `escrow`).
+- Extension types: `ranked`, `ledger`, `bounded` (with `escrow`), `decimalcounter`, `sortedset`.
 - System rows, hidden from users: `expiry` (with `notices`), `cursor`, `reservations`, `rights`, `uploads`.
 - Shared rules: `removal`, `field_guard`, `features`.
 """

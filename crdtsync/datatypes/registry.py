@@ -12,6 +12,7 @@ from typing import Any
 from crdtsync.datatypes import (
     bounded,
     cursor,
+    decimalcounter,
     expiry,
     flag,
     gcounter,
@@ -26,6 +27,7 @@ from crdtsync.datatypes import (
     reservations,
     retirement,
     rights,
+    sortedset,
     uploads,
 )
 from crdtsync.datatypes.record import Records, single
@@ -72,6 +74,8 @@ _ALL = (
     ranked.FWW.type,
     ledger.TYPE,
     bounded.TYPE,
+    decimalcounter.TYPE,
+    sortedset.TYPE,
     reservations.TYPE,
     rights.TYPE,
     expiry.TYPE,

@@ -1,8 +1,9 @@
 """Typed handles, batches and bulk calls: the data API that embedded nodes and remote clients share.
 
 A handle turns method calls into operations on a `Backend` (`base`), which is a local or a remote bucket. `counters`,
-`sets`, `registers`, `ranked`, `ledger`, `bounded` and `maps` hold the handles. `batches` groups writes atomically,
-`bulk` and `key_calls` work on keys without handles, and `results` and `feed` define what listings and consumers return.
+`sets`, `registers`, `ranked`, `ledger`, `bounded`, `scores` and `maps` hold the handles. `batches` groups writes
+atomically, `bulk` and `key_calls` work on keys without handles, and `results` and `feed` define what listings and
+consumers return.
 
 A handle holds only its backend and key, so it is cheap to create; keep the ones on hot paths. Reads have no side
 effects. Objects are not created explicitly: an object is empty until it is written, and again once its contents are
@@ -19,12 +20,14 @@ from crdtsync.handles.maps import Map, TypedAccessors
 from crdtsync.handles.ranked import FWWRegister, MaxRegister, MinRegister, RankedRegister
 from crdtsync.handles.registers import Flag, LWWRegister, MVRegister
 from crdtsync.handles.results import Change, Item
+from crdtsync.handles.scores import DecimalCounter, SortedSet
 from crdtsync.handles.sets import GSet, ORSet
 
 __all__ = [
     "Backend",
     "BoundedCounter",
     "Change",
+    "DecimalCounter",
     "FWWRegister",
     "Flag",
     "GCounter",
@@ -41,5 +44,6 @@ __all__ = [
     "PNCounter",
     "RankedRegister",
     "Reservation",
+    "SortedSet",
     "TypedAccessors",
 ]

@@ -15,6 +15,7 @@ from crdtsync.handles.ledger import Ledger
 from crdtsync.handles.ranked import FWWRegister, MaxRegister, MinRegister, RankedRegister
 from crdtsync.handles.records import FAST, field_operations, record_operations
 from crdtsync.handles.registers import Flag, LWWRegister, MVRegister
+from crdtsync.handles.scores import DecimalCounter, SortedSet
 from crdtsync.handles.sets import GSet, ORSet
 from crdtsync.kernels import fast_field, fast_handle, fast_item, fast_value
 from crdtsync.rows.keys import Place, check_field
@@ -104,6 +105,14 @@ class TypedAccessors:
     def boundedcounter(self, name: str) -> BoundedCounter:
         """Return the bounded counter `name`."""
         return self._object(BoundedCounter, name)
+
+    def decimalcounter(self, name: str) -> DecimalCounter:
+        """Return the decimal counter `name`."""
+        return self._object(DecimalCounter, name)
+
+    def sortedset(self, name: str) -> SortedSet:
+        """Return the sorted set `name`."""
+        return self._object(SortedSet, name)
 
 
 class Map(Handle, TypedAccessors):

@@ -17,10 +17,12 @@ The data model:
     database             a bucket, with its limits
     keyspace             its rows as Redis keys, with expiry; `transaction` also writes them
     scalars              a string or a hash field, which is a register plus a counter
+    scores, floats       the members of a sorted set; fractions as Redis reads and adds them
+    indexes, members     what is kept in memory to rank, count and draw the members of large keys
     names, text          how bytes become names and values of the store, and back
     hub_records          the keys that belong to a hub, which only explicit deletions may remove
 
-The model needs no new type or row kind, so earlier releases replicate its data. `cursors`, `patterns` and `watches`
+Sorted sets, fractions and large strings wait until every member can read them. `cursors`, `patterns` and `watches`
 serve SCAN and WATCH, and `plain_hashes` makes large hashes fast. `limits` has the limits, and `settings` the checks.
 """
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import orset
+from crdtsync.redis.indexes import Indexes
 from crdtsync.redis.plain_hashes import PlainHashes
 from crdtsync.rows.keys import place_of
 
@@ -22,6 +23,7 @@ class Database:
         self.name_max, self.value_max = limits.key_bytes_max, limits.value_bytes_max
         self.depth_max, self.batch_max = limits.depth_max, limits.batch_bytes_max
         self.plain_hashes = PlainHashes(self.store, name)
+        self.indexes = Indexes(self.store, name)
         self.witnesses: dict[bytes, bytes] = {}  # see `Keyspace.holds`
 
     def now_ms(self) -> int:

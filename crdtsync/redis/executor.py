@@ -15,6 +15,7 @@ import logging
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import chain, islice, takewhile
 from operator import itemgetter
@@ -30,6 +31,7 @@ from crdtsync.redis.commands.transactions import discarded, run_queued
 from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.database import Database
 from crdtsync.redis.hub_records import entity_of
+from crdtsync.redis.indexes import NotIndexed
 from crdtsync.redis.keyspace import Keyspace, read
 from crdtsync.redis.limits import ARGUMENT_OVERHEAD, REQUEST_BYTES_MAX, TURN_SECONDS
 from crdtsync.redis.parser import Request
@@ -41,6 +43,7 @@ log = logging.getLogger("crdtsync.redis")
 
 T = TypeVar("T")
 REPLY_BYTES_AT_ONCE = 4 << 20  # further requests wait until so many bytes of replies have been sent
+INDEX_WAITS_MAX = 8  # a request that needs even more indexes builds them at once, so that it ends
 MULTI, EXEC = COMMANDS[b"MULTI"], COMMANDS[b"EXEC"]
 IN_RUNS = {
     spelling: command
@@ -141,7 +144,7 @@ class Executor:
         except NotDurable as error:
             reply = replies.error_of(self._local.refused(error))
             return [[reply] * len(commands) for _, commands in runs]
-        except (ErrorReply, CrdtsyncError) as error:
+        except (ErrorReply, CrdtsyncError, NotIndexed) as error:
             self._note_stall(error)
         except Exception:
             log.exception("%s: Redis commands failed together, and run again one by one", self._shared.node.name)
@@ -193,6 +196,31 @@ class Executor:
 
     def _run_one(self, session: Session, request: Request) -> bytes | None:
         """Return the reply, or None if the command goes on in `session.steps`."""
+        try:
+            return self._dispatch(session, request)
+        except NotIndexed as missing:
+            self._shared.after_commit.clear()
+            session.steps = self._once_indexed(session, request, missing.prefix)
+            return None
+
+    def _once_indexed(self, session: Session, request: Request, prefix: bytes) -> Iterator[bytes | None]:
+        """Prepare the indexes that a request needs, one after the other and in steps, and then run it."""
+        for waits_left in reversed(range(INDEX_WAITS_MAX)):
+            with suppress(CrdtsyncError):  # the request meets the error too, and an EXEC then ends its MULTI
+                while not read(session.database, partial(Keyspace.prepare_index, prefix=prefix)):
+                    yield None
+            session.may_wait = waits_left > 0
+            try:
+                reply = self._dispatch(session, request)
+                break
+            except NotIndexed as missing:
+                self._shared.after_commit.clear()
+                prefix = missing.prefix
+            finally:
+                session.may_wait = True
+        yield reply
+
+    def _dispatch(self, session: Session, request: Request) -> bytes | None:
         queue = session.queue
         try:
             command = self._admitted(session, request)
@@ -264,6 +292,7 @@ def _run_next(
 ) -> list[bytes]:
     """Return the reply to one request of a run, or for a MULTI the replies up to that of its EXEC."""
     command, request = commands[at], requests[at]
+    space.is_divisible = command.in_steps is not None
     if command is MULTI:
         queued = [(commands[each], requests[each]) for each in range(at + 1, commands.index(EXEC, at))]
         return [OK, *[QUEUED] * len(queued), run_queued(space, shortcuts, queued)]
@@ -276,7 +305,7 @@ def _run_next(
 
 
 def _run_in(session: Session, command: Command, request: Request, space: Keyspace) -> bytes:
-    space.session = session
+    space.session, space.is_divisible = session, command.in_steps is not None
     reply: bytes = command.run(space, request)
     return reply
 

@@ -1,8 +1,8 @@
 """A bucket's rows as Redis keys, at one moment. The store's lock is held for as long as a Keyspace is used.
 
 A *scope* is the prefix of all row keys of a key or of a hash's field, and the *head* is the scope of a key. The byte
-after a scope is the type of an object in it. A map is a hash, an OR-set is a set, and all other objects together are a
-string.
+after a scope is the type of an object in it. A map is a hash, an OR-set is a set, a sorted set is a zset,
+and all other objects together are a string.
 
 Concurrent writes can leave a key with a hash, a set and a string at once. Each of them stays readable and writable.
 """
@@ -13,14 +13,15 @@ import sys
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import groupby
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
-from crdtsync.datatypes import expiry, gset, lwwregister, orset
+from crdtsync.datatypes import expiry, gset, lwwregister, orset, sortedset
 from crdtsync.errors import ValueTooLarge
 from crdtsync.kernels import row_dead, rows_size
 from crdtsync.redis import names, text
 from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.database import Database
+from crdtsync.redis.indexes import Index, NotIndexed
 from crdtsync.redis.limits import WHOLE_KEY_BYTES_MAX
 from crdtsync.redis.names import MARK_START
 from crdtsync.redis.replies import ErrorReply
@@ -34,8 +35,10 @@ if TYPE_CHECKING:
     from crdtsync.storage.bucket import Bucket
 
 T = TypeVar("T")
-HASH, SET = MAP, orset.CODE
-COLLECTIONS = HASH + SET
+AnIndex = TypeVar("AnIndex", bound=Index)
+HASH, SET, SORTED_SET = MAP, orset.CODE, sortedset.CODE
+COLLECTIONS = HASH + SET + SORTED_SET
+TYPE_NAMES = {HASH: b"hash", SET: b"set", SORTED_SET: b"zset"}
 FEW = 32  # rows that are read in the hope that a key has no more
 ROWS_FOR_NAME, PAGE_ROWS_MAX = 4, 4000  # rows that a listing reads for each name, and for a page
 PAGE_BYTES_MAX = 4 << 20
@@ -78,6 +81,8 @@ class Keyspace:
         self.scan: Callable[[bytes, bytes, int], list[Row]] = partial(_scan_bucket, bucket)
         self.now_ms = database.now_ms()  # time stands still, so that no key expires in the middle of a command
         self.has_read_much = False  # if so, the store's lock should be released soon
+        self.is_divisible = False  # whether the present command would run in steps after BatchTooLarge
+        self.incremented: dict[bytes, bool] = {}  # by prefix, whether a sorted set may have cells
         self._name_max = database.name_max
         self._expiring = {} if bucket is None else bucket.expiring
         self._any_expired = bucket is not None and bool(self._expiring) and self.has_passed(bucket.deadlines.earliest())
@@ -164,6 +169,10 @@ class Keyspace:
             self.has_read_much |= len(rows) > SLICE
         return self.visible(rows) if rows else rows
 
+    def some_rows(self, prefix: bytes, after: bytes, count: int) -> tuple[list[Row], bool]:
+        """Return about `count` rows with tombstones, or fewer large ones, and whether no others follow."""
+        return self._scan_within(prefix, after, count, PAGE_BYTES_MAX)
+
     def _scan_within(self, prefix: bytes, after: bytes, count: int, size: int) -> tuple[list[Row], bool]:
         """Scan until there are about `count` rows, or `size` bytes of them. Also returns whether no others follow."""
         found: list[Row] = []
@@ -218,10 +227,10 @@ class Keyspace:
     def type_of(self, head: bytes) -> bytes:
         """Return the name of a key's type. Of several, a hash comes first, so that a hub's record is always found."""
         codes = list(self.codes(head))
-        return b"hash" if HASH in codes else b"set" if SET in codes else b"string" if codes else b"none"
+        return next((name for code, name in TYPE_NAMES.items() if code in codes), b"string" if codes else b"none")
 
     def holds(self, head: bytes, code: bytes) -> bool:
-        """Return True if a key is a HASH, or a SET, and False if it is absent. Raises ErrorReply for another type.
+        """Return True if a key is that collection, and False if it is absent. Raises ErrorReply for another type.
 
         Scanning a large key is slow, so one of its rows is remembered as a witness of its type.
         """
@@ -229,7 +238,8 @@ class Keyspace:
         witness = witnesses.get(prefix)
         if witness is not None and self.has(witness):
             return True
-        witness = self.first(prefix)
+        # Where members are removed in order, only tombstones precede the last witness.
+        witness = (witness and self.first(prefix, witness)) or self.first(prefix)
         if witness is None:
             if self.exists(head):
                 raise wrong_type()
@@ -275,6 +285,36 @@ class Keyspace:
     def _large_set_size(self, head: bytes) -> int:
         return self.database.stored_set_size(head)
 
+    # -- indexes
+
+    def index(self, kind: type[AnIndex], head: bytes, code: bytes) -> AnIndex:
+        """Return the index of a collection, which is valid until the next write. Raises ErrorReply for another type.
+
+        Raises NotIndexed instead of taking long, if the session may wait.
+        """
+        prefix, indexes = head + code, self.database.indexes
+        if not self.holds(head, code):
+            return kind(prefix)
+        written = self._mark_written()
+        is_kept = not self._expired  # an index that outlives the command must not depend on the time
+        if (index := indexes.get(self._bucket, prefix) if is_kept else None) is None:
+            index = kind(prefix)
+            if is_kept := is_kept and len(self.scan(prefix, b"", FEW)) == FEW:
+                indexes.add(index)
+        while not index.advance(self):
+            if is_kept and self.session.may_wait and (index.after is not None or len(index.stale) > written):
+                raise NotIndexed(prefix)
+        return cast(AnIndex, index)
+
+    def prepare_index(self, prefix: bytes) -> bool:
+        """Do a step of the work that NotIndexed has asked for, and return whether it is done."""
+        index = self.database.indexes.get(self._bucket, prefix)
+        return index is None or index.advance(self)
+
+    def _mark_written(self) -> int:
+        """Mark the rows that have been written but not committed as stale in the indexes, and return their number."""
+        return 0
+
     # -- listing
 
     def page(self, prefix: bytes, start: int, after: bytes, count: int) -> Page:
@@ -283,7 +323,7 @@ class Keyspace:
         Those that have been deleted count too, so that the work is bounded.
         """
         limit = min(ROWS_FOR_NAME * count, PAGE_ROWS_MAX)
-        rows, is_complete = self._scan_within(prefix, max(after, AFTER_SYSTEM), limit, PAGE_BYTES_MAX)
+        rows, is_complete = self.some_rows(prefix, max(after, AFTER_SYSTEM), limit)
         groups = [(name + b"\0", list(some)) for name, some in groupby(rows, lambda row: name_of(row[0], start))]
         found, looked_at = [], groups[:count]
         for scope, some in looked_at:

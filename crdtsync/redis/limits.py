@@ -27,3 +27,5 @@ SCRIPT_SECONDS = 2.0  # of processor time
 SCRIPT_MEMORY_MAX = 64 * MIB
 SCRIPT_BYTES_MAX = 256 * KIB  # of a script's source. No limit of time can interrupt the compiler
 SCRIPT_CACHE_BYTES_MAX = 16 * MIB  # of all sources. Beyond it, the least recently used are forgotten
+INDEXED_MAX = 5_000_000  # entries in the indexes of one database. Beyond it, the least recently used are dropped
+REMOVED_AT_ONCE = 5000  # rows that a command removes in one step, where it may take several

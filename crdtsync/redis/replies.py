@@ -73,6 +73,11 @@ class Protocol(NamedTuple):
     def optional(self, data: bytes | None) -> bytes:
         return self.null if data is None else b"$%d\r\n%b\r\n" % (len(data), data)
 
+    def double(self, number: float | None) -> bytes:
+        if number is None:
+            return self.null
+        return b",%.17g\r\n" % number if self.version == 3 else bulk(b"%.17g" % number)
+
     def set(self, members: Iterable[bytes]) -> bytes:
         return array(map(bulk, members), b"~" if self.version == 3 else b"*")
 

@@ -73,6 +73,7 @@ class Rounds:
         with self.shared.node.local.store.lock:
             for database in self.shared.databases:
                 database.plain_hashes.clear()
+                database.indexes.clear()
 
     # -- the common limits
 

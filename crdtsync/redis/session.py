@@ -65,6 +65,7 @@ class Session:
         self.requests: deque[Request] = deque()
         self.replies: list[bytes] = []
         self.steps: Iterator[bytes | None] | None = None  # of a long command; later requests wait for it
+        self.may_wait = True  # whether its command may raise NotIndexed
         self.is_ending = False  # the connection closes once the replies are sent
         self.certified: Principal | None = None  # by the client's certificate
         self.certified_until = 0.0  # seconds since 1970

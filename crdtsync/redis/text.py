@@ -15,10 +15,12 @@ from typing import Any
 from uuid import UUID
 
 from crdtsync.errors import CrdtsyncError
-from crdtsync.rows import iso8601, jsonform
+from crdtsync.rows import iso8601, jsonform, values
 
 INTEGERS = range(-(2**63), 2**63)
 PLAIN_EXPONENT_MAX = 100  # a Decimal with a larger one is written with its exponent
+
+untyped = values.text_or_bytes  # gives what is stored for a client's bytes where no type applies
 
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _NUMBER = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,4})?|-?(inf|Infinity)")
@@ -30,14 +32,6 @@ def integer_of(data: bytes) -> int | None:
     if _INTEGER.fullmatch(data) and (number := int(data)) in INTEGERS:
         return number
     return None
-
-
-def untyped(data: bytes) -> str | bytes:
-    """Return the value that is stored for a client's bytes where no type applies."""
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        return data
 
 
 def text_of(value: Any) -> bytes | None:

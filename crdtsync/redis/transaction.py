@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable
+from decimal import Decimal
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from crdtsync.datatypes import expiry, gset, lwwregister, pncounter
+from crdtsync.datatypes import decimalcounter, expiry, gset, lwwregister, pncounter
 from crdtsync.datatypes.removal import DELETE, remove_some
 from crdtsync.errors import BatchTooLarge, CounterOverflow, CrdtsyncError, NotDurable
 from crdtsync.kernels import cell_add, latest_set, presence_add, row_dead, row_latest, value_pack
@@ -18,7 +19,7 @@ from crdtsync.redis import names
 from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.database import Database
 from crdtsync.redis.keyspace import SET, TILDE, Keyspace
-from crdtsync.redis.limits import SCRIPT_MEMORY_MAX
+from crdtsync.redis.limits import REMOVED_AT_ONCE, SCRIPT_MEMORY_MAX
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, Place, name_of, place_of
 from crdtsync.rows.txn import BoundedTxn, Verb, first_live, remove_if_live
@@ -42,13 +43,14 @@ class Transaction(Keyspace):
         self._stamp = txn.stamp(0)  # the earliest that a register can get
         self._counted: set[bytes] = set()  # the heads in which it has written a counter
         self._timed: set[bytes] = set()  # the heads from `key_to_write` that contain a deadline
+        self._marked = 0  # the events that `_mark_written` has seen
         self._measured = self._size = 0  # the events that `check_size` has seen, and the bytes of their rows
 
     def _new_shortcuts(self, entity_of: Callable[[Keyspace, bytes], bytes | None]) -> Shortcuts:
         return Shortcuts(self, self._bucket, self._txn, entity_of)
 
     @cached_property
-    def _bounded(self) -> BoundedTxn:
+    def bounded(self) -> BoundedTxn:
         """The transaction for the store's own operations, which may write many rows and ask for the time."""
         bounded, now_us = BoundedTxn(self._txn, self.database.batch_max), self.now_ms * 1000
         bounded.now_us = lambda: now_us
@@ -88,7 +90,7 @@ class Transaction(Keyspace):
         if not scope.isascii():
             self._noted(scope, field)
         if head in self._timed:
-            expiry.settle(self._bounded, _everything_in(scope))
+            expiry.settle(self.bounded, _everything_in(scope))
         return scope
 
     def _noted(self, scope: bytes, original: bytes) -> bytes:
@@ -103,7 +105,7 @@ class Transaction(Keyspace):
             if head in self._long_names:
                 self._drop_unused_name(head)  # or the key would not count as empty
             for scope in (head, *(self._expired_in(head) if self._any_expired else ())):
-                expiry.settle(self._bounded, _everything_in(scope))
+                expiry.settle(self.bounded, _everything_in(scope))
 
     def finish(self) -> None:
         """Write the name rows of the long names that were written, or remove them with their data. Call it last."""
@@ -174,6 +176,11 @@ class Transaction(Keyspace):
             raise CounterOverflow("This node's increments or decrements of the counter would pass 2^63 - 1.") from None
         txn.put(rowkey, image)
 
+    def add_fraction(self, scope: bytes, amount: Decimal) -> None:
+        """Add to the decimal counter of a key or field. Raises CounterOverflow."""
+        self._counted.add(scope[: scope.index(0) + 1])
+        decimalcounter.add_to_cells(self._txn, scope + decimalcounter.CODE + decimalcounter.CELLS, amount)
+
     def add_row(self, rowkey: bytes) -> bool:
         """Add a member to a set, even if it is there, so as to win over a concurrent removal. True if it is new."""
         txn = self._txn
@@ -184,7 +191,7 @@ class Transaction(Keyspace):
 
     def remove_row(self, rowkey: bytes) -> None:
         """Remove a member from a set."""
-        remove_if_live(self._bounded, rowkey)
+        remove_if_live(self.bounded, rowkey)
 
     def remove(self, prefix: bytes) -> None:
         """Remove a key, a field or an object, with the deadlines in it. Raises BatchTooLarge."""
@@ -207,9 +214,9 @@ class Transaction(Keyspace):
 
     def _run(self, verb: Verb, place: Place, argument: Any) -> None:
         if self._timed and name_of(place.prefix) + b"\0" in self._timed:
-            expiry.run(verb, self._bounded, place, argument)
+            expiry.run(verb, self.bounded, place, argument)
         else:
-            verb.run(self._bounded, place, argument)
+            verb.run(self.bounded, place, argument)
 
     def set_deadline(self, head: bytes, at_ms: int | None) -> None:
         """Set an existing key's deadline, in ms since 1970. None clears it, and a past time removes the key."""
@@ -224,11 +231,27 @@ class Transaction(Keyspace):
     def remove_some(self, prefix: bytes, cursor: bytes | None) -> bytes | None:
         """Run one step of removing a key, or with an empty prefix all keys. Returns the next cursor, or None."""
         written = len(self._txn.keys)
-        cursor = remove_some(self._bounded, prefix, cursor if prefix else cursor or AFTER_SYSTEM)
+        cursor = remove_some(self.bounded, prefix, cursor if prefix else cursor or AFTER_SYSTEM)
         for name in {name_of(rowkey) for rowkey in self._txn.keys[written:]}:
-            if first_live(self._txn, head := name + b"\0") is None:
+            head = name + b"\0"
+            if (head in self._timed or name.decode() in self._expiring) and first_live(self._txn, head) is None:
                 self._settle_key(head)  # which removes its deadline
         return cursor
+
+    def check_removal(self, count: int) -> None:
+        """Raise BatchTooLarge if the command can remove so many rows in steps, between which others are served."""
+        if self.is_divisible and count > REMOVED_AT_ONCE:
+            raise BatchTooLarge(f"A command removes over {REMOVED_AT_ONCE:,} rows.")
+
+    def _mark_written(self) -> int:
+        self.database.indexes.note(self._txn.keys[self._marked :])
+        self._marked = len(self._txn.keys)
+        return self._marked
+
+    def close(self) -> None:
+        if self._marked:  # an index has read these rows, which may never be committed
+            self.database.indexes.note(self._txn.keys[: self._marked])
+        super().close()
 
     def _is_plain_hash(self, head: bytes) -> bool:
         return head not in self._counted and super()._is_plain_hash(head)

@@ -132,6 +132,14 @@ def decode(payload: bytes, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MA
     return value
 
 
+def text_or_bytes(data: bytes) -> str | bytes:
+    """Return bytes as a str if they are UTF-8, and otherwise as they are."""
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return data
+
+
 def decode_element(payload: bytes, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX) -> Any:
     """Decode an untrusted set element like `decode`, and also require it to be hashable."""
     value = decode(payload, depth_max, bytes_max)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable
+from decimal import Decimal
 from typing import Any, NamedTuple, Protocol
 
 from crdtsync.rows import times
@@ -157,6 +158,48 @@ class Bounded:
         return rights
 
 
+class DecimalCounter:
+    """The model of a decimal counter has one slot for each step."""
+
+    def __init__(self) -> None:
+        self.arguments: dict[str, Callable[[random.Random], Any]] = {
+            "add": lambda rng: rng.choice([0, 0.1, -2.5, 1e-11, 10**12 + 1]),
+            "load": lambda rng: [Decimal("-0.75")],
+        }
+
+    def effect(self, verb: str, argument: Any, visible: Visible, caller: Caller) -> Slots:
+        return {caller.number: Decimal(str(argument if verb == "add" else argument[0]))}
+
+    def value(self, visible: Visible) -> Any:
+        return sum(amount for (amount,) in visible.values())
+
+
+class SortedSet:
+    """The model of a sorted set has the slot (member, None) for (time, score), and (member, number) for each step."""
+
+    def __init__(self) -> None:
+        self.arguments: dict[str, Callable[[random.Random], Any]] = {
+            "add": lambda rng: (rng.choice(["a", "ab"]), rng.randrange(4)),
+            "increment": lambda rng: (rng.choice(["a", "ab"]), rng.choice([0, 1.5, -0.25])),
+            "discard": lambda rng: rng.choice(["a", "ab"]),
+            "load": lambda rng: [["a", 7.5]],
+        }
+
+    def effect(self, verb: str, argument: Any, visible: Visible, caller: Caller) -> Slots:
+        member, number = (argument, None) if verb == "discard" else argument[0] if verb == "load" else argument
+        if verb == "increment":
+            start = {} if (member, None) in visible else {(member, None): (-(2**63), 0)}
+            return start | {(member, caller.number): (0, number)}
+        cleared = dict.fromkeys(slot for slot in visible if slot[0] == member)
+        return cleared if verb == "discard" else cleared | {(member, None): (caller.now, number)}
+
+    def value(self, visible: Visible) -> Any:
+        scores: Counter[str] = Counter()
+        for (member, _), entries in visible.items():
+            scores[member] += max(entries)[1]
+        return sorted(map(list, scores.items()), key=lambda entry: entry[::-1])
+
+
 MODELS: dict[str, Model] = {
     "rankedregister": Ranked(max, lambda rng: rng.randrange(4)),
     "maxregister": Ranked(max, None),
@@ -164,4 +207,6 @@ MODELS: dict[str, Model] = {
     "fwwregister": Ranked(min, instant_or_now),
     "ledger": Ledger(),
     "boundedcounter": Bounded(),
+    "decimalcounter": DecimalCounter(),
+    "sortedset": SortedSet(),
 }

@@ -28,6 +28,7 @@ CLASSES = [
     crdtsync.Node, crdtsync.Bucket, crdtsync.Watcher, crdtsync.GCounter, crdtsync.PNCounter, crdtsync.GSet,
     crdtsync.ORSet, crdtsync.LWWRegister, crdtsync.MVRegister, crdtsync.Flag, crdtsync.Map, AioNode, Rescue,
     crdtsync.RankedRegister, crdtsync.FWWRegister, crdtsync.Ledger, crdtsync.BoundedCounter, crdtsync.Reservation,
+    crdtsync.DecimalCounter, crdtsync.SortedSet,
 ]  # fmt: skip
 INTERNAL = {
     "start",

@@ -111,7 +111,7 @@ def test_a_key_that_is_too_large_to_read_whole_can_be_scanned(wire, monkeypatch)
     monkeypatch.setattr(keyspace, "WHOLE_KEY_BYTES_MAX", 10_000)
     monkeypatch.setattr(keyspace, "PAGE_BYTES_MAX", 1000)
     wire(["HSET", "h", *range(600)])
-    assert refused(wire("HLEN h"), "Read it with HSCAN")
+    assert refused(wire("HKEYS h"), "Read it with HSCAN")
     assert len(set(wire.scan("HSCAN", "h"))) == 600
 
 

@@ -47,8 +47,8 @@ def test_redis_py(stack, protocol):
     assert client.client_getname() == "shop" and client.client_info()["db"] == 2
     assert client.info()["redis_mode"] == "standalone" and client.config_get("databases") == {"databases": "16"}
     assert client.command()["get"]["arity"] == 2 and client.time()[0] > 0
-    with pytest.raises(redis.ResponseError, match="no CRDT for sorted sets"):
-        client.zadd("z", {"a": 1})
+    with pytest.raises(redis.ResponseError, match="no CRDT for lists"):
+        client.lpush("l", "a")
     with pytest.raises(redis.AuthenticationError):
         stack.enter_context(redis.Redis.from_url(f"redis://:guess@{address}", protocol=protocol)).ping()
 

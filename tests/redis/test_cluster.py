@@ -45,6 +45,14 @@ RULES = [
     ("", "HSET k f 1", "INCR k", {"TYPE k": Status("hash"), "GET k": b"1", "HGET k f": b"1"}),
     ("SET k 1", "DEL k; SADD k a", "INCR k", {"TYPE k": Status("set"), "GET k": b"1", "SMEMBERS k": [b"a"]}),
     ("", *["EVAL redis.call('INCRBY',KEYS[1],2) 1 k"] * 2, {"GET k": b"4"}),
+    ("", "ZADD k 5 a 1 b", "ZADD k 3 a", {"ZRANGE k 0 -1 WITHSCORES": [b"b", b"1", b"a", b"3"]}),
+    ("ZADD k 1 a 2 b", "ZADD k 1 a", "ZREM k a b", {"ZRANGE k 0 -1": [b"a"]}),
+    ("ZADD k 1 a", "ZINCRBY k 0.5 a", "ZINCRBY k 2 a", {"ZSCORE k a": b"3.5"}),
+    ("", "ZADD k 10 a", "ZINCRBY k 2 a", {"ZSCORE k a": b"12"}),
+    ("ZADD k 4 a; ZINCRBY k 1 a", "ZINCRBY k 2 a", "ZREM k a", {"ZSCAN k 0": [b"0", [b"a", b"2"]], "ZCARD k": 1}),
+    ("SET k 1", "INCRBYFLOAT k 0.1", "INCR k; INCRBYFLOAT k 0.2", {"GET k": b"2.3"}),
+    ("HINCRBYFLOAT k f 7.5", "HINCRBYFLOAT k f 0.25", "HSET k f 1.5", {"HGET k f": b"1.75"}),
+    ("", "INCRBYFLOAT k 0.5", "SET k text", {"GET k": b"text"}),
     (f"SADD {LONG} a", f"SADD {LONG} b", f"DEL {LONG}", {f"KEYS {LONG}": [LONG.encode()]}),
 ]
 
@@ -118,6 +126,9 @@ def test_random_commands_converge_and_no_increment_is_lost_or_doubled(crdtsync_c
     wires = [wire_to(node) for node in cluster]
     added, removed = {"c": 0, "d": 0}, {"c": 0, "d": 0}
     others = ["SADD x a", "SREM x a", "HSET x f 1", "HINCRBY x f 2", "SET x 4", "INCR x", "DEL x", "EXPIRE x 1000"]
+    scored = ["ZADD z 3 a", "ZADD z 1 b", "ZINCRBY z 0.1 a", "ZINCRBY z 1e17 b", "ZREM z a", "ZPOPMAX z", "ZCARD z"]
+    scored += ["INCRBYFLOAT f 0.1", "INCRBYFLOAT f -1e17", "SET f 1.5"]
+    wires[0](["ZADD", "z", *(each for number in range(40) for each in (0, number))])  # enough for an index
     for bit in range(60):
         wire, key = chance.choice(wires), chance.choice("cd")
         if chance.random() < 0.2:
@@ -127,13 +138,15 @@ def test_random_commands_converge_and_no_increment_is_lost_or_doubled(crdtsync_c
             removed[key] |= 0 if seen == NULL else int(seen)
         assert isinstance(wire("INCRBY", key, 1 << bit), int)
         added[key] |= 1 << bit
-        wire(chance.choice(others))
+        wire.pipeline(chance.choice(others), chance.choice(scored), "ZINCRBY all 0.5 a", "INCRBYFLOAT sum 0.25")
         time.sleep(0.002)
     cluster.heal()
     cluster.wait_converged(60)
     answers = [
         wire.pipeline("MGET c d", "TYPE x", "GET x", "HGETALL x", "SMEMBERS x", "EXPIRETIME x") for wire in wires
     ]
+    sums = [wire.pipeline("ZSCORE all a", "GET sum", "GET f", "ZRANGE z 0 -1 WITHSCORES") for wire in wires]
+    assert sums[0] == sums[1] == sums[2] and sums[0][:2] == [b"30", b"15"]
     assert answers[0] == answers[1] == answers[2]
     assert answers[0][0] == [b"%d" % (added[key] & ~removed[key]) for key in "cd"]
 
@@ -203,4 +216,6 @@ def test_a_node_of_an_earlier_release_replicates_every_kind_of_key(stack, wire_t
     assert old("[node.get('h'), node.ttl('s') > 900]") == [{"n": {"lwwregister": "1", "pncounter": 2}}, True]
     old("[node.pncounter('s').increment(), node.map('h').pncounter('n').increment()]")
     until(lambda: wire.pipeline("GET s", "HGET h n") == [b"6", b"4"], 60)
+    for command in "ZADD z 1 a", "INCRBYFLOAT s 0.5":
+        assert "Upgrade crdtsync on that member" in wire(command).text
     old("node.close()")

@@ -45,11 +45,11 @@ def comparable(command, reply):
         return Members(sorted(reply.items))
     if not isinstance(reply, list):
         return reply
-    if name in (b"HSCAN", b"SSCAN"):
-        return [reply[0], in_pairs(reply[1]) if name == b"HSCAN" else sorted(reply[1])]
-    if name == b"HGETALL" or b"WITHVALUES" in command:
+    if name in (b"HSCAN", b"SSCAN", b"ZSCAN"):
+        return [reply[0], in_pairs(reply[1]) if name != b"SSCAN" else sorted(reply[1])]
+    if name == b"HGETALL" or b"WITHVALUES" in command or (name == b"ZRANDMEMBER" and len(command) > 3):
         return in_pairs(reply)
-    return sorted(reply) if name in UNORDERED or name == b"HRANDFIELD" else reply
+    return sorted(reply) if name in UNORDERED or name in (b"HRANDFIELD", b"ZRANDMEMBER") else reply
 
 
 class Comparison:
@@ -123,6 +123,26 @@ def test_random_commands_on_packed_hashes(tmp_path, redis, seed):
         Comparison(wire, redis).check(*(["HGETALL", key] for key in redis("KEYS *")))
 
 
+@pytest.mark.parametrize("seed", [0, 1, *long_seeds(range(2, 1000))])
+def test_random_commands_on_sorted_sets(wire, redis, seed):
+    """Half of the sets are large enough to have an index that outlives the command."""
+    commands, comparison = drawn.Commands(seed), Comparison(wire, redis)
+    by_score = [each for each in drawn.parsed(drawn.TEMPLATES) if each[0].startswith(("Z", "RENAME"))]
+    for templates in by_score, drawn.parsed(drawn.BY_NAME):
+        comparison.check(f"HELLO {2 + seed % 2}", "FLUSHDB")
+        for key in commands.keys[:2]:
+            comparison.check(["ZADD", key, *(each for number in range(40) for each in (0, f"m{number}"))])
+        for _ in range(3 * len(templates)):
+            comparison.check(*commands.among(templates))
+
+
+def test_float_increments(wire, redis):
+    commands, comparison = drawn.Commands(0), Comparison(wire, redis)
+    templates = "INCRBYFLOAT a D; HINCRBYFLOAT h f D;" * 3 + "SET a V|D; HSET h f D; INCR a; GET a; HGETALL h"
+    for _ in range(80):
+        comparison.check(*commands.among(drawn.parsed(templates)))
+
+
 def test_keys_that_have_expired(wire, redis):
     comparison = Comparison(wire, redis)
     comparison.check("SET s 5", "INCR s", "HSET h f 1", "HINCRBY h n 2", "SADD z a", "SET kept 1 EX 1000", "SET w 1")
@@ -173,12 +193,12 @@ def test_every_command_of_redis_is_served_or_refused_with_a_reason(wire, redis):
     for name, arity, _, *keys in (each[:6] for each in wire("COMMAND")):
         assert (arity, keys) == theirs[name.upper()], name
     assert refused(wire("LPUSH l a"), "no CRDT for lists")
-    assert wire.pipeline("MULTI", "ZADD z 1 a", "EXEC")[2].text.startswith("EXECABORT")
+    assert wire.pipeline("MULTI", "LPUSH l a", "EXEC")[2].text.startswith("EXECABORT")
     assert wire.pipeline("WATCH k", "SET k 1", "MULTI", "EXEC")[-1] == NULL_ARRAY
 
 
 def test_the_random_commands_have_every_command_on_keys():
-    templates = drawn.parsed(f"{drawn.TEMPLATES};{drawn.RARE};{drawn.OUTSIDE_MULTI}")
+    templates = drawn.parsed(f"{drawn.TEMPLATES};{drawn.BY_NAME};{drawn.RARE};{drawn.OUTSIDE_MULTI}")
     tested = {template[0].encode() for template in templates} | set(b"MULTI WATCH SCAN DBSIZE RANDOMKEY".split())
     tested |= {each.name.encode() for each in SCRIPTS.commands}  # test_scripts.py compares these
     assert COMMANDS.keys() - tested == set(b"AUTH COMMAND CONFIG INFO QUIT RESET TIME".split())

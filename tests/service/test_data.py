@@ -77,6 +77,12 @@ def test_every_operation_matches_its_handle_method(node: crdtsync.Node, caller: 
         operation("boundedcounter.commit", "stock", argument="a"),
         operation("boundedcounter.release", "stock", argument="b"),
         operation("boundedcounter.reclaim", "stock", argument="stranger"),
+        operation("decimalcounter.add", "sum", argument=0.5),
+        operation("decimalcounter.load", "sum", argument=make_value([2])),
+        operation("sortedset.load", "ranks", argument=make_value([["a", 1], ["b", 2]])),
+        operation("sortedset.add", "ranks", arguments=["c", 3]),
+        operation("sortedset.increment", "ranks", arguments=["a", 2.5]),
+        operation("sortedset.discard", "ranks", argument="b"),
         operation("flag.enable", "stepwise"),
         pb.Operation(place=pb.Place(key="stepwise"), verb="delete_step", argument=pb.Value(none=True)),
         pb.Operation(place=pb.Place(key="g"), verb="expire", argument=pb.Value(integer=100)),
@@ -86,6 +92,7 @@ def test_every_operation_matches_its_handle_method(node: crdtsync.Node, caller: 
     assert node.get_many(["g2", "p2", "cas", "r", "gone", "forms", "ledger", "stock", "stepwise"]) == [
         2, -2, "v", {"b": 1, "e": {}}, None, {"ranked": "v", "max": 1, "min": 1, "fww": "v"}, 7, 17, None,
     ]  # fmt: skip
+    assert node.get_many(["sum", "ranks"]) == [2.5, [["c", 3], ["a", 3.5]]]
     assert node.ttl("g") is not None
     assert (node.gcounter("g").value, node.gset("s").value) == (3, {"one", "two", "three"})
     assert node.orset("o").value == {1, 4}

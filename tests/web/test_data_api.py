@@ -93,6 +93,8 @@ EXAMPLES: dict[str, tuple[dict[str, Any], Any]] = {
     "fwwregister": ({"op": "fwwregister.set", "value": ["x", None]}, "x"),
     "ledger": ({"op": "ledger.post", "value": ["id", 4, None]}, 4),
     "boundedcounter": ({"op": "boundedcounter.increment", "value": 7}, 7),
+    "decimalcounter": ({"op": "decimalcounter.add", "value": 0.1}, {"$decimal": "0.1"}),
+    "sortedset": ({"op": "sortedset.add", "value": ["a", 1.5]}, [["a", 1.5]]),
 }
 
 

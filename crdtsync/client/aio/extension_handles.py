@@ -1,13 +1,14 @@
-"""The asyncio handles of the extension types: ranked registers, the ledger and the bounded counter."""
+"""The asyncio handles of the extension types, such as ranked registers and the ledger."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import datetime
+from decimal import Decimal
 from typing import Any, Generic
 
 from crdtsync.client.aio.handle_base import AsyncHandle, awaited, documented_as
-from crdtsync.handles import FWWRegister, Ledger, MaxRegister, MinRegister, RankedRegister
+from crdtsync.handles import DecimalCounter, FWWRegister, Ledger, MaxRegister, MinRegister, RankedRegister, SortedSet
 from crdtsync.handles.backoff import retry_insufficient_async
 from crdtsync.handles.base import T
 from crdtsync.handles.bounded import RESERVATION_TTL, BoundedCounter, new_id, seconds_to_wait
@@ -164,3 +165,29 @@ class AsyncReservation:
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         await (self.commit() if kind is None else self.release())
+
+
+class AsyncDecimalCounter(AsyncHandle):
+    """A counter that takes fractions, and adds them exactly."""
+
+    __slots__ = ()
+    KIND = DecimalCounter
+    add = awaited(DecimalCounter.add)
+
+    async def value(self) -> Decimal:
+        """Return the sum, which is 0 for an empty counter."""
+        return Decimal(await self._value())
+
+
+class AsyncSortedSet(AsyncHandle):
+    """A set whose members have a score each."""
+
+    __slots__ = ()
+    KIND = SortedSet
+    add = awaited(SortedSet.add)
+    increment = awaited(SortedSet.increment)
+    discard = awaited(SortedSet.discard)
+
+    async def value(self) -> list[list[Any]]:
+        """Return every [member, score], the lowest score first."""
+        return list(await self._value())

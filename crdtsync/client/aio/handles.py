@@ -8,16 +8,19 @@ from typing import Any, Generic
 from crdtsync.client.aio.backend import AsyncBackend
 from crdtsync.client.aio.extension_handles import (
     AsyncBoundedCounter,
+    AsyncDecimalCounter,
     AsyncFWWRegister,
     AsyncLedger,
     AsyncMaxRegister,
     AsyncMinRegister,
     AsyncRankedRegister,
+    AsyncSortedSet,
 )
 from crdtsync.client.aio.handle_base import AsyncHandle, RecordingBackend, awaited, documented_as
 from crdtsync.client.core import rpcs
 from crdtsync.datatypes.record import single
 from crdtsync.handles import (
+    DecimalCounter,
     Flag,
     FWWRegister,
     GCounter,
@@ -31,6 +34,7 @@ from crdtsync.handles import (
     ORSet,
     PNCounter,
     RankedRegister,
+    SortedSet,
 )
 from crdtsync.handles.base import SLICE, R, T
 from crdtsync.handles.bounded import BoundedCounter
@@ -240,6 +244,14 @@ class AsyncObjects:
     def boundedcounter(self, name: str) -> AsyncBoundedCounter:
         """Return the bounded counter `name`."""
         return AsyncBoundedCounter(*self._at(name, BoundedCounter.CODE))
+
+    def decimalcounter(self, name: str) -> AsyncDecimalCounter:
+        """Return the decimal counter `name`."""
+        return AsyncDecimalCounter(*self._at(name, DecimalCounter.CODE))
+
+    def sortedset(self, name: str) -> AsyncSortedSet:
+        """Return the sorted set `name`."""
+        return AsyncSortedSet(*self._at(name, SortedSet.CODE))
 
 
 class AsyncMap(AsyncHandle, AsyncObjects):

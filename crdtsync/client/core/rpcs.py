@@ -35,7 +35,7 @@ IDEMPOTENT = frozenset(
     ("gset.add", "gset.update", "orset.add", "orset.update", "orset.discard", "lwwregister.set", "lwwregister.clear",
      "mvregister.set", "mvregister.resolve", "mvregister.clear", "flag.enable", "flag.disable", "lwwregister.assign",
      "map.ensure", "map.retain", "rankedregister.set", "maxregister.set", "minregister.set", "fwwregister.set",
-     "ledger.post", "expire")
+     "ledger.post", "sortedset.add", "sortedset.discard", "expire")
 )  # fmt: skip
 QUERIES_MAX = 1000  # queries per call
 WAIT_CHUNK = 30.0  # seconds of one WaitFor call; a longer wait is split into several

@@ -9,10 +9,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from functools import reduce
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.client.core.decode import plain
 from crdtsync.client.objects import DEADLINE, SETS, Object, ScanPage, handle, has_dump, objects, run_queries
+from crdtsync.datatypes.decimalcounter import EXACT
 from crdtsync.datatypes.registry import BY_NAME
 from crdtsync.errors import InvalidValue, ValueTooLarge
 from crdtsync.transport.pb import data_pb2 as pb
@@ -22,6 +25,8 @@ if TYPE_CHECKING:
 
 FIELDS_AT_ONCE = 64  # map fields read per call, if their values fit in one response
 NUMERAL = re.compile(r"0|-?[1-9][0-9]{0,18}")
+FRACTION = re.compile(r"[+-]?([0-9]++\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
+SUMMED = ("lwwregister", "pncounter", "decimalcounter")
 
 Path = tuple[str, ...]
 Slot = tuple[Path, Sequence[pb.Item]]  # a key or field, and its objects: several where it holds several types
@@ -49,14 +54,14 @@ class Contents:
         dumps = self._results([pb.Query(place=_place(item, path), view="dump") for path, item in dumped])
         for (path, items), (exists, deadline) in zip(slots, deadlines, strict=True):
             first, total = "", _incremented_text(items)
-            for item in items if total is None else items[:1]:
+            for item in items:
                 found = _dumped(item, path, next(dumps)) if has_dump(item.type) else self._item(item, path)
-                for one in found if exists else ():
-                    if total is not None:
-                        yield one._replace(value=total)
-                    else:
-                        yield one if first in ("", item.type) else one._replace(beside=first)
+                for one in found if exists and total is None else ():
+                    yield one if first in ("", item.type) else one._replace(beside=first)
                     first = first or item.type
+            if exists and total is not None:
+                first = "lwwregister"
+                yield Object(items[0].key, path, first, total)
             if first and deadline is not None:
                 yield Object(items[0].key, path, DEADLINE, deadline)
 
@@ -127,12 +132,15 @@ class Contents:
 def _incremented_text(items: Sequence[pb.Item]) -> str | None:
     """Return the sum of a field that a Redis client has set and then incremented, or None for any other field.
 
-    Such a field has a register with a numeral and a counter, and an import could write only one of them.
+    Such a field has a register with a numeral and counters, and an import could write only one of them.
     """
-    if [item.type for item in items] != ["lwwregister", "pncounter"] or any(item.omitted for item in items):
+    if len(items) < 2 or any(item.omitted or item.type not in SUMMED for item in items):
         return None
-    start, steps = (plain(item.value) for item in items)
-    return str(int(start) + steps) if type(start) is str and NUMERAL.fullmatch(start) else None
+    parts = {item.type: plain(item.value) for item in items}
+    start, form = parts.pop("lwwregister", "0"), FRACTION if "decimalcounter" in parts else NUMERAL
+    if type(start) is not str or not form.fullmatch(start):
+        return None
+    return format(reduce(EXACT.add, parts.values(), Decimal(start)).normalize(EXACT), "f")
 
 
 def _place(item: pb.Item, path: Path) -> pb.Place:

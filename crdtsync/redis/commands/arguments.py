@@ -6,6 +6,7 @@ import random
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeVar
 
+from crdtsync.redis.floats import float_of
 from crdtsync.redis.limits import REPLY_BYTES_MAX
 from crdtsync.redis.parser import Request
 from crdtsync.redis.patterns import Pattern, compile_pattern
@@ -15,6 +16,7 @@ from crdtsync.rows.times import SECONDS_MAX
 
 T = TypeVar("T")
 NOT_INTEGER = "value is not an integer or out of range"
+NOT_FLOAT = "value is not a valid float"
 DEFAULT_SCAN_COUNT = 10
 COLLECTION_SCAN_COUNT_MIN = 128  # Redis returns a small hash or set in one call, and programs rely on that
 SHORTEST_ITEM = 6  # bytes of an empty string in a reply
@@ -31,6 +33,12 @@ def wrong_arity(name: bytes) -> ErrorReply:
 
 def to_integer(argument: bytes, error: str = NOT_INTEGER) -> int:
     if (number := integer_of(argument)) is None:
+        raise ErrorReply(error)
+    return number
+
+
+def to_float(argument: bytes, error: str = NOT_FLOAT) -> float:
+    if (number := float_of(argument)) is None:
         raise ErrorReply(error)
     return number
 
@@ -58,6 +66,18 @@ def to_sample_size(argument: bytes) -> int:
     """Parse the count of SRANDMEMBER or HRANDFIELD."""
     if (count := to_integer(argument)) == INTEGERS.start:
         raise ErrorReply(f"value is out of range, value must between {count + 1} and {-count - 1}")
+    return count
+
+
+def to_paired_sample(request: Request, option: bytes) -> int | None:
+    """Return the count of HRANDFIELD or ZRANDMEMBER, if it has one. Only `option` may follow it."""
+    if len(request) == 2:
+        return None
+    count = to_sample_size(request[2])
+    if [each.upper() for each in request[3:]] not in ([], [option]):
+        raise syntax_error()
+    if len(request) > 3 and abs(count) > INTEGERS[-1] // 2:
+        raise ErrorReply("value is out of range")
     return count
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import groupby
@@ -10,18 +11,18 @@ from typing import Any
 from crdtsync.errors import FieldTypeError, InvalidKey, InvalidValue
 from crdtsync.redis import hub_records, names, scalars, text
 from crdtsync.redis.commands.arguments import (
-    RANDOM,
     sample,
-    syntax_error,
     to_cursor,
+    to_float,
     to_integer,
-    to_sample_size,
+    to_paired_sample,
     to_scan_options,
     wrong_arity,
 )
 from crdtsync.redis.commands.spec import KEY, Group
 from crdtsync.redis.commands.strings import CELL_LIMIT, ONE_NODE
 from crdtsync.redis.keyspace import HASH, Keyspace
+from crdtsync.redis.members import Fields
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, ONE, RESP3, ZERO, ErrorReply, array, bulk, integer, shown
 from crdtsync.redis.transaction import Transaction
@@ -29,7 +30,6 @@ from crdtsync.rows.keys import name_of
 from crdtsync.rows.packed import Row
 
 HASHES = Group("Hashes")
-READS_ALL = "It reads the whole key."
 
 
 def _hash(space: Keyspace, key: bytes) -> bytes:
@@ -101,25 +101,19 @@ def hvals(space: Keyspace, request: Request) -> bytes:
     return array(bulk(data) for _, data in _items(space, request[1]))
 
 
-@HASHES.reader("HLEN", 2, difference=READS_ALL)
+@HASHES.reader("HLEN", 2)
 def hlen(space: Keyspace, request: Request) -> bytes:
-    return integer(len(_items(space, request[1])))
+    return integer(len(space.index(Fields, space.key(request[1]), HASH)))
 
 
-@HASHES.reader("HRANDFIELD", -2, difference=READS_ALL)
+@HASHES.reader("HRANDFIELD", -2)
 def hrandfield(space: Keyspace, request: Request) -> bytes:
-    protocol = space.session.protocol
-    if len(request) == 2:
-        items = _items(space, request[1])
-        return bulk(RANDOM.choice(items)[0]) if items else protocol.null
-    count, with_values = to_sample_size(request[2]), len(request) > 3
-    if with_values and [each.upper() for each in request[3:]] != [b"WITHVALUES"]:
-        raise syntax_error()
-    if with_values and abs(count) > text.INTEGERS[-1] // 2:
-        raise ErrorReply("value is out of range")
-    chosen = sample(_items(space, request[1]), count)
-    if not with_values:
-        return array(bulk(field) for field, _ in chosen)
+    count, head, protocol = to_paired_sample(request, b"WITHVALUES"), space.key(request[1]), space.session.protocol
+    scopes = sample(space.index(Fields, head, HASH).names, 1 if count is None else count)
+    fields = (space.original(scope, len(head + HASH)) or b"" for scope in scopes)
+    if len(request) < 4:
+        return protocol.optional(next(fields, None)) if count is None else array(map(bulk, fields))
+    chosen = ((field, _text(space, head, field) or b"") for field in fields)
     if protocol is RESP3:
         return array(array(map(bulk, item)) for item in chosen)
     return array(bulk(each) for item in chosen for each in item)
@@ -233,3 +227,15 @@ def hincrby(space: Transaction, request: Request) -> bytes:
             hint="Set it with HSET. Only a ledger of the hub takes HINCRBY, once it has a level.",
         )
     return integer(scalars.increment(space, scope, rows, step, "hash value is not an integer"))
+
+
+@HASHES.writer("HINCRBYFLOAT", 4, reads=KEY)
+def hincrbyfloat(space: Transaction, request: Request) -> bytes:
+    if math.isinf(to_float(request[3])):
+        raise ErrorReply("value is NaN or Infinity")
+    head = _hash_to_write(space, request[1])
+    if hub_records.entity_of(space, head) is not None:
+        raise FieldTypeError("The hub adds up no fractions in its records.", hint="Set the field with HSET.")
+    scope = space.field_to_write(head, request[2])
+    rows = space.field_rows(head, scope)
+    return bulk(scalars.increment_by_float(space, scope, rows, request[3], "hash value is not a float"))

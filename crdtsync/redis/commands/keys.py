@@ -7,14 +7,14 @@ from functools import partial
 from typing import Any
 
 from crdtsync.errors import CrdtsyncError, Misuse
-from crdtsync.redis import hub_records, names, scalars
+from crdtsync.redis import hub_records, names, scalars, scores
 from crdtsync.redis.commands.arguments import RANDOM, syntax_error, to_cursor, to_scan_options
 from crdtsync.redis.commands.expiry import deadline_ms
 from crdtsync.redis.commands.hashes import fields_in
 from crdtsync.redis.commands.spec import ALL_KEYS, KEY, Group, InMulti, Step, Steps
 from crdtsync.redis.commands.strings import delete_key
 from crdtsync.redis.database import Database
-from crdtsync.redis.keyspace import HASH, SET, Keyspace, Page
+from crdtsync.redis.keyspace import HASH, SET, SORTED_SET, Keyspace, Page
 from crdtsync.redis.limits import REPLY_BYTES_MAX
 from crdtsync.redis.parser import Request
 from crdtsync.redis.patterns import Pattern, compile_pattern
@@ -28,6 +28,7 @@ KEYS = Group("Keys")
 STEP_KEYS = 500  # that a listing looks at while it holds the store's lock
 READS_ALL_KEYS = "It reads every key."
 IN_STEPS = "Outside `MULTI` it is not atomic: other clients go on meanwhile."
+REMOVED_IN_STEPS = "Outside `MULTI` and scripts, thousands of members are removed in several batches."
 PARTLY_REMOVED = "Some of it may have been removed; repeat the command to remove the rest."
 
 
@@ -69,10 +70,7 @@ def _delete_in_steps(session: Session, request: Request) -> Steps:
     return integer(removed)
 
 
-@KEYS.writer(
-    "DEL UNLINK", -2, ALL_KEYS, in_steps=_delete_in_steps,
-    difference="Outside `MULTI`, what is too large for one batch is removed in several.",
-)  # fmt: skip
+@KEYS.writer("DEL UNLINK", -2, ALL_KEYS, in_steps=_delete_in_steps, difference=REMOVED_IN_STEPS)
 def delete(space: Transaction, request: Request) -> bytes:
     removed = 0
     for key in request[1:]:
@@ -141,12 +139,14 @@ def rename(space: Transaction, request: Request) -> bytes:
 
 def _copy(space: Transaction, source: bytes, target: bytes) -> None:
     codes = set(space.codes(source))
-    if codes - {HASH, SET}:
+    if codes - {HASH, SET, SORTED_SET}:
         _copy_scalar(space, space.string_rows(source), len(source), target)
     for field, rows, start in list(fields_in(space, source)):
         _copy_scalar(space, rows, start, space.field_to_write(target, field))
     for rowkey, _ in space.rows(source + SET):
         space.add_row(_member_row(target, rowkey[len(source + SET) :]))
+    for score, member in scores.ranking(space, source).order if SORTED_SET in codes else ():
+        scores.put(space, target + SORTED_SET, member, score)
 
 
 def _member_row(head: bytes, element: bytes) -> bytes:

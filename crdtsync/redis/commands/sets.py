@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable
 
 from crdtsync.redis import hub_records, text
 from crdtsync.redis.commands.arguments import (
-    RANDOM,
     sample,
     syntax_error,
     to_cursor,
@@ -14,9 +13,9 @@ from crdtsync.redis.commands.arguments import (
     to_sample_size,
     to_scan_options,
 )
-from crdtsync.redis.commands.hashes import READS_ALL
 from crdtsync.redis.commands.spec import ALL_KEYS, KEY, Group
 from crdtsync.redis.keyspace import PAGE_ROWS_MAX, SET, Keyspace
+from crdtsync.redis.members import Members
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import ONE, ZERO, ErrorReply, array, bulk, integer
 from crdtsync.redis.transaction import Transaction
@@ -25,6 +24,7 @@ from crdtsync.rows.keys import ROW_KEY_MAX, place_of
 from crdtsync.rows.packed import Row
 
 SETS = Group("Sets")
+SAME_MEMBER = "Two nodes can return the same member."
 SOURCES = slice(2, None)
 OPERATIONS: dict[bytes, Callable[[set[bytes], set[bytes]], None]] = {
     b"SINTER": set.intersection_update,
@@ -41,11 +41,14 @@ def _set(space: Keyspace, key: bytes) -> bytes:
 
 def _members_of(rows: list[Row], head: bytes) -> dict[bytes, bytes]:
     """Return the row key of each member, by its text form."""
-    start = len(head + SET)
-    return {text.text_of(values.load(rowkey[start:])) or b"": rowkey for rowkey, _ in rows}
+    return {_member_in(rowkey, head): rowkey for rowkey, _ in rows}
 
 
-def _members(space: Keyspace, key: bytes) -> dict[bytes, bytes]:
+def _member_in(rowkey: bytes, head: bytes) -> bytes:
+    return text.text_of(values.load(rowkey[len(head) + len(SET) :])) or b""
+
+
+def members_in(space: Keyspace, key: bytes) -> dict[bytes, bytes]:
     head = _set(space, key)
     return _members_of(space.rows(head + SET), head)
 
@@ -94,7 +97,7 @@ def srem(space: Transaction, request: Request) -> bytes:
 
 @SETS.reader("SMEMBERS", 2)
 def smembers(space: Keyspace, request: Request) -> bytes:
-    return space.session.protocol.set(_members(space, request[1]))
+    return space.session.protocol.set(members_in(space, request[1]))
 
 
 @SETS.reader("SISMEMBER", 3)
@@ -114,27 +117,26 @@ def scard(space: Keyspace, request: Request) -> bytes:
     return integer(space.set_size(head)) if space.holds(head, SET) else ZERO
 
 
-@SETS.reader("SRANDMEMBER", -2, difference=READS_ALL)
+@SETS.reader("SRANDMEMBER", -2)
 def srandmember(space: Keyspace, request: Request) -> bytes:
     if len(request) > 3:
         raise syntax_error()
     count = to_sample_size(request[2]) if len(request) == 3 else None
-    members = list(_members(space, request[1]))
-    if count is None:
-        return space.session.protocol.optional(RANDOM.choice(members) if members else None)
-    return array(map(bulk, sample(members, count)))
+    head = space.key(request[1])
+    rowkeys = sample(space.index(Members, head, SET).names, 1 if count is None else count)
+    chosen = (_member_in(rowkey, head) for rowkey in rowkeys)
+    return space.session.protocol.optional(next(chosen, None)) if count is None else array(map(bulk, chosen))
 
 
-@SETS.writer("SPOP", -2, reads=KEY, difference=f"{READS_ALL} Two nodes can return the same member.")
+@SETS.writer("SPOP", -2, reads=KEY, difference=SAME_MEMBER)
 def spop(space: Transaction, request: Request) -> bytes:
     if len(request) > 3:
         raise syntax_error()
     count = to_natural(request[2], "value is out of range, must be positive") if len(request) == 3 else None
-    space.key_to_change(request[1])
-    members, protocol = _members(space, request[1]), space.session.protocol
-    chosen = list(sample(list(members), 1 if count is None else count))
-    for member in chosen:
-        space.remove_row(members[member])
+    head, protocol, chosen = space.key_to_change(request[1]), space.session.protocol, []
+    for rowkey in sample(space.index(Members, head, SET).names, 1 if count is None else count):
+        space.remove_row(rowkey)
+        chosen.append(_member_in(rowkey, head))
     return protocol.optional(chosen[0] if chosen else None) if count is None else protocol.set(chosen)
 
 
@@ -169,7 +171,7 @@ def smove(space: Transaction, request: Request) -> bytes:
 
 def _combined(space: Keyspace, operation: bytes, keys: Iterable[bytes]) -> set[bytes]:
     """`operation` is a key of OPERATIONS."""
-    sets = (set(_members(space, key)) for key in keys)
+    sets = (set(members_in(space, key)) for key in keys)
     result = next(sets)
     for other in sets:
         OPERATIONS[operation](result, other)
@@ -192,11 +194,11 @@ def combine_and_store(space: Transaction, request: Request) -> bytes:
     return integer(len(members))
 
 
-def _counted_keys(request: Request) -> list[bytes]:
+def counted_keys(request: Request) -> list[bytes]:
     return request[2 : 2 + max(text.integer_of(request[1]) or 0, 0)]
 
 
-@SETS.reader("SINTERCARD", -3, _counted_keys)
+@SETS.reader("SINTERCARD", -3, counted_keys)
 def sintercard(space: Keyspace, request: Request) -> bytes:
     count, limit = to_natural(request[1], "numkeys should be greater than 0", least=1), 0
     if count > len(request) - 2:
@@ -205,5 +207,5 @@ def sintercard(space: Keyspace, request: Request) -> bytes:
         if request[at].upper() != b"LIMIT" or at + 1 == len(request):
             raise syntax_error()
         limit = to_natural(request[at + 1], "LIMIT can't be negative")
-    size = len(_combined(space, b"SINTER", _counted_keys(request)))
+    size = len(_combined(space, b"SINTER", counted_keys(request)))
     return integer(min(size, limit or size))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from crdtsync.errors import ValueTooLarge
 from crdtsync.redis import hub_records, scalars
 from crdtsync.redis.commands.arguments import (
+    NOT_FLOAT,
     NOT_INTEGER,
     invalid_expiry,
     syntax_error,
@@ -13,7 +14,8 @@ from crdtsync.redis.commands.arguments import (
     wrong_arity,
 )
 from crdtsync.redis.commands.spec import ALL_KEYS, KEY, Group
-from crdtsync.redis.keyspace import Keyspace
+from crdtsync.redis.keyspace import TYPE_NAMES, Keyspace
+from crdtsync.redis.limits import REMOVED_AT_ONCE
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, ONE, ZERO, ErrorReply, array, bulk, integer
 from crdtsync.redis.text import INTEGERS
@@ -51,7 +53,9 @@ def _store(space: Transaction, head: bytes, data: bytes, at: int | None = None, 
 def delete_key(space: Transaction, key: bytes) -> None:
     """Delete a key, even if it is hidden or absent here. Another node may have renewed or set it."""
     head = space.key_to_delete(key)
-    is_collection = space.type_of(head) in (b"hash", b"set")
+    is_collection = space.type_of(head) in TYPE_NAMES.values()
+    if is_collection and space.is_divisible:
+        space.check_removal(len(space.some_rows(head, b"", REMOVED_AT_ONCE + 1)[0]))
     space.remove(head)
     if not is_collection and hub_records.entity_of(space, head) is None:
         space.invalidate(head)
@@ -243,3 +247,9 @@ def decrby(space: Transaction, request: Request) -> bytes:
     if (step := -to_integer(request[2])) not in INTEGERS:
         raise ErrorReply("decrement would overflow")
     return _add(space, request[1], step)
+
+
+@COUNTERS.writer("INCRBYFLOAT", 3, reads=KEY)
+def incrbyfloat(space: Transaction, request: Request) -> bytes:
+    head = space.key_to_write(request[1])
+    return bulk(scalars.increment_by_float(space, head, space.string_rows(head), request[2], NOT_FLOAT))

@@ -8,6 +8,7 @@ from crdtsync.redis.commands.hashes import HASHES
 from crdtsync.redis.commands.keys import KEYS
 from crdtsync.redis.commands.scripts import SCRIPTS
 from crdtsync.redis.commands.sets import SETS
+from crdtsync.redis.commands.sorted_sets import SORTED_SETS
 from crdtsync.redis.commands.spec import Command, Kind
 from crdtsync.redis.commands.strings import COUNTERS, STRINGS
 from crdtsync.redis.commands.transactions import TRANSACTIONS
@@ -48,5 +49,5 @@ def _key_positions(command: Command) -> tuple[int, int, int]:
     return min(part.start for part in parts), last, parts[0].step or 1
 
 
-GROUPS = (STRINGS, COUNTERS, HASHES, SETS, EXPIRY, KEYS, TRANSACTIONS, SCRIPTS, CONNECTION)
+GROUPS = (STRINGS, COUNTERS, HASHES, SETS, SORTED_SETS, EXPIRY, KEYS, TRANSACTIONS, SCRIPTS, CONNECTION)
 COMMANDS = {each.name.encode(): each for group in GROUPS for each in group.commands}

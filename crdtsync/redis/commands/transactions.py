@@ -10,6 +10,7 @@ from crdtsync.errors import CrdtsyncError
 from crdtsync.redis.commands.spec import ALL_KEYS, Command, Group, InMulti, Kind, Steps
 from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.hub_records import entity_of
+from crdtsync.redis.indexes import NotIndexed
 from crdtsync.redis.keyspace import Keyspace, read
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, ErrorReply, array
@@ -82,13 +83,17 @@ def exec_(session: Session, request: Request) -> bytes:
         if queue.has_error:
             raise ErrorReply("Transaction discarded because of previous errors.", "EXECABORT")
         return _run_queue(session, queue.commands)
+    except NotIndexed:  # the EXEC runs again
+        session.queue = queue
+        raise
     except CrdtsyncError as error:
         if error.changed != CrdtsyncError.changed:
             raise
         session.shared.node.local.refused(error)
         raise discarded(error) from None
     finally:
-        unwatch(session, request)
+        if session.queue is None:
+            unwatch(session, request)
 
 
 def discarded(reason: Exception) -> ErrorReply:

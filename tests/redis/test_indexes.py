@@ -1,0 +1,80 @@
+"""Commands on large keys read few rows, and let other clients go on while they have to read many."""
+
+from itertools import chain
+
+import pytest
+
+from crdtsync.redis import indexes, transaction
+from crdtsync.redis.access import Access
+from crdtsync.redis.commands.table import COMMANDS
+from crdtsync.redis.executor import Executor
+from crdtsync.redis.session import Session, Shared
+from crdtsync.storage.bucket import Bucket
+from tests.redis.wire import refused, words
+from tests.system.integration.waiting import until
+
+SIZE = 3000
+PAIRS = list(chain.from_iterable((number, number) for number in range(SIZE)))
+
+
+@pytest.fixture
+def filled(wire):
+    assert wire.pipeline(["ZADD", "z", *PAIRS], ["HSET", "h", *PAIRS], ["SADD", "s", *PAIRS]) == [SIZE] * 3
+    return wire
+
+
+def test_commands_on_an_indexed_key_read_few_rows(filled, monkeypatch):
+    filled.pipeline("ZCARD z", "HLEN h", "SRANDMEMBER s", "HDEL h 7")
+    scan, scanned = Bucket.scan, []
+    monkeypatch.setattr(Bucket, "scan", lambda *given: scanned.extend(rows := scan(*given)) or rows)
+    replies = filled.pipeline("ZADD z 1e6 top", "ZREVRANGE z 0 1", "ZRANK z 70", "ZCOUNT z 10 (20", "HLEN h", "SPOP s")
+    assert replies[:5] == [1, [b"top", b"2999"], 70, 10, SIZE - 1] and len(scanned) < 100
+
+
+@pytest.mark.parametrize("command", ["ZCARD z", "HLEN h", "SPOP s", "DEL h", "ZREMRANGEBYSCORE z 0 inf"])
+def test_other_clients_are_served_during_long_work(node, filled, monkeypatch, command):
+    monkeypatch.setattr(indexes, "STEP_ROWS", 100)
+    monkeypatch.setattr(transaction, "REMOVED_AT_ONCE", 100)
+    shared = Shared(node, ["default"], Access(node, needs_login=False), COMMANDS)
+    executor, slow, other = Executor(shared), Session(shared, ""), Session(shared, "")
+    slow.requests.append(words(command))
+    while not slow.replies:
+        other.requests.append(words("INCR n"))
+        executor.serve([slow, other])
+    assert len(other.replies) > 3 and not slow.replies[0].startswith(b"-")
+    assert filled("EXISTS", command.split()[1]) == (not command.startswith(("DEL", "ZREM")))
+
+
+def test_a_transaction_that_waits_for_indexes_runs_once(filled, monkeypatch):
+    monkeypatch.setattr(indexes, "STEP_ROWS", 100)
+    assert filled.pipeline("WATCH n", "MULTI", "INCR n", "ZCARD z", "HLEN h", "EXEC")[-1] == [1, SIZE, SIZE]
+    assert filled("EVAL", "redis.call('INCR', 'n') return #redis.call('SPOP', 's', 5)", 0) == 5
+    assert filled.pipeline("GET n", "SCARD s") == [b"2", SIZE - 5]
+
+
+def test_an_index_forgets_the_writes_of_a_discarded_transaction(filled):
+    replies = filled.pipeline("MULTI", "ZADD z -1 new", "ZPOPMAX z", "ZCARD z", ["ZADD", "z", 1, "x" * 70_000], "EXEC")
+    assert refused(replies[-1], "the limit is 49,152")
+    assert filled.pipeline("ZRANGE z 0 0", "ZRANGE z -1 -1") == [[b"0"], [b"2999"]]
+
+
+def test_an_index_follows_other_writers_and_expiry(node, filled):
+    assert filled.pipeline("ZCARD z", "HLEN h") == [SIZE, SIZE]
+    node.sortedset("z").increment("5", 1e6)
+    node.sortedset("z").discard("6")
+    node.map("h").update({"1": None})
+    node.map("h").lwwregister("2").set("brief", ttl=0.001)
+    assert filled.pipeline("ZRANGE z -1 -1", "ZCARD z", "PEXPIRE z 1") == [[b"5"], SIZE - 1, 1]
+    until(lambda: filled.pipeline("HLEN h", "ZCARD z") == [SIZE - 2, 0], 30)
+    assert filled.pipeline("ZADD z 1 a", "ZRANGE z 0 -1") == [1, [b"a"]]
+
+
+def test_a_scan_finds_each_member_once(filled):
+    filled.pipeline("ZINCRBY z 0.5 7", "ZINCRBY z 1 new")
+    assert sorted(filled.scan("ZSCAN", "z")) == sorted(filled("ZRANGE z 0 -1 WITHSCORES"))
+
+
+def test_a_request_ends_although_its_indexes_displace_each_other(filled, monkeypatch):
+    monkeypatch.setattr(indexes, "INDEXED_MAX", 10)
+    monkeypatch.setattr(indexes, "TRIM_EVERY", 1)
+    assert filled.pipeline("MULTI", "ZCARD z", "HLEN h", "EXEC")[-1] == [SIZE, SIZE]
