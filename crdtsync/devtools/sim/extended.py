@@ -12,7 +12,19 @@ from functools import partial
 from typing import Any, cast
 
 from crdtsync.clocks.tokens import make_token
-from crdtsync.datatypes import bounded, cursor, expiry, ledger, lwwregister, pncounter, ranked, reservations, rights
+from crdtsync.datatypes import (
+    bounded,
+    cursor,
+    decimalcounter,
+    expiry,
+    ledger,
+    lwwregister,
+    pncounter,
+    ranked,
+    reservations,
+    rights,
+    sortedset,
+)
 from crdtsync.datatypes.registry import BY_NAME, DELETE, TYPES, everything_under
 from crdtsync.devtools.sim import models
 from crdtsync.devtools.sim.node import SimNode
@@ -110,6 +122,10 @@ CHOICES = (
     Choice(1, bounded.COMMIT, COUNTERS, _reservation),
     Choice(1, bounded.RELEASE, COUNTERS, _reservation),
     Choice(1, bounded.RECLAIM, DELETABLE, lambda rng: f"n{rng.randrange(3)}"),
+    Choice(2, decimalcounter.ADD, _both("decimalcounter"), lambda rng: rng.choice((0.1, -2.5))),
+    Choice(1, sortedset.ADD, _both("sortedset"), lambda rng: (rng.choice("ab"), _small(rng))),
+    Choice(1, sortedset.INCREMENT, _both("sortedset"), lambda rng: (rng.choice("ab"), rng.choice((0.1, -2.5)))),
+    Choice(1, sortedset.DISCARD, _both("sortedset"), lambda rng: rng.choice("ab")),
     Choice(6, lwwregister.SET, REGISTERS, _small),
     Choice(5, lwwregister.COMPARE_AND_SET, REGISTERS, lambda rng: (rng.choice((None, 0, 1, 2)), _small(rng))),
     Choice(2, pncounter.ADD_AND_GET, _both("pncounter"), lambda rng: rng.choice((1, -2))),
@@ -119,6 +135,9 @@ CHOICES = (
     Choice(0.5, cursor.DELETE, (cursor.place_of("reader"),), lambda rng: None),
 )
 WEIGHTS = [choice.weight for choice in CHOICES]
+# These seeds write no sorted sets or decimal counters, so that those which have found a fault keep their schedules.
+RECORDED_SEEDS = range(1_000_000, 50_000_000)
+RECORDED_WEIGHTS = [choice.weight * (choice.verb not in sortedset.VERBS + decimalcounter.VERBS) for choice in CHOICES]
 # The final write that every member must accept. It shows that each knows that the others support extension types.
 LAST_EXTENDED = Operation(
     "increment", top("last", bounded.CODE), 1, partial(models.execute, bounded.INCREMENT), self_checking=True
@@ -165,7 +184,7 @@ class ExtendedWorkload:
         rng = self._rng
         if rng.random() < UPDATE_SHARE:
             return [_checked("map.update", PROFILE, _record(rng), models.update)]
-        (choice,) = rng.choices(CHOICES, WEIGHTS)
+        (choice,) = rng.choices(CHOICES, RECORDED_WEIGHTS if self.world.seed in RECORDED_SEEDS else WEIGHTS)
         place, argument = rng.choice(choice.places), choice.argument(rng)
         operations = [self._operation(node, bucket, choice.verb, place, argument)]
         if choice.verb is lwwregister.SET and rng.random() < TTL_SHARE:

@@ -10,11 +10,12 @@ import zlib
 from collections.abc import Callable, Collection, Iterable
 from copy import deepcopy
 from datetime import timedelta
+from decimal import Decimal
 from typing import Any, cast
 
 from crdtsync import kernels
 from crdtsync.clocks.hybrid import ms_of_stamp
-from crdtsync.datatypes import bounded, expiry, ledger, lwwregister, pncounter, ranked
+from crdtsync.datatypes import bounded, decimalcounter, expiry, ledger, lwwregister, pncounter, ranked, sortedset
 from crdtsync.datatypes.escrow import Accounts
 from crdtsync.datatypes.registry import DELETE, TYPES
 from crdtsync.devtools.sim.history import Change
@@ -86,6 +87,8 @@ def state_of(txn: Txn, place: Place) -> Any:
         return {name: held for name, held in Accounts(rows, skip).rights.items() if held}
     if place.code == ledger.CODE:
         return {entry.pop("id", None): entry for entry in ledger.dump(rows, skip)}  # the count is under None
+    if place.code == sortedset.CODE:
+        return dict(info.value(rows, skip))
     return (info.dump or info.value)(rows, skip)
 
 
@@ -179,6 +182,10 @@ MODELS: dict[Verb, Model] = {
     ledger.LOAD: lambda txn, before, entries: before | {entry.pop("id"): entry for entry in deepcopy(entries)},
     bounded.INCREMENT: _increment,
     bounded.DECREMENT: _decrement,
+    decimalcounter.ADD: lambda txn, before, amount: [sum(before) + Decimal(str(amount))],
+    sortedset.ADD: lambda txn, before, given: before | {given[0]: given[1]},
+    sortedset.INCREMENT: lambda txn, before, given: before | {given[0]: before.get(given[0], 0) + given[1]},
+    sortedset.DISCARD: lambda txn, before, gone: {member: score for member, score in before.items() if member != gone},
     lwwregister.SET: lambda txn, before, value: value,
     lwwregister.COMPARE_AND_SET: lambda txn, before, given: given[1] if before == given[0] else before,
     pncounter.ADD_AND_GET: lambda txn, before, step: before + step,
