@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 import pymysql
 
@@ -21,17 +22,24 @@ UNTRUSTED = (1418, 1419)  # a function or a trigger
 
 def alter(db: Database, statements: Sequence[str]) -> None:
     """In a session of their own, whose settings they may change.  Raises SchemaRefused or Unavailable."""
-    with unavailable_on_error(), db.script_apart() as run:  # an index on a large table takes long
-        try:
-            run([SHORT_WAIT, *statements])
-        except pymysql.MySQLError as error:
-            if error_number(error) in (0, *OUTAGES) or error_number(error) in CLIENT_ERRORS:
-                raise
-            if error_number(error) in UNTRUSTED:
-                advice = services.how_to_set(db, ("log_bin_trust_function_creators", "ON"))
-                raise SchemaRefused(
-                    f"the server has a binary log and does not trust it. {advice}".rstrip(".")
-                ) from None
-            raise SchemaRefused(
-                QUOTED_VALUE.sub("'...'", error_text(error)), is_passing=error_number(error) in PASSING
-            ) from None
+    with unavailable_on_error(), db.script_apart() as run, _refused_on_error(db):
+        run([SHORT_WAIT, *statements])
+
+
+def define_program(db: Database, statements: Sequence[str]) -> None:
+    """Like `alter`, where the last statement has a body.  It ends its request, or MySQL would keep a semicolon."""
+    with unavailable_on_error(), db.apart(is_unhurried=True) as session, _refused_on_error(session):
+        session.run([SHORT_WAIT, *statements])
+
+
+@contextmanager
+def _refused_on_error(db: Database) -> Iterator[None]:
+    try:
+        yield
+    except pymysql.MySQLError as error:
+        if (number := error_number(error)) in (0, *OUTAGES) or number in CLIENT_ERRORS:
+            raise
+        if number in UNTRUSTED:
+            advice = services.how_to_set(db, ("log_bin_trust_function_creators", "ON"))
+            raise SchemaRefused(f"the server has a binary log and does not trust it. {advice}".rstrip(".")) from None
+        raise SchemaRefused(QUOTED_VALUE.sub("'...'", error_text(error)), is_passing=number in PASSING) from None

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from crdtsync.hub.connectors.mysql import guards, values
-from crdtsync.hub.connectors.mysql.alterations import alter
+from crdtsync.hub.connectors.mysql.alterations import alter, define_program
 from crdtsync.hub.connectors.mysql.database import Database, quote, table_name, text_literal, unavailable_on_error
 from crdtsync.hub.connectors.mysql.details import CONSTRAINT
 from crdtsync.hub.connectors.mysql.exact import collations, products
@@ -25,7 +25,7 @@ HIDDEN = (
 
 def create(db: Database, wanted: SchemaObject) -> None:
     assert isinstance(wanted, MySQLObject)
-    alter(db, _creation(db, wanted))
+    _run(db, wanted, _creation(db, wanted))
 
 
 def update(db: Database, wanted: SchemaObject, present: SchemaObject) -> None:
@@ -60,7 +60,7 @@ def _replace_program(db: Database, wanted: MySQLObject, present: MySQLObject) ->
     kind = wanted.id.kind
     if is_mariadb or kind == "view":
         *settings, statement = _creation(db, wanted)
-        alter(db, [*settings, statement.replace("CREATE ", "CREATE OR REPLACE ", 1)])
+        define_program(db, [*settings, statement.replace("CREATE ", "CREATE OR REPLACE ", 1)])
     else:  # under the lock, no row is written while its trigger is missing
         locking = [f"LOCK TABLES {table_name(wanted.id.table)} WRITE"] if kind == "trigger" else []
         _replace(db, [*locking, f"DROP {kind.upper()} {quote(wanted.id.name)}"], wanted, present)
@@ -70,11 +70,16 @@ def _replace(db: Database, dropping: list[str], wanted: MySQLObject, present: My
     """If the new object is refused, the old one is put back."""
     old = _creation(db, present)
     try:
-        alter(db, [*dropping, *_creation(db, wanted)])
+        _run(db, wanted, [*dropping, *_creation(db, wanted)])
     except SchemaRefused:
         with suppress(SchemaRefused):  # as when it has not been dropped
-            alter(db, old)
+            _run(db, present, old)
         raise
+
+
+def _run(db: Database, created: MySQLObject, statements: Sequence[str]) -> None:
+    run = define_program if created.id.kind in PROGRAMS else alter
+    run(db, statements)
 
 
 def _creation(db: Database, wanted: MySQLObject) -> list[str]:
