@@ -60,6 +60,9 @@ def limit_table() -> Iterator[str]:
         ),
         ("all loaded scripts", size(limits.SCRIPT_CACHE_BYTES_MAX), "the least recently used gets `NOSCRIPT`"),
         ("indexed members of a database", f"{limits.INDEXED_MAX:,}", "the least recently used index is dropped"),
+        ("unread messages of a subscriber", size(limits.UNHEARD_BYTES_MAX), "the connection is closed"),
+        ("messages that wait for one member", size(limits.RELAYED_BYTES_MAX), "further ones are dropped, and counted"),
+        ("all subscriptions", size(limits.SUBSCRIPTION_BYTES_MAX), "an error"),
         ("watched keys of a connection", f"{limits.WATCHED_MAX:,}", "an error"),
         ("a pipeline", f"{size(limits.READ_BYTES)} are read at a time", "the rest waits in the network"),
         (

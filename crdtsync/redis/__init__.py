@@ -10,6 +10,7 @@ The path of a request:
     executor             runs the requests of a round as one transaction of the store
     commands/            one module for each group of commands, and the table of all
     scripts/             the sandbox for Lua scripts
+    channels/, inbox     publish and subscribe; how other threads hand work to the server's
     compiled             the compiled versions of the parser's and the commands' usual cases
 
 The data model:

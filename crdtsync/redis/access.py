@@ -19,6 +19,7 @@ from crdtsync.redis.parser import Request
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
 
+CHANNELS = "redis-channels"  # roles treat a channel as a key of this bucket
 USE_AUTH = "Give the client a token from `crdtsync access token create USER` as its password."
 
 
@@ -124,6 +125,23 @@ class Access:
         """Raise Denied unless the user may delete every key."""
         if not self.guard.allows(session.who, WRITE, database.name, ""):
             raise self.guard.denied(session.who, WRITE, database.name, "*")
+
+    def check_channel(self, session: Caller, action: str, channel: bytes) -> None:
+        """Raise Denied unless the user may READ or WRITE a channel, and InvalidKey if its name is too long."""
+        self.guard.check(session.who, action, CHANNELS, name := _name(session.database, channel))
+        if action == WRITE:
+            self.guard.wrote(session.who, CHANNELS, name)
+
+    def check_channels_under(self, session: Caller, start: bytes) -> None:
+        """Raise Denied unless the user may read some channel whose name begins with `start`."""
+        self.guard.readable(session.who, CHANNELS, names.common_start(start, session.database.name_max).decode())
+
+    def may_hear(self, session: Caller, channel: bytes) -> bool:
+        """Return whether a subscriber gets a message. Its roles may have changed since it subscribed."""
+        if not self.guard.enabled:
+            return self.is_open
+        name = _name(session.database, channel)
+        return not _has_expired(session) and self.guard.allows(session.who, READ, CHANNELS, name)
 
     def readable(self, session: Caller) -> Callable[[str], bool]:
         """Return the filter for a listing of names. Raises Denied if the user may read none."""

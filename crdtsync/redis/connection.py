@@ -11,7 +11,14 @@ from typing import Any, Protocol
 
 from crdtsync.errors import BadRequest, CrdtsyncError, ServerBusy
 from crdtsync.redis import replies
-from crdtsync.redis.limits import ANONYMOUS_BYTES_MAX, HANDSHAKE_SECONDS, READ_BYTES, STALL_SECONDS, UNREAD_BYTES_MAX
+from crdtsync.redis.limits import (
+    ANONYMOUS_BYTES_MAX,
+    HANDSHAKE_SECONDS,
+    READ_BYTES,
+    STALL_SECONDS,
+    UNHEARD_BYTES_MAX,
+    UNREAD_BYTES_MAX,
+)
 from crdtsync.redis.parser import Parser, ProtocolError
 from crdtsync.redis.poller import Poller
 from crdtsync.redis.session import Session, Shared
@@ -47,7 +54,7 @@ class Connection:
     def __init__(self, host: Host, accepted: socket.socket, address: str) -> None:
         """`accepted` does not block, and now belongs to the connection."""
         self._host, self._poller, self._ready, self._socket = host, host.poller, host.ready, accepted
-        self.session = Session(host.shared, address)
+        self.session = Session(host.shared, address, self._wake)
         self._parser = Parser(self.session.requests, host.shared.node.config.cluster.value_bytes_max)
         self._tls = None if host.tls is None else Tls(host.tls)
         self._unsent = bytearray()  # what the socket has had no room for
@@ -150,10 +157,14 @@ class Connection:
         if answered := session.replies:
             self._reply(b"".join(answered))
             answered.clear()
+            if session.subscriptions and len(self._unsent) > UNHEARD_BYTES_MAX:
+                self.drop(f"a subscriber may leave {UNHEARD_BYTES_MAX:,} bytes of messages unread")
         if session.is_ending:
             self._end(b"")
         elif session.requests or session.steps is not None:
-            if not self._is_stalled:
+            if session.is_waiting:
+                self._choose_events()
+            elif not self._is_stalled:
                 self._ready[self] = None
         elif self._has_ended or self._parser.buffered:
             self._await_requests()
@@ -162,6 +173,10 @@ class Connection:
             if not (self.buffered or self._unsent or session.queue):  # it holds nothing, as is usual
                 return
         self._report()
+
+    def _wake(self) -> None:
+        self._ready[self] = None
+        self._choose_events()
 
     def _await_requests(self) -> None:
         buffered = self.received = self._parser.buffered
@@ -213,8 +228,9 @@ class Connection:
             self._shut_down()
 
     def _choose_events(self) -> None:
-        events = (WRITABLE if self._unsent else 0) | (0 if self._is_silent or self._is_stalled else READABLE)
-        if events != self._events:
+        is_paused = self._is_silent or self._is_stalled or self.session.is_waiting
+        events = (WRITABLE if self._unsent else 0) | (0 if is_paused else READABLE)
+        if events != self._events and not self._is_lost:
             self._events = events
             self._poller.watch(self._socket, events)
 

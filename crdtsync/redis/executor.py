@@ -24,6 +24,7 @@ from typing import Any, TypeVar
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, NotDurable, Overloaded
 from crdtsync.redis import replies
 from crdtsync.redis.commands.arguments import wrong_arity
+from crdtsync.redis.commands.channels import WHILE_SUBSCRIBED
 from crdtsync.redis.commands.refused import refusal
 from crdtsync.redis.commands.spec import Command, InMulti, Kind, Steps
 from crdtsync.redis.commands.table import COMMANDS
@@ -75,7 +76,8 @@ class Executor:
             requests = session.requests
             # Most clients send one request at a time, which is a run by itself and needs no `_advance`.
             is_single = len(requests) == 1 and self._is_open and session.steps is None and session.queue is None
-            if commands := (is_single and ALONE.get(requests[0][0])) or self._advance(session):
+            single = is_single and not session.subscriptions and ALONE.get(requests[0][0])
+            if commands := single or self._advance(session):
                 runs[session.database].append((session, commands))
         for database, some in runs.items():
             self._run_together(database, some)
@@ -92,6 +94,8 @@ class Executor:
         return []
 
     def _run_of(self, session: Session) -> list[Command]:
+        if session.only_listens:
+            return []
         commands: Iterator[Any] = takewhile(bool, map(IN_RUNS.get, map(_name_of, session.requests)))
         run = list(commands if self._is_open else self._access.permitted(session, commands))
         return run[: _whole_transactions(session, run)] if MULTI in run or EXEC in run else run
@@ -119,6 +123,7 @@ class Executor:
         """Make a call, and only if it succeeds run what it has left in `Shared.after_commit`."""
         effects = self._shared.after_commit
         effects.clear()
+        self._shared.published = 0
         result = call(*arguments)
         for effect in effects:
             effect()
@@ -254,6 +259,9 @@ class Executor:
         if command.needs_user and not self._is_open:
             self._access.check_user(session)
             self._access.check_keys(session, command, request)
+        if session.only_listens and command.name not in WHILE_SUBSCRIBED:
+            allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET"
+            raise ErrorReply(f"Can't execute '{command.name.lower()}': only {allowed} are allowed in this context")
         if session.queue is not None and command.in_multi is InMulti.REFUSED:
             raise ErrorReply(f"{command.name} is not allowed inside MULTI, which is one batch of one bucket")
         return command

@@ -29,3 +29,6 @@ SCRIPT_BYTES_MAX = 256 * KIB  # of a script's source. No limit of time can inter
 SCRIPT_CACHE_BYTES_MAX = 16 * MIB  # of all sources. Beyond it, the least recently used are forgotten
 INDEXED_MAX = 5_000_000  # entries in the indexes of one database. Beyond it, the least recently used are dropped
 REMOVED_AT_ONCE = 5000  # rows that a command removes in one step, where it may take several
+UNHEARD_BYTES_MAX = 32 * MIB  # of the messages that a subscriber has not read. Beyond it, it is disconnected
+RELAYED_BYTES_MAX = 32 * MIB  # of the messages that wait for one member, and of those of one transaction
+SUBSCRIPTION_BYTES_MAX = 64 * MIB  # of the subscriptions of all connections

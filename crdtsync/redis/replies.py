@@ -81,6 +81,10 @@ class Protocol(NamedTuple):
     def set(self, members: Iterable[bytes]) -> bytes:
         return array(map(bulk, members), b"~" if self.version == 3 else b"*")
 
+    def push(self, items: Iterable[bytes]) -> bytes:
+        """Encode a message of a channel, or the confirmation of a subscription."""
+        return array(items, b">" if self.version == 3 else b"*")
+
     def map(self, pairs: Iterable[tuple[bytes, bytes]]) -> bytes:
         """Encode (name, encoded value) pairs."""
         if self.version == 3:

@@ -30,7 +30,8 @@ class Rounds:
     def __init__(self, shared: Shared, tls: ssl.SSLContext | None, listening: socket.socket) -> None:
         self.shared, self.tls, self.poller = shared, tls, Poller()
         self.ready: dict[Connection, None] = {}
-        self._acceptor, self._stop = Acceptor(listening, self.poller, self._admit), _Stop(self.poller)
+        self._acceptor, self._is_stopped = Acceptor(listening, self.poller, self._admit), False
+        shared.inbox.open(self.poller)
         self._executor = Executor(shared)
         self._connections: dict[Connection, None] = {}  # oldest first
         self._connections_max = connection_limit("redis", CONNECTIONS_MAX)
@@ -39,7 +40,7 @@ class Rounds:
     def run(self) -> None:
         """Serve until `stop`, and then close all sockets."""
         try:
-            while not self._stop.is_set:
+            while not self._is_stopped:
                 self.poller.poll(waits=not self.ready)
                 ready = list(self.ready)
                 self.ready.clear()
@@ -50,7 +51,10 @@ class Rounds:
 
     def stop(self) -> None:
         """Make `run` return after the present round."""
-        self._stop.set()
+        self.shared.inbox.post(self._note_stop)
+
+    def _note_stop(self) -> None:
+        self._is_stopped = True
 
     def _serve(self, group: list[Connection]) -> None:
         try:
@@ -68,7 +72,7 @@ class Rounds:
         self._acceptor.close()
         for connection in list(self._connections):
             connection.abort()
-        self._stop.close()
+        self.shared.inbox.close()
         self.poller.close()
         with self.shared.node.local.store.lock:
             for database in self.shared.databases:
@@ -107,29 +111,6 @@ class Rounds:
             while self._buffered > BUFFERED_BYTES_MAX:
                 largest = max(self._connections, key=attrgetter("buffered"))
                 largest.drop(f"all connections together may hold {BUFFERED_BYTES_MAX:,} bytes, and it holds the most")
-
-
-class _Stop:
-    """A flag that any thread may set, which wakes the poller."""
-
-    def __init__(self, poller: Poller) -> None:
-        self.is_set = False
-        self._sender, self._receiver = socket.socketpair()
-        poller.add(self._receiver, self)
-
-    def set(self) -> None:
-        with suppress(OSError):  # it is already closed
-            self._sender.shutdown(socket.SHUT_WR)
-
-    def on_events(self, events: int) -> None:
-        self.is_set = True
-
-    def on_bug(self) -> None:
-        """Do nothing: `on_events` cannot fail."""
-
-    def close(self) -> None:
-        self._sender.close()
-        self._receiver.close()
 
 
 def _groups(connections: Iterable[Connection]) -> Iterator[list[Connection]]:

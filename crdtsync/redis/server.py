@@ -64,6 +64,7 @@ class RedisServer:
         self._thread = threading.Thread(target=self._rounds.run, name=THREAD, daemon=True)
         self._thread.start()
         try:
+            self._shared.relay.open()
             node.attach(self)
         except BaseException:
             self.close()
@@ -79,6 +80,7 @@ class RedisServer:
         self._node.detach(self)
         self._rounds.stop()
         self._thread.join()
+        self._shared.relay.close()
         self._shared.access.guard.audit.flush(counts=True)
 
     def __enter__(self) -> RedisServer:
@@ -96,6 +98,7 @@ class RedisServer:
             "encryption": "plaintext" if self._rounds.tls is None else "tls",
             "connections": len(self._shared.sessions), "commands": self._shared.commands_run,
             "scripts": self._shared.interpreter is not None, "refused_commands": dict(self._shared.refused),
+            "dropped_messages": self._shared.relay.dropped(),
         }  # fmt: skip
 
     def state_changed(self, state: str) -> None:

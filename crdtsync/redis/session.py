@@ -6,14 +6,17 @@ import logging
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import count
+from itertools import count, repeat
 from typing import TYPE_CHECKING
 
 from crdtsync.access import ANONYMOUS, Principal
 from crdtsync.redis.access import Access
+from crdtsync.redis.channels.broker import Broker
+from crdtsync.redis.channels.relay import Relay
 from crdtsync.redis.commands.spec import Command
 from crdtsync.redis.cursors import Cursors
 from crdtsync.redis.database import Database
+from crdtsync.redis.inbox import Inbox
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import RESP2, Protocol
 from crdtsync.redis.scripts.cache import ScriptCache
@@ -40,6 +43,9 @@ class Shared:
         self.refused: Counter[str] = Counter()  # the commands that the node does not have, by name
         self.scripts, self.interpreter = ScriptCache(), Interpreter() if is_installed() else None
         self.after_commit: list[Callable[[], None]] = []  # effects of the present transaction outside the store
+        self.published = 0  # bytes of the messages among those effects
+        self.inbox, self.broker = Inbox(), Broker(access)
+        self.relay = Relay(node, self.broker, self.inbox.post)
 
     def note_refused(self, name: str) -> None:
         """Count a command that the node does not have, since many libraries hide its error."""
@@ -60,7 +66,9 @@ class Queue:
 class Session:
     """Does no I/O: the connection fills `requests`, and sends `replies`."""
 
-    def __init__(self, shared: Shared, address: str) -> None:
+    def __init__(self, shared: Shared, address: str, wake: Callable[[], None]) -> None:
+        """`wake` has the session served in the next round, although no request has arrived."""
+        self._wake = wake
         self.shared, self.id, self.address = shared, next(shared.ids), address
         self.requests: deque[Request] = deque()
         self.replies: list[bytes] = []
@@ -70,6 +78,8 @@ class Session:
         self.certified: Principal | None = None  # by the client's certificate
         self.certified_until = 0.0  # seconds since 1970
         self.client_library: dict[bytes, bytes] = {}  # from CLIENT SETINFO
+        self.subscriptions: dict[bytes, dict[bytes, None]] = {}  # which the broker maintains
+        self.is_waiting = False  # for other members, so that it needs no serving
         self.watch = Watch()
         self.reset()
 
@@ -81,3 +91,22 @@ class Session:
         self.name = b""
         self.queue: Queue | None = None
         self.shared.watches.end(self.watch)
+        self.shared.broker.forget(self)
+
+    @property
+    def only_listens(self) -> bool:
+        """RESP2 cannot tell a reply from a message, so its subscribers may send only a few commands."""
+        return bool(self.subscriptions) and self.protocol is RESP2
+
+    def push(self, data: bytes) -> None:
+        """Send a message that is no reply."""
+        self.replies.append(data)
+        self._wake()
+
+    def wait(self) -> None:
+        """Leave the present command without a reply, and run no other, until `resume`."""
+        self.steps, self.is_waiting = repeat(None), True
+
+    def resume(self, make_reply: Callable[[], bytes]) -> None:
+        self.steps, self.is_waiting = iter(make_reply, None), False
+        self._wake()

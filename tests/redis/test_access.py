@@ -89,6 +89,19 @@ def test_each_command_of_a_script_needs_the_role_and_its_write_is_audited(secure
     assert ("shop", "write", "default/cart:1", "ok") in secured.log()
 
 
+def test_channels_follow_the_present_roles(secured, user):
+    publisher, revoked = user("ada", "writer"), user("bob", "reader")
+    narrow = user("shop", Rule(READ, "redis-channels", "shop:"), Rule(WRITE, "default", ""))
+    for command in "SUBSCRIBE shop:1 hr", "PSUBSCRIBE hr*", "PUBLISH shop:1 x", "PUBSUB NUMSUB hr":
+        assert refused(narrow(command), "NOPERM"), command
+    assert refused(narrow("EVAL", FORWARD, 0, "PUBLISH", "hr", "x"), "NOPERM")
+    revoked("SUBSCRIBE hr")
+    assert narrow.pipeline("PUBSUB CHANNELS", "PSUBSCRIBE *") == [[], [b"psubscribe", b"*", 1]]
+    secured.registry.remove_user("bob")
+    assert publisher.pipeline("PUBLISH hr secret", "PUBLISH shop:1 open") == [0, 1]
+    assert narrow.read() == [b"pmessage", b"*", b"shop:1", b"open"] and refused(revoked("PING"), "NOAUTH")
+
+
 def test_a_revocation_reaches_an_open_connection_and_its_transaction(secured, node, user):
     wire = user("ada", "writer")
     wire.pipeline("MULTI", "SET a 1")

@@ -91,7 +91,7 @@ def test_redis_benchmark(node, server, pipeline):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("site", ["django_site.py", "flask_site.py"])
+@pytest.mark.parametrize("site", ["django_site.py", "flask_site.py", "python_libraries.py"])
 def test_web_frameworks_at_two_sites(sites, site):
     python = installed("redis-frameworks") / "bin/python"
     if not python.exists():
@@ -100,11 +100,20 @@ def test_web_frameworks_at_two_sites(sites, site):
 
 
 @pytest.mark.long
-def test_node_redis_and_ioredis(server):
+@pytest.mark.parametrize("script", ["node_client.cjs", "node_libraries.cjs"])
+def test_the_libraries_of_node_js(sites, script):
     modules, node = (
         installed("node-redis") / "node_modules",
         program("node", installed("nodejs") / "bin", advice=ADVICE),
     )
     if not modules.exists():
         absent(f"node-redis is not installed ({ADVICE})")
-    assert run(node, PROGRAMS / "node_client.cjs", f"{server.url}/1", NODE_PATH=str(modules)) == "done\n"
+    assert run(node, PROGRAMS / script, *sites, NODE_PATH=str(modules)) == "done\n"
+
+
+@pytest.mark.long
+def test_laravels_throttles(server):
+    if not Path("/usr/share/php/Illuminate/Redis").exists():
+        absent(f"Laravel is not installed ({ADVICE})")
+    counts = run(program("php", advice=ADVICE), PROGRAMS / "laravel.php", f"{server.url}/1")
+    assert counts == '{"requests":3,"jobs":3,"locks":20}'

@@ -36,7 +36,7 @@ def test_other_clients_are_served_during_long_work(node, filled, monkeypatch, co
     monkeypatch.setattr(indexes, "STEP_ROWS", 100)
     monkeypatch.setattr(transaction, "REMOVED_AT_ONCE", 100)
     shared = Shared(node, ["default"], Access(node, needs_login=False), COMMANDS)
-    executor, slow, other = Executor(shared), Session(shared, ""), Session(shared, "")
+    executor, slow, other = Executor(shared), *(Session(shared, "", wake=lambda: None) for _ in range(2))
     slow.requests.append(words(command))
     while not slow.replies:
         other.requests.append(words("INCR n"))

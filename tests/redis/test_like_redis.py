@@ -7,6 +7,7 @@ import pytest
 import crdtsync
 from crdtsync import kernels
 from crdtsync.redis import serve_redis
+from crdtsync.redis.commands.channels import CHANNELS
 from crdtsync.redis.commands.refused import REASONS
 from crdtsync.redis.commands.scripts import SCRIPTS
 from crdtsync.redis.commands.table import COMMANDS
@@ -200,5 +201,5 @@ def test_every_command_of_redis_is_served_or_refused_with_a_reason(wire, redis):
 def test_the_random_commands_have_every_command_on_keys():
     templates = drawn.parsed(f"{drawn.TEMPLATES};{drawn.BY_NAME};{drawn.RARE};{drawn.OUTSIDE_MULTI}")
     tested = {template[0].encode() for template in templates} | set(b"MULTI WATCH SCAN DBSIZE RANDOMKEY".split())
-    tested |= {each.name.encode() for each in SCRIPTS.commands}  # test_scripts.py compares these
+    tested |= {each.name.encode() for each in SCRIPTS.commands + CHANNELS.commands}  # their own tests compare these
     assert COMMANDS.keys() - tested == set(b"AUTH COMMAND CONFIG INFO QUIT RESET TIME".split())

@@ -20,12 +20,6 @@ class Members(NamedTuple):
     items: list
 
 
-class Push(NamedTuple):
-    """RESP3 sends the messages of channels in this type."""
-
-    items: list
-
-
 class Null(NamedTuple):
     spelling: bytes
 
@@ -83,7 +77,11 @@ class Wire:
         if kind == b"%":
             return {self.read(): self.read() for _ in range(int(rest))}
         items = [self.read() for _ in range(int(rest))]
-        return {b"*": items, b"~": Members(items), b">": Push(items)}[kind]
+        return {b"*": items, b"~": Members(items)}[kind]
+
+    def rest(self):
+        """Return all bytes up to the end of the connection."""
+        return self._file.read()
 
     def is_closed(self):
         """Wait for the end of the connection, and return whether no reply came before it."""

@@ -29,6 +29,8 @@ def unknown_subcommand(request: Request, offered: str) -> ErrorReply:
 def ping(session: Session, request: Request) -> bytes:
     if len(request) > 2:
         raise wrong_arity(request[0])
+    if session.only_listens:
+        return array([bulk(b"pong"), bulk(b"".join(request[1:]))])
     return bulk(request[1]) if len(request) == 2 else b"+PONG\r\n"
 
 

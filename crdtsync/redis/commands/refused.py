@@ -23,9 +23,6 @@ REASONS = {
         "BITCOUNT BITFIELD BITFIELD_RO BITOP BITPOS GETBIT PFADD PFCOUNT PFDEBUG PFMERGE PFSELFTEST SETBIT"
     ),
     "a node stores no functions. Use EVAL": "FCALL FCALL_RO FUNCTION",
-    "a node passes on no messages. The store's change feed reports changes": (
-        "PSUBSCRIBE PUBLISH PUBSUB PUNSUBSCRIBE SPUBLISH SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE UNSUBSCRIBE"
-    ),
     "nodes replicate by themselves, and each takes writes. Connect as to a single server": (
         "ASKING CLUSTER FAILOVER PSYNC READONLY READWRITE REPLCONF REPLICAOF ROLE SENTINEL SLAVEOF SYNC WAIT WAITAOF"
     ),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from crdtsync.redis.commands.channels import CHANNELS
 from crdtsync.redis.commands.connection import CONNECTION, unknown_subcommand
 from crdtsync.redis.commands.expiry import EXPIRY
 from crdtsync.redis.commands.hashes import HASHES
@@ -17,6 +18,7 @@ from crdtsync.redis.replies import array, bulk, integer
 from crdtsync.redis.session import Session
 
 FLAGS = {Kind.READ: [b"+readonly\r\n"], Kind.WRITE: [b"+write\r\n"]}
+SHARD_CHANNELS = {"SPUBLISH": (1, 1, 1), "SSUBSCRIBE": (1, -1, 1), "SUNSUBSCRIBE": (1, -1, 1)}  # listed like keys
 EMPTY_PARTS = 4  # ACL categories, tips, key specifications and subcommands
 
 
@@ -44,10 +46,10 @@ def _key_positions(command: Command) -> tuple[int, int, int]:
     """Return the position of the first key, that of the last or -1, and the step between them."""
     parts = [keys for keys in (command.reads, command.writes) if isinstance(keys, slice) and keys.start]
     if not parts:
-        return 0, 0, 0
+        return SHARD_CHANNELS.get(command.name, (0, 0, 0))
     last = -1 if any(part.stop is None for part in parts) else max(part.stop for part in parts) - 1
     return min(part.start for part in parts), last, parts[0].step or 1
 
 
-GROUPS = (STRINGS, COUNTERS, HASHES, SETS, SORTED_SETS, EXPIRY, KEYS, TRANSACTIONS, SCRIPTS, CONNECTION)
+GROUPS = (STRINGS, COUNTERS, HASHES, SETS, SORTED_SETS, EXPIRY, KEYS, TRANSACTIONS, SCRIPTS, CHANNELS, CONNECTION)
 COMMANDS = {each.name.encode(): each for group in GROUPS for each in group.commands}
