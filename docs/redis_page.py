@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from crdtsync.config import KIB, MIB
+from crdtsync.datatypes.large_strings import DATA_BYTES_MAX
 from crdtsync.redis import limits
 from crdtsync.redis.commands.refused import REASONS
 from crdtsync.redis.commands.table import COMMANDS, GROUPS
@@ -43,7 +44,11 @@ def size(count: int) -> str:
 
 def limit_table() -> Iterator[str]:
     rows = [
-        ("an argument", "`cluster.value_bytes_max`, 1 MiB by default", CLOSED),
+        (
+            "a value or other argument",
+            f"{size(DATA_BYTES_MAX)}, or a `cluster.value_bytes_max` above that or below 1 MiB",
+            "an error",
+        ),
         ("arguments of a command", f"{limits.ARGUMENTS_MAX:,}", CLOSED),
         ("a command, or those of one `MULTI`", size(limits.REQUEST_BYTES_MAX), CLOSED),
         ("an inline command", size(limits.INLINE_BYTES_MAX), CLOSED),

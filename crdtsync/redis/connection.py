@@ -55,7 +55,7 @@ class Connection:
         """`accepted` does not block, and now belongs to the connection."""
         self._host, self._poller, self._ready, self._socket = host, host.poller, host.ready, accepted
         self.session = Session(host.shared, address, self._wake)
-        self._parser = Parser(self.session.requests, host.shared.node.config.cluster.value_bytes_max)
+        self._parser = Parser(self.session.requests, self.session.database.string_max)
         self._tls = None if host.tls is None else Tls(host.tls)
         self._unsent = bytearray()  # what the socket has had no room for
         self._events = READABLE  # those that the poller reports
@@ -180,7 +180,8 @@ class Connection:
 
     def _await_requests(self) -> None:
         buffered = self.received = self._parser.buffered
-        if buffered > ANONYMOUS_BYTES_MAX and self.session.shared.access.is_stranger(self.session):
+        is_large = buffered > ANONYMOUS_BYTES_MAX or self._parser.oversized
+        if is_large and self.session.shared.access.is_stranger(self.session):
             self._fail(ProtocolError(f"before AUTH, a command may have {ANONYMOUS_BYTES_MAX:,} bytes"))
         if self._has_ended:
             self._end(self._fault)

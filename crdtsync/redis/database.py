@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from crdtsync.datatypes import orset
+from crdtsync.datatypes import large_strings, orset
+from crdtsync.redis.census import Census
 from crdtsync.redis.indexes import Indexes
 from crdtsync.redis.plain_hashes import PlainHashes
 from crdtsync.rows.keys import place_of
@@ -22,6 +23,8 @@ class Database:
         limits = node.config.cluster
         self.name_max, self.value_max = limits.key_bytes_max, limits.value_bytes_max
         self.depth_max, self.batch_max = limits.depth_max, limits.batch_bytes_max
+        self.string_max = large_strings.data_bytes_max(self.value_max)
+        self.census = Census()
         self.plain_hashes = PlainHashes(self.store, name)
         self.indexes = Indexes(self.store, name)
         self.witnesses: dict[bytes, bytes] = {}  # see `Keyspace.holds`

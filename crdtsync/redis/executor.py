@@ -21,7 +21,7 @@ from itertools import chain, islice, takewhile
 from operator import itemgetter
 from typing import Any, TypeVar
 
-from crdtsync.errors import BatchTooLarge, CrdtsyncError, NotDurable, Overloaded
+from crdtsync.errors import BatchTooLarge, CrdtsyncError, NotDurable, Overloaded, ValueTooLarge
 from crdtsync.redis import replies
 from crdtsync.redis.commands.arguments import wrong_arity
 from crdtsync.redis.commands.channels import WHILE_SUBSCRIBED
@@ -35,7 +35,7 @@ from crdtsync.redis.hub_records import entity_of
 from crdtsync.redis.indexes import NotIndexed
 from crdtsync.redis.keyspace import Keyspace, read
 from crdtsync.redis.limits import ARGUMENT_OVERHEAD, REQUEST_BYTES_MAX, TURN_SECONDS
-from crdtsync.redis.parser import Request
+from crdtsync.redis.parser import Oversized, Request
 from crdtsync.redis.replies import OK, QUEUED, ErrorReply
 from crdtsync.redis.session import Queue, Session, Shared
 from crdtsync.redis.transaction import write
@@ -251,6 +251,8 @@ class Executor:
         return reply
 
     def _admitted(self, session: Session, request: Request) -> Command:
+        if isinstance(request, Oversized):
+            raise ValueTooLarge(request.reason, hint="Compress or split the value.")
         command = COMMANDS.get(request[0].upper())
         if command is None:
             raise refusal(self._shared, request)

@@ -335,8 +335,38 @@ class Keyspace:
         if is_complete and len(groups) <= count:
             return Page(found, None)
         last = looked_at[-1][0]
-        is_hub_state = not start and last.startswith(names.HUB_STATE)  # which has more keys than the hub has records
-        return Page(found, (names.HUB_STATE if is_hub_state else last) + b"\xff")
+        return Page(found, last + b"\xff" if start else _after_key(last))
+
+    def heads(self, after: bytes) -> tuple[set[bytes], bytes | None]:
+        """Return the heads of the next keys, and the `after` for more or None. It is quicker than `page`."""
+        rows, is_complete = self.some_rows(b"", max(after, AFTER_SYSTEM), 2 * SLICE)
+        live = {rowkey[: rowkey.index(0) + 1] for rowkey, image in rows if not row_dead(image)}
+        doubted = {head for head in live if MARK_START in head or head[0] == TILDE}
+        if self._any_expired:
+            doubted.update(head for head in live if self._may_have_expired(head))
+        if is_complete:
+            following = None
+        else:
+            doubted.add(last := name_of(rows[-1][0]) + b"\0")  # its live rows may be still to come
+            following = _after_key(last)
+        return (live - doubted).union(filter(self._is_listed, doubted)), following
+
+    def count_expiring(self, heads: set[bytes]) -> int:
+        """Return how many of these keys have a deadline."""
+        known = (self._expiring.get(head[:-1].decode(), {}).get(head) for head in heads) if self._expiring else ()
+        return sum(deadline is not None and deadline.at != expiry.NEVER for deadline in known)
+
+    def _may_have_expired(self, head: bytes) -> bool:
+        return any(self.has_passed(each.at) for each in self._expiring.get(head[:-1].decode(), {}).values())
+
+    def _is_listed(self, head: bytes) -> bool:
+        self._expired = self._expired_in(head)
+        return self.original(head, 0) is not None and self.exists(head)
+
+
+def _after_key(head: bytes) -> bytes:
+    """Return where a listing goes on after a key. It skips the hub's state, which has more keys than it has records."""
+    return (names.HUB_STATE if head.startswith(names.HUB_STATE) else head) + b"\xff"
 
 
 def read(database: Database, work: Callable[[Keyspace], T]) -> T:

@@ -15,6 +15,7 @@ from crdtsync.redis.limits import ARGUMENT_OVERHEAD, ARGUMENTS_MAX, INLINE_BYTES
 Request = list[bytes]  # the command's name, and its arguments
 CRLF = b"\r\n"
 HEADER_BYTES_MAX = 32
+SKIPPED_BYTES_MAX = 512 << 20  # of an argument, as in Redis
 
 _LENGTH = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _WORD = re.compile(rb"""\s*+(?:"((?>(?:[^"\\]|\\.)*))"|'((?>(?:\\'|[^'])*))'|([^\s"']++))(?=\s|\Z)""", re.DOTALL)
@@ -26,8 +27,16 @@ class ProtocolError(Exception):
     """The input is malformed or too large. The connection cannot go on."""
 
 
+class Oversized(list[bytes]):
+    """It stands for a request that was skipped for its size. Its name is that of no command."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__([b""])
+        self.reason = reason
+
+
 class Parser:
-    """Appends each complete request to `requests`. An argument may have `argument_max` bytes."""
+    """Appends each complete request to `requests`. One with an argument beyond `argument_max` bytes is Oversized."""
 
     def __init__(self, requests: deque[Request], argument_max: int) -> None:
         self._requests, self._argument_max = requests, argument_max
@@ -35,6 +44,8 @@ class Parser:
         self._request: Request = []  # the complete arguments of an incomplete request
         self._missing = 0  # how many more it has
         self._request_bytes = 0
+        self.oversized = ""  # the reason why the incomplete request is being skipped
+        self._to_skip = 0  # bytes that are left of its present argument
         self.buffered = 0  # bytes held for an incomplete request
 
     def feed(self, data: bytes) -> None:
@@ -54,7 +65,9 @@ class Parser:
         """Parse any input. With `only_one`, stop at the end of a request and return whether it was reached."""
         at, is_done = 0, False
         while at < len(self._unparsed) and not is_done:
-            if self._missing:
+            if self._to_skip:
+                end: int | None = self._skip(at)
+            elif self._missing:
                 end = self._argument(at)
             else:
                 end = self._array(at) if self._unparsed[at] == ord("*") else self._inline(at)
@@ -83,10 +96,13 @@ class Parser:
         if (header := self._header(at, "bulk")) is None:
             return None
         length, start = header
-        if length < 0:
+        if not 0 <= length <= max(SKIPPED_BYTES_MAX, self._argument_max):
             raise ProtocolError("invalid bulk length")
         if length > self._argument_max:
-            raise ProtocolError(f"invalid bulk length: an argument may have {self._argument_max:,} bytes")
+            self.oversized = f"An argument has {length:,} bytes; the limit is {self._argument_max:,}."
+        if self.oversized:
+            self._to_skip = length + len(CRLF)
+            return start
         size, end = self._request_bytes + length + ARGUMENT_OVERHEAD, start + length
         if size > max(REQUEST_BYTES_MAX, 2 * self._argument_max):
             raise ProtocolError(f"a command may have {REQUEST_BYTES_MAX:,} bytes")
@@ -95,11 +111,22 @@ class Parser:
         if self._unparsed[end : end + len(CRLF)] != CRLF:
             raise ProtocolError("an argument is longer than its bulk length")
         self._request.append(bytes(self._unparsed[start:end]))
-        self._missing, self._request_bytes = self._missing - 1, size
-        if not self._missing:
-            self._requests.append(self._request)
-            self._request, self._request_bytes = [], 0
+        self._request_bytes = size
+        self._end_argument()
         return end + len(CRLF)
+
+    def _skip(self, at: int) -> int:
+        count = min(self._to_skip, len(self._unparsed) - at)
+        self._to_skip -= count
+        if not self._to_skip:
+            self._end_argument()
+        return at + count
+
+    def _end_argument(self) -> None:
+        self._missing -= 1
+        if not self._missing:
+            self._requests.append(Oversized(self.oversized) if self.oversized else self._request)
+            self._request, self._request_bytes, self.oversized = [], 0, ""
 
     def _header(self, at: int, kind: str) -> tuple[int, int] | None:
         end = self._unparsed.find(CRLF, at, at + HEADER_BYTES_MAX)

@@ -11,15 +11,16 @@ from decimal import Decimal
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from crdtsync.datatypes import decimalcounter, expiry, gset, lwwregister, pncounter
+from crdtsync.datatypes import decimalcounter, expiry, gset, large_strings, lwwregister, pncounter
 from crdtsync.datatypes.removal import DELETE, remove_some
-from crdtsync.errors import BatchTooLarge, CounterOverflow, CrdtsyncError, NotDurable
+from crdtsync.errors import BatchTooLarge, CounterOverflow, CrdtsyncError, NotDurable, ValueTooLarge
 from crdtsync.kernels import cell_add, latest_set, presence_add, row_dead, row_latest, value_pack
 from crdtsync.redis import names
 from crdtsync.redis.compiled import Shortcuts
 from crdtsync.redis.database import Database
 from crdtsync.redis.keyspace import SET, TILDE, Keyspace
-from crdtsync.redis.limits import REMOVED_AT_ONCE, SCRIPT_MEMORY_MAX
+from crdtsync.redis.limits import REMOVED_AT_ONCE, REQUEST_BYTES_MAX, SCRIPT_MEMORY_MAX
+from crdtsync.redis.text import untyped
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, Place, name_of, place_of
 from crdtsync.rows.txn import BoundedTxn, Verb, first_live, remove_if_live
@@ -43,6 +44,7 @@ class Transaction(Keyspace):
         self._stamp = txn.stamp(0)  # the earliest that a register can get
         self._counted: set[bytes] = set()  # the heads in which it has written a counter
         self._timed: set[bytes] = set()  # the heads from `key_to_write` that contain a deadline
+        self._large = 0  # bytes of the large strings that it has written
         self._marked = 0  # the events that `_mark_written` has seen
         self._measured = self._size = 0  # the events that `check_size` has seen, and the bytes of their rows
 
@@ -128,14 +130,20 @@ class Transaction(Keyspace):
 
     def encode(self, value: Any) -> bytes:
         """Return a value's payload. Raises ValueTooLarge or InvalidValue."""
-        return value_pack(value, self._value_max) or values.encode(value, self.database.depth_max, self._value_max)
+        if payload := value_pack(value, self._value_max):
+            return payload
+        most = large_strings.payload_bytes_max(self._value_max) if type(value) in (str, bytes) else self._value_max
+        return values.encode(value, self.database.depth_max, most)
 
     def encode_text(self, data: bytes) -> bytes:
         """Return the payload of `text.untyped(data)`."""
-        try:
-            return value_pack(data.decode(), self._value_max) or self.encode(data.decode())
-        except UnicodeDecodeError:
-            return self.encode(data)
+        self.check_length(len(data))
+        return self.encode(untyped(data))
+
+    def check_length(self, length: int) -> None:
+        """Raise ValueTooLarge unless a string may have so many bytes."""
+        if length > self.database.string_max:
+            raise ValueTooLarge(f"The value would have {length:,} bytes; the limit is {self.database.string_max:,}.")
 
     # -- writing
 
@@ -150,9 +158,14 @@ class Transaction(Keyspace):
 
     def set_register(self, scope: bytes, payload: bytes, keeps_deadline: bool = False) -> None:
         """Write the register of a key or field."""
+        if len(payload) > self._value_max:  # the store's limit for a batch leaves it out
+            self._large += len(payload)
+            if self._large > REQUEST_BYTES_MAX:
+                raise BatchTooLarge(f"The large values of a batch may have {REQUEST_BYTES_MAX:,} bytes.", hint="")
         rowkey = scope + lwwregister.CODE
         if self._timed and name_of(scope) + b"\0" in self._timed:
-            self.run(SET_KEEPING_DEADLINE if keeps_deadline else lwwregister.SET, rowkey, payload)
+            verb = SET_KEEPING_DEADLINE if keeps_deadline else lwwregister.SET
+            expiry.run(verb, self._txn, place_of(rowkey), payload)
             return
         txn = self._txn
         image = txn.get(rowkey)

@@ -183,7 +183,7 @@ class Identity:
 
     def _gaps_of(self, members: Members) -> FeatureGaps | None:
         missing = missing_features(members.values(), self.features, self._core.node)
-        return FeatureGaps(missing) if missing else None
+        return FeatureGaps(missing, self._core.config.cluster.value_bytes_max) if missing else None
 
     def _set_members(self, members: Members, gaps: FeatureGaps | None) -> None:
         self._core.member_records, self.gaps = members, gaps

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from crdtsync.datatypes import large_strings
 from crdtsync.errors import ActorsExhausted, BatchTooLarge, CrdtsyncError, DiskFull, EnvironmentFault, Overloaded
 from crdtsync.kernels import records_rows
 from crdtsync.storage.bucket import Bucket
@@ -103,7 +104,8 @@ class LocalWrites:
         size = logged + txn.saved_bytes
         if txn.records:
             size += len(record_types.rows_head(rows)) - len(record_types.rows_head(loose + len(txn.records)))
-        if size > limit:
+        value_max = self._core.config.cluster.value_bytes_max
+        if size > limit and size - sum(large_strings.size_in(each, value_max) for each in txn.rows.values()) > limit:
             raise BatchTooLarge.fitting(
                 f"A batch of {rows:,} rows takes {size:,} bytes; batch_bytes_max is {limit:,}.", rows * limit / size
             )

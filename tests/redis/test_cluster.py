@@ -216,6 +216,6 @@ def test_a_node_of_an_earlier_release_replicates_every_kind_of_key(stack, wire_t
     assert old("[node.get('h'), node.ttl('s') > 900]") == [{"n": {"lwwregister": "1", "pncounter": 2}}, True]
     old("[node.pncounter('s').increment(), node.map('h').pncounter('n').increment()]")
     until(lambda: wire.pipeline("GET s", "HGET h n") == [b"6", b"4"], 60)
-    for command in "ZADD z 1 a", "INCRBYFLOAT s 0.5":
+    for command in "ZADD z 1 a", "INCRBYFLOAT s 0.5", "SETRANGE large 2000000 x":
         assert "Upgrade crdtsync on that member" in wire(command).text
     old("node.close()")

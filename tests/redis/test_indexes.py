@@ -4,7 +4,7 @@ from itertools import chain
 
 import pytest
 
-from crdtsync.redis import indexes, transaction
+from crdtsync.redis import census, indexes, transaction
 from crdtsync.redis.access import Access
 from crdtsync.redis.commands.table import COMMANDS
 from crdtsync.redis.executor import Executor
@@ -78,3 +78,12 @@ def test_a_request_ends_although_its_indexes_displace_each_other(filled, monkeyp
     monkeypatch.setattr(indexes, "INDEXED_MAX", 10)
     monkeypatch.setattr(indexes, "TRIM_EVERY", 1)
     assert filled.pipeline("MULTI", "ZCARD z", "HLEN h", "EXEC")[-1] == [SIZE, SIZE]
+
+
+def test_info_counts_the_keys_of_each_database(filled, monkeypatch):
+    monkeypatch.setattr(census, "REST", 0)
+    filled.pipeline("SET a 1 EX 1000", "SET gone 1 PX 1", "SELECT 2", ["MSET", *PAIRS], "DEL 5", "SELECT 0")
+    until(lambda: filled("DBSIZE") == 4, 30)
+    lines = [b"# Keyspace", b"db0:keys=4,expires=1,avg_ttl=0", b"db2:keys=2999,expires=0,avg_ttl=0"]
+    assert filled.pipeline("MULTI", "INFO keyspace", "EXEC")[-1][0].splitlines() == lines
+    assert b"db0:keys=3,expires=0" in filled.pipeline("DEL a", "INFO")[1]

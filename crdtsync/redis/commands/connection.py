@@ -5,9 +5,16 @@ from __future__ import annotations
 import os
 import re
 import time
+from collections.abc import Generator
+from contextlib import suppress
+from typing import Any
 
+from crdtsync.access import READ
+from crdtsync.errors import CrdtsyncError
+from crdtsync.redis.census import STEPS_MAX
 from crdtsync.redis.commands.arguments import syntax_error, to_integer, wrong_arity
-from crdtsync.redis.commands.spec import Group, InMulti
+from crdtsync.redis.commands.spec import Group, InMulti, Step, Steps
+from crdtsync.redis.keyspace import Keyspace
 from crdtsync.redis.limits import CONNECTIONS_MAX, DATABASES
 from crdtsync.redis.parser import Request
 from crdtsync.redis.patterns import compile_pattern
@@ -153,15 +160,41 @@ def config(session: Session, request: Request) -> bytes:
     settings = {
         "appendonly": "yes", "appendfsync": {"each": "always", "os": "no"}.get(node.durability, "everysec"), "save": "",
         "databases": DATABASES, "maxclients": CONNECTIONS_MAX, "maxmemory": 0, "maxmemory-policy": "noeviction",
-        "proto-max-bulk-len": node.cluster.value_bytes_max, "timeout": 0,
+        "proto-max-bulk-len": session.database.string_max, "timeout": 0,
     }  # fmt: skip
     patterns = [compile_pattern(pattern.lower()) for pattern in request[2:]]
     wanted = (name for name in settings if any(pattern.matches(name.encode()) for pattern in patterns))
     return session.protocol.map((name.encode(), bulk(str(settings[name]).encode())) for name in wanted)
 
 
-@CONNECTION.session("INFO", -1, difference="It has a few fields, and no counts of keys. `crdtsync status` has more.")
-def info(session: Session, request: Request) -> bytes:
+def _count_some_keys(space: Keyspace) -> bool:
+    """Add a page to the database's census, and return whether its pass has ended."""
+    census, started = space.database.census, time.thread_time()
+    if census.is_due:
+        heads, after = space.heads(census.after)
+        census.add(len(heads), space.count_expiring(heads), after, time.thread_time() - started)
+    return not census.after
+
+
+def _key_counts(session: Session) -> Generator[Step, Any, dict[str, object]]:
+    """Return INFO's lines for the databases that have keys, all of which the user may read."""
+    shared, lines = session.shared, dict[str, object]()
+    written = () if shared.node.local.start_gate.is_closed else shared.node.buckets()
+    for database in shared.databases:
+        if database.name in written and shared.access.guard.allows(session.who, READ, database.name, ""):
+            with suppress(CrdtsyncError):  # clients send INFO to connect, which an unreadable bucket must not prevent
+                for _ in range(STEPS_MAX):
+                    if (yield Step(database, _count_some_keys)):
+                        break
+            if database.census.counts[0]:
+                lines[f"db{database.number}"] = "keys={},expires={},avg_ttl=0".format(*database.census.counts)
+    return lines
+
+
+@CONNECTION.stepwise(
+    "INFO", -1, difference="It has a few fields. Its counts of many keys lag, and need a call for each 200,000 rows."
+)
+def info(session: Session, request: Request) -> Steps:
     shared = session.shared
     sections: dict[str, dict[str, object]] = {
         "Server": {
@@ -178,6 +211,8 @@ def info(session: Session, request: Request) -> bytes:
     }  # fmt: skip
     asked = {shown(name).lower() for name in request[1:]} or {"all"}
     is_all = not asked.isdisjoint(("all", "default", "everything"))
+    if is_all or "keyspace" in asked:
+        sections["Keyspace"] = yield from _key_counts(session)
     parts = (
         f"# {title}\r\n" + "".join(f"{name}:{value}\r\n" for name, value in fields.items())
         for title, fields in sections.items()

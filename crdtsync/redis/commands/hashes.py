@@ -26,6 +26,7 @@ from crdtsync.redis.members import Fields
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, ONE, RESP3, ZERO, ErrorReply, array, bulk, integer, shown
 from crdtsync.redis.transaction import Transaction
+from crdtsync.rows import values
 from crdtsync.rows.keys import name_of
 from crdtsync.rows.packed import Row
 
@@ -151,7 +152,8 @@ def _set_field(space: Transaction, head: bytes, field: bytes, data: bytes) -> bo
         payload = space.encode(_typed(field, data, (type(present),)))
     else:
         _check_names(scope)
-        payload = space.encode(_typed(field, data, _types_in_record(space, entity, field, present)))
+        value = _typed(field, data, _types_in_record(space, entity, field, present))
+        payload = values.encode(value, space.database.depth_max, space.database.value_max)  # the hub takes no more
     if not has_more:
         space.set_register(scope, payload)
         return not rows

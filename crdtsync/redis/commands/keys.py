@@ -217,9 +217,12 @@ def keys(session: Session, request: Request) -> Steps:
 
 @KEYS.stepwise("DBSIZE", 1, difference=READS_ALL_KEYS)
 def dbsize(session: Session, request: Request) -> Steps:
-    counts: list[int] = []
-    yield from _list(session, b"*", lambda some: counts.append(len(some)))
-    return integer(sum(counts))
+    count, after = 0, b""
+    while after is not None:
+        is_readable = session.shared.access.readable(session)
+        heads, after = yield Step(session.database, partial(Keyspace.heads, after=after))
+        count += len(heads) if is_readable("") else sum(is_readable(head[:-1].decode()) for head in heads)
+    return integer(count)
 
 
 @KEYS.stepwise("RANDOMKEY", 1, difference=READS_ALL_KEYS)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from crdtsync.errors import ValueTooLarge
 from crdtsync.redis import hub_records, scalars
 from crdtsync.redis.commands.arguments import (
     NOT_FLOAT,
@@ -206,8 +205,7 @@ def setrange(space: Transaction, request: Request) -> bytes:
     head, part = space.key_to_write(request[1]), request[3]
     data, end = _plain_text(space, head), start + len(part)
     if part:
-        if end > space.database.value_max:
-            raise ValueTooLarge(f"The value would have {end:,} bytes; the limit is {space.database.value_max:,}.")
+        space.check_length(end)
         data = data[:start].ljust(start, b"\0") + part + data[end:]
         _store(space, head, data, keeps_deadline=True)
     return integer(len(data))

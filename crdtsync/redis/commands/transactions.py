@@ -141,7 +141,8 @@ def _all_steps(steps: Steps, space: Keyspace) -> bytes:
     result: Any = None
     try:
         while True:
-            result = steps.send(result).work(space)
+            database, work, _ = steps.send(result)
+            result = work(space) if database is space.database else read(database, work)  # as INFO does
     except StopIteration as end:
         reply: bytes = end.value
         return reply

@@ -69,8 +69,8 @@ class BackupMerger:
                 raise BackupMismatch(f"With this backup, bucket {name!r} would have more than {limit} actors.")
             with core.tentative_actors(core.actors.unknown(clock)):
                 rows = self._applier.local_rows(staged)
-                if self._identity.gaps is not None:
-                    self._identity.gaps.refuse(first_need(rows, self._identity.gaps.features))
+                if (gaps := self._identity.gaps) is not None:
+                    gaps.refuse(first_need(rows, gaps.features, gaps.value_max))
                 bucket = self._catalog.ensure(name)
                 refuse_damaged(bucket)
                 target = core.actors.to_indexes(clock)

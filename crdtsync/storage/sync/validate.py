@@ -11,6 +11,7 @@ import msgspec
 from crdtsync.clocks.hybrid import STAMP_LAST
 from crdtsync.clocks.vector import Clock
 from crdtsync.config import Config
+from crdtsync.datatypes import large_strings
 from crdtsync.datatypes.expiry import is_plain_row
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.errors import BadTransfer
@@ -200,6 +201,8 @@ def check_row(key: bytes, image: bytes, config: Config) -> None:
     depth, size = bounds.depth_max, bounds.value_bytes_max
     if is_extension(place.code):
         depth, size = depth + 1, size + WRAPPER_BYTES_MAX
+    else:
+        size = large_strings.size_in(image, size) or size
     decoded = [values.decode(payload, depth, size) for payload in payloads]
     if is_extension(place.code):
         _check_extension(place, decoded)

@@ -1,0 +1,35 @@
+"""Large strings: an LWW register may hold text or bytes beyond `cluster.value_bytes_max`, as Redis clients expect.
+
+Raising that setting's default would have kept an upgraded node from connecting to the others. So large strings are a
+feature, which waits until every member has it. They do not count towards the size of a batch, and travel in fragments.
+"""
+
+from __future__ import annotations
+
+from crdtsync.config import MIB
+from crdtsync.kernels import LATEST, row_latest
+from crdtsync.rows.values import BYTES_MAX
+
+FEATURE = "value.large"
+DATA_BYTES_MAX = 8 * MIB
+HEADER_BYTES = 5
+HEADERS = (b"\xdb", b"\xc6")  # with which MessagePack begins a long str, and long bytes
+
+
+def data_bytes_max(value_bytes_max: int) -> int:
+    """Return the length that a string may have. A setting below the default is meant as a limit, and stays one."""
+    return value_bytes_max if value_bytes_max < BYTES_MAX else max(value_bytes_max, DATA_BYTES_MAX)
+
+
+def payload_bytes_max(value_bytes_max: int) -> int:
+    """Return the size that an encoded string may have."""
+    return value_bytes_max if value_bytes_max < BYTES_MAX else max(value_bytes_max, DATA_BYTES_MAX + HEADER_BYTES)
+
+
+def size_in(image: bytes | None, value_bytes_max: int) -> int:
+    """Return the encoded size of the large string in a row, or 0 if it holds none."""
+    if image is None or len(image) <= value_bytes_max or image[0] != LATEST:
+        return 0
+    payload = row_latest(image)[3] or b""
+    is_large = value_bytes_max < len(payload) <= payload_bytes_max(value_bytes_max) and payload.startswith(HEADERS)
+    return len(payload) if is_large else 0
