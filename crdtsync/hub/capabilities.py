@@ -25,6 +25,7 @@ from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.messages import Event, Page, Problem, Range, Receipt, Request, Result, Write
 from crdtsync.hub.kit.row_locks import Holders, RowLocks
+from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.kit.triggers import Triggers
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
@@ -278,6 +279,13 @@ class CanTransact(Capability, Protocol):
         From the first call on, which may name no rows, `write` and the commit raise Locked too.  The hub then undoes
         the transaction and tries again.  With `queues` it holds no lock yet, and may wait in line for a second or two.
         With `insists` it has given way many times, and may wait a little longer for any lock.
+        """
+
+    def write_at_once(self, request: SingleRequest) -> list[list[Result]] | None:
+        """Take locks, make several calls of `write`, and commit, all in one request.  Raises Locked.
+
+        It returns the results of each call, which are all written.  Otherwise it changes nothing and returns None,
+        and the hub uses a `transaction`.
         """
 
     def delivery_numbers(self) -> DeliveryNumbers:

@@ -13,6 +13,7 @@ from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.messages import Event, Page, Problem, Range, Receipt, Request, Result, Write
 from crdtsync.hub.kit.row_locks import Holders, RowLocks
+from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.kit.triggers import Triggers
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
@@ -144,6 +145,9 @@ class Defaults:
         raise NotImplementedError
 
     def lock_rows(self, wanted: Sequence[RowLocks], *, queues: bool, insists: bool) -> None:
+        raise NotImplementedError
+
+    def write_at_once(self, request: SingleRequest) -> list[list[Result]] | None:
         raise NotImplementedError
 
     def delivery_numbers(self) -> DeliveryNumbers:

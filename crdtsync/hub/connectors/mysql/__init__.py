@@ -22,6 +22,7 @@
 | `snapshot`, `paging`, `whole_rows`                 | scans and checksums; saves whole rows, and puts them back  |
 | `writer`, `renames`, `history`, `refusals`         | writes                                                     |
 | `updates`, `inserter`                              | update rows in sets; insert rows that the server numbers   |
+| `at_once/`                                         | writes an ordinary delivery in one request                 |
 | `deferring`                                        | checks the foreign keys of rows that need each other       |
 | `locks`                                            | locks a delivery's rows, and gives way                     |
 | `multisets`                                        | writes to a table without a key                            |
@@ -55,6 +56,7 @@ from crdtsync.hub.capabilities import (
 )
 from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors.mysql import horizon, identity, lineage, locks, marks, removal
+from crdtsync.hub.connectors.mysql.at_once.requests import SingleRequests
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
 from crdtsync.hub.connectors.mysql.database import Database, unavailable_on_error
@@ -71,6 +73,7 @@ from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.mysql.renames import Renamer
 from crdtsync.hub.connectors.mysql.replication import Replication
 from crdtsync.hub.connectors.mysql.requirements import engine_obstacle
+from crdtsync.hub.connectors.mysql.rows import Source
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.settings import Settings
 from crdtsync.hub.connectors.mysql.snapshot import Snapshot
@@ -85,6 +88,7 @@ from crdtsync.hub.kit.delivery_numbers import DeliveryNumbers
 from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.row_locks import Holders, RowLocks
+from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.kit.triggers import KEPT_COLUMNS
 from crdtsync.hub.spec import Flow, System
 
@@ -105,6 +109,8 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         self._apart = Schema(self._db.another(), flows, lambda flow: self.keeps_json_null(flow))
         self._marks, self._epochs = Marks(self._schema, self._mark), identity.Epochs(self._schema)
         self._numbers = MySQLNumbers(self._db)
+        self._requests = SingleRequests(self._schema, self._marks, partial(self._new_writer, self._schema))
+        self._recognised: tuple[str, int | None] = "", None  # a server and its offset, for writes
         self._deferred = DeferredChecks(self._schema)
         self._pagers: dict[str, Pager] = {}  # by resource
 
@@ -177,6 +183,11 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
             self._deferred.note(flow, writes)
             return writer.write(writes)
 
+    def write_at_once(self, request: SingleRequest) -> list[list[Result]] | None:
+        """A subclass that has its own `write` has to see every write."""
+        with unavailable_on_error():
+            return self._requests.write(request, self._numbers.sender) if type(self).write is MySQL.write else None
+
     @contextmanager
     def transaction(self) -> Iterator[None]:
         with unavailable_on_error():
@@ -200,6 +211,7 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
     def close(self) -> None:
         self._db.close()
         self._apart.db.close()
+        self._recognised = "", None
 
     def _snapshot(self, flow: Flow) -> Snapshot:
         pager = self._pagers.setdefault(flow.resource, Pager(self._db))
@@ -209,13 +221,12 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
     def _writer(self, kind: type[AnyWriter], flow: Flow) -> Iterator[AnyWriter]:
         """Within a transaction, in which the flow's table is marked.  A table that has none is written apart."""
         with unavailable_on_error():
-            writer = kind(self._schema, flow, self._offset_for(flow), RowOwners(self, flow))
+            writer = self._new_writer(self._schema, kind, flow)
             if not writer.table.has_transactions:
                 if obstacle := engine_obstacle(writer.table, flow, numbers_rows=kind is Inserter):
                     raise Unavailable(obstacle)
                 self._apart.db.process = self._db.process
-                writer = kind(self._apart, flow, self._offset_for(flow), RowOwners(self, flow))
-            writer.kept_columns = (self.stored_notes.get(KEPT_COLUMNS) or {}).get(flow.resource, ())
+                writer = self._new_writer(self._apart, kind, flow)
             if writer.db is self._apart.db:
                 writer.db.fence.require_term()  # at the commit it would be too late
                 self._numbers.sender.delegate()
@@ -225,6 +236,20 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
             with nullcontext() if self._db.in_transaction else self.transaction():
                 self._marks.put(flow.resource)
                 yield writer
+
+    def _new_writer(self, schema: Schema, kind: type[AnyWriter], flow: Flow, source: Source | None = None) -> AnyWriter:
+        writer = kind(schema, flow, self._offset_for_writes(flow), RowOwners(self, flow), source)
+        writer.kept_columns = (self.stored_notes.get(KEPT_COLUMNS) or {}).get(flow.resource, ())
+        return writer
+
+    def _offset_for_writes(self, flow: Flow) -> int | None:
+        """The server is asked once.  If it goes back in time while it runs, it refuses the next delivery's number."""
+        if not (self._is_read(flow) and (stored := self.stream_position())):
+            return self._offset_for(flow)
+        position = Position.load(stored)
+        if self._recognised != (position.server, position.offset):
+            self._recognised = position.server, self._offset_for(flow)
+        return self._recognised[1]
 
     def _recognised_offset(self) -> int | None:
         if not (stored := self.stream_position()):

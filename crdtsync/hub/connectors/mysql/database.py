@@ -237,7 +237,16 @@ class Database(Borrower[MySQLSession]):
         """Limit each wait for a row's lock until the transaction ends.  MySQL has no 0; see `for_update`."""
         if seconds != self._row_seconds:
             self._row_seconds = seconds
-            self.run([f"SET innodb_lock_wait_timeout = {seconds if self.server.is_mariadb else max(seconds, 1)}"])
+            self.run([self.row_waits(seconds)])
+
+    def row_waits(self, seconds: int) -> str:
+        return f"SET innodb_lock_wait_timeout = {seconds if self.server.is_mariadb else max(seconds, 1)}"
+
+    @property
+    def usual_waits(self) -> str:
+        """This statement lets the session wait for locks as long as it did when it was new."""
+        seconds = max(math.ceil(self.settings.timeout), 1)
+        return f"{self.row_waits(seconds)}, lock_wait_timeout = {seconds}"
 
     @property
     def for_update(self) -> str:
@@ -246,7 +255,7 @@ class Database(Borrower[MySQLSession]):
     def _wait_as_usual(self) -> None:
         if self._row_seconds is not None and self._loan is not None:
             try:
-                self.wait_for_rows(max(math.ceil(self.settings.timeout), 1))
+                self.run([self.usual_waits])
             except pymysql.MySQLError:
                 self.close()
         self._row_seconds = None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import pymysql
 from pymysql.constants import ER
@@ -10,10 +10,14 @@ from pymysql.constants import ER
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.database import DENIED, Database, Ignoring, error_number, unavailable_on_error
 from crdtsync.hub.connectors.sql import delivery_numbers
-from crdtsync.hub.kit.delivery_numbers import FENCED, Fenced, Sender
+from crdtsync.hub.kit.delivery_numbers import FENCED, DeliveryNumber, Fenced, Sender
 
 # MySQL has no IF outside stored programs.  This fails unless a row has changed, and the server skips what follows.
 REQUIRE_ROW = "SET @crdtsync_numbered = (SELECT 1 UNION ALL SELECT 1 FROM DUAL WHERE ROW_COUNT() != 1)"
+
+
+def storing_statements(numbers: Sequence[DeliveryNumber]) -> list[str]:
+    return [statement for number in numbers for statement in (delivery_numbers.update_sql(number), REQUIRE_ROW)]
 
 
 class MySQLNumbers:
@@ -28,9 +32,8 @@ class MySQLNumbers:
     def commit(self) -> None:
         """Store the sender's numbers and commit, in one request."""
         with self.sender.committing() as numbers:
-            updates = [f"{delivery_numbers.update_sql(number)}; {REQUIRE_ROW}" for number in numbers]
             try:
-                self._db.run([*updates, "COMMIT"])
+                self._db.run([*storing_statements(numbers), "COMMIT"])
             except pymysql.MySQLError as error:
                 if error_number(error) == ER.SUBQUERY_NO_1_ROW:
                     raise Unavailable(f"{FENCED}.") from None

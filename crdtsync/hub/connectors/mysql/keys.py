@@ -35,6 +35,11 @@ class KeyColumns:
         for condition in self.any_of(keys):
             yield f"SELECT {columns}, {self._beyond_index} FROM {self.table_by_index} WHERE {condition} {locking}"
 
+    def counting(self, condition: str, keys: Sequence[Key], variable: str, locking: str) -> str:
+        """Return a query like those of `selects`, which puts into a variable how many of the rows meet a condition."""
+        totals = f"coalesce(sum({condition}), 0), sum({self._beyond_index}) INTO {variable}, @crdtsync_unused"
+        return f"SELECT {totals} FROM {self.table_by_index} WHERE {self.among(self.branches(keys)[1])} {locking}"
+
     def of_row(self, row: Mapping[str, Any]) -> Key:
         return tuple([row[name] for name in self.names])
 

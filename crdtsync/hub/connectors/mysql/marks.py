@@ -61,8 +61,10 @@ class Marks:
                     db.run(["SET auto_increment_offset = DEFAULT"])
 
     def put(self, resource: str) -> None:
+        self._schema.db.run(self.statements(resource))
+
+    def statements(self, resource: str) -> list[str]:
         """The count changes the row each time, so that it is logged."""
-        if self._are_needed:
-            name = text_literal(resource)
-            insert = f"INSERT INTO {TABLE} (mark, resource, writes) VALUES ({self._mark}, {name}, 1)"
-            self._schema.db.run([f"{insert} ON DUPLICATE KEY UPDATE resource = {name}, writes = writes + 1"])
+        name = text_literal(resource)
+        insert = f"INSERT INTO {TABLE} (mark, resource, writes) VALUES ({self._mark}, {name}, 1)"
+        return [f"{insert} ON DUPLICATE KEY UPDATE resource = {name}, writes = writes + 1"] if self._are_needed else []

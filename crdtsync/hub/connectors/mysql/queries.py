@@ -105,3 +105,11 @@ def tablespaces(names: Iterable[Name], *, is_mariadb: bool) -> str:
     view, table = "innodb_sys_tables" if is_mariadb else "innodb_tables", "substring_index(name, '#', 1)"
     listed = ",".join(text_literal("/".join(name)) for name in names)
     return f"SELECT {table}, table_id, space FROM information_schema.{view} WHERE {table} IN ({listed}) ORDER BY 2"
+
+
+def stamp(name: Name) -> str:
+    """Return an expression that changes with a table's engine, columns or key, for `at_once/`."""
+    table = f"table_schema = {text_literal(name[0])} AND table_name = {text_literal(name[1])}"
+    column = "concat_ws(' ', column_name, column_type, is_nullable, column_key, extra, collation_name, column_comment)"
+    columns = f"SELECT sum(crc32({column})) FROM information_schema.columns WHERE {table}"
+    return f"concat_ws(' ', (SELECT engine FROM information_schema.tables WHERE {table}), ({columns}))"

@@ -9,7 +9,7 @@ from crdtsync.hub.connectors.mysql.charsets import Charsets
 from crdtsync.hub.connectors.mysql.database import Database
 from crdtsync.hub.connectors.mysql.exact.listing import LastReading, Listing
 from crdtsync.hub.connectors.mysql.rows import Source
-from crdtsync.hub.connectors.mysql.tables import Descriptions, Tables
+from crdtsync.hub.connectors.mysql.tables import Descriptions, Relation, Tables
 from crdtsync.hub.connectors.sql.table_sources import columns_with_json_null
 from crdtsync.hub.spec import Flow
 
@@ -31,9 +31,9 @@ class Schema:
         self._sources: dict[str, Source] = {}
         self.has_logged_rename = False  # the stream has passed one that `migrations` may not have traced
 
-    def source(self, resource: str) -> Source:
+    def source(self, resource: str, described: Relation | None = None) -> Source:
         """With the columns that the table has now.  It is the same object while they stay.  Raises Unavailable."""
-        table, known = self.tables.require(resource), self._sources.get(resource)
+        table, known = described or self.tables.require(resource), self._sources.get(resource)
         as_json = [name for name, column in table.columns.items() if column.type == "json"]
         json_nulls = columns_with_json_null(self.flows, resource, as_json, self._keeps_json_null) if as_json else {}
         if known is None or known.table is not table or known.json_nulls != json_nulls:

@@ -24,7 +24,7 @@ from crdtsync.hub.connectors.mysql import horizon, keys, refusals, values
 from crdtsync.hub.connectors.mysql.database import SCRIPT_CHARACTERS, error_number
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.literals import literals_of
-from crdtsync.hub.connectors.mysql.rows import RowFormat, version_at
+from crdtsync.hub.connectors.mysql.rows import RowFormat, Source, version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.updates import Updates, adds_exactly
 from crdtsync.hub.connectors.mysql.user_triggers import MySQLTriggers
@@ -44,9 +44,11 @@ MISSING = Result("stale", ROW_MISSING)
 class Writer:
     """For one batch.  `offset` is that of the versions, or None if no flow reads the table."""
 
-    def __init__(self, schema: Schema, flow: Flow, offset: int | None, owners: RowOwners) -> None:
+    def __init__(
+        self, schema: Schema, flow: Flow, offset: int | None, owners: RowOwners, source: Source | None = None
+    ) -> None:
         self.db, self.flow, self._offset, self.owners = schema.db, flow, offset, owners
-        self.schema, self.source = schema, schema.source(flow.resource)
+        self.schema, self.source = schema, source or schema.source(flow.resource)
         self.table = table = self.source.table
         sql.require_columns(flow, table.columns)
         self.key = KeyColumns(table, sql.key_columns(flow))
@@ -246,6 +248,9 @@ class Writer:
         """For writes that change the same columns."""
         columns = _by_column([self._changes_of(index) for index in batch])
         literals = self._literals_of({name: cells for name, cells in columns.items() if name not in self.key.names})
+        return self._updates_to(batch, literals)
+
+    def _updates_to(self, batch: list[int], literals: dict[str, list[str]]) -> Iterator[str]:
         counters = [name for name in self.writes[batch[0]].increments or () if adds_exactly(self.table.columns[name])]
         updates = Updates(self.table, self.key, self.kept_columns, counters)
         for statement in updates.statements([self.keys[index] for index in batch], literals):

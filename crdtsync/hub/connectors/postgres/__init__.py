@@ -35,6 +35,7 @@
 | `rowsets`     | the rows of a batch as a relation in SQL                  |
 | `copying`     | new rows as the data of a COPY                            |
 | `writer`      | upserts and history rows                                  |
+| `at_once/`    | writes an ordinary delivery in one request                |
 | `updates`     | adds to counters, and compares expected values            |
 | `locks`       | locks a delivery's rows, and gives way                    |
 | `cycles`      | writes rows that need each other in one statement         |
@@ -58,7 +59,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import psycopg2
 
@@ -75,6 +76,7 @@ from crdtsync.hub.capabilities import (
 from crdtsync.hub.connector import BrokenReference, Event, Page, Problem, Range, Result, TransactionRefused, Write
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.postgres import checks, fence, identity, locks, removal
+from crdtsync.hub.connectors.postgres.at_once.requests import SingleRequests
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.completion import await_visibility
 from crdtsync.hub.connectors.postgres.cycles import HeldRows
@@ -85,6 +87,7 @@ from crdtsync.hub.connectors.postgres.lock_holders import lock_holders
 from crdtsync.hub.connectors.postgres.multisets import MultisetWriter
 from crdtsync.hub.connectors.postgres.position import Position, Server
 from crdtsync.hub.connectors.postgres.publication import Publication
+from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.postgres.renames import Renamer
 from crdtsync.hub.connectors.postgres.replication import Replication
 from crdtsync.hub.connectors.postgres.retention import retained_log
@@ -105,7 +108,10 @@ from crdtsync.hub.kit.hub_objects import HubObject, Use
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.packed import first_of_new_rows
 from crdtsync.hub.kit.row_locks import Holders, RowLocks
+from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.spec import Flow, System
+
+AnyWriter = TypeVar("AnyWriter", bound=Writer)
 
 
 class Postgres(
@@ -134,6 +140,7 @@ class Postgres(
         self._epochs = identity.Epochs(self.db)
         self._passes: dict[str, Snapshot] = {}  # by flow, the last that `read_range` has begun
         self._recognised: set[Server | None] = set()  # those of the positions that hold for this connection
+        self._requests = SingleRequests(self.db, self._writer)
         self._was_refused = False  # the last transaction was, at its commit
         self._defers = True  # the open transaction does
         self._held: HeldRows | None = None  # within `deferring`
@@ -207,13 +214,20 @@ class Postgres(
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         with unavailable_on_error():
-            slot = self.publication.slot if self.publication.flows else ""
             is_move = bool(writes) and (first_of_new_rows(writes) or writes[0]).previous is not None
             kind = Renamer if is_move else MultisetWriter if flow.is_keyless else Writer
-            offset = self._offset_for(flow) or 0
-            writer = kind(self.db, flow, self.flows, slot, offset, RowOwners(self, flow))
+            writer = self._writer(kind, flow, self.db.table(flow.resource))
             results = writer.write(writes)
             return self._held.hold(writer, results) if self._held and kind is Writer else results
+
+    def write_at_once(self, request: SingleRequest) -> list[list[Result]] | None:
+        """A subclass that has its own `write` has to see every write."""
+        with unavailable_on_error():
+            return self._requests.write(request) if type(self).write is Postgres.write else None
+
+    def _writer(self, kind: type[AnyWriter], flow: Flow, table: Relation) -> AnyWriter:
+        slot = self.publication.slot if self.publication.flows else ""
+        return kind(self.db, flow, table, self.flows, slot, self._offset_for(flow) or 0, RowOwners(self, flow))
 
     @contextmanager
     def transaction(self) -> Iterator[None]:

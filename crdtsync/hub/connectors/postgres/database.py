@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import replace
 from functools import partial
 from io import BytesIO
 from pathlib import Path
@@ -254,6 +255,11 @@ class Database(Borrower[PostgresSession]):
         except MissingTable:
             self.answers.clear()  # the transaction may go on to create it
             raise
+        return self.with_forms(table, resource)
+
+    def with_forms(self, described: Relation, resource: str) -> Relation:
+        """Return a table with the forms in which the hub reads its values now."""
+        table = replace(described)
         if names := [name for name, column in table.columns.items() if column.parser is jsontext.loads]:
             table.json_nulls = self.json_nulls(resource, names)
         if names := [name for name, column in table.columns.items() if column.parser is values.interval]:

@@ -115,6 +115,14 @@ def sequences_of(db: Database, resource: str) -> dict[str, Sequence]:
     return {column: Sequence(*rest) for column, *rest in rows}
 
 
+def numbers_in(writes: Collection[Write], column: str) -> list[int]:
+    """Return those of a column's values that a sequence could have given."""
+    if (numbers := plain_numbers(writes, column)) is not None:
+        return numbers
+    values = map(str, column_values(writes, column))
+    return [int(value) for value in values if value.isascii() and value.isdigit() and len(value) < 20]
+
+
 def advance_sequences(db: Database, flow: Flow, writes: Collection[Write], *, is_two_way: bool) -> None:
     """Keep the application from getting the numbers that the hub is about to write.  `check` warns where it cannot.
 
@@ -122,10 +130,7 @@ def advance_sequences(db: Database, flow: Flow, writes: Collection[Write], *, is
     With shared keys the file declares no ranges, so a wide gap is taken for the end of one.
     """
     for column, sequence in sequences_of(db, flow.resource).items() if writes else ():
-        if (numbers := plain_numbers(writes, column)) is None:
-            values = map(str, column_values(writes, column))
-            numbers = [int(value) for value in values if value.isascii() and value.isdigit() and len(value) < 20]
-        numbers.sort()
+        numbers = sorted(numbers_in(writes, column))
         in_the_way = numbers[: bisect_right(numbers, sequence.maximum - sequence.step)]
         if not (in_the_way and sequence.may_take):
             continue

@@ -69,8 +69,17 @@ def additions(table: Relation, rows: RowSet) -> list[str]:
 
 def guards(rows: RowSet) -> list[str]:
     """Return the conditions under which a row of `t` has a row set's expected values."""
+    return [_has(name, value) for name, value in _prefixed(rows, EXPECTED).items()]
+
+
+def edits(rows: RowSet) -> dict[str, str]:
+    """Return, by column, the condition under which a row of `t` has neither the expected value nor the new one."""
     expected = _prefixed(rows, EXPECTED).items()
-    return [f't.{quote(name)}::text COLLATE "C" IS NOT DISTINCT FROM {value}::text' for name, value in expected]
+    return {name: f"NOT ({_has(name, value)} OR {_has(name, rows.columns[name])})" for name, value in expected}
+
+
+def _has(name: str, value: str) -> str:
+    return f't.{quote(name)}::text COLLATE "C" IS NOT DISTINCT FROM {value}::text'
 
 
 def _prefixed(rows: RowSet, prefix: str) -> dict[str, str]:

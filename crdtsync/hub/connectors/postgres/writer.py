@@ -32,6 +32,7 @@ from crdtsync.hub.connectors.postgres.database import Database, Transaction, ref
 from crdtsync.hub.connectors.postgres.ids import advance_sequences, with_numbers
 from crdtsync.hub.connectors.postgres.names import refusals_of_names
 from crdtsync.hub.connectors.postgres.pgoutput import MARK, mark_of_all_rows
+from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
 from crdtsync.hub.connectors.postgres.rowsets import Rows, RowSet, row_sets
 from crdtsync.hub.connectors.postgres.similar_keys import SimilarKeys
@@ -65,16 +66,24 @@ def _by_index(numbered: list[Any]) -> Stored:
 
 class Writer:
     def __init__(
-        self, db: Database, flow: Flow, flows: Sequence[Flow], slot: str, offset: int, owners: RowOwners
+        self,
+        db: Database,
+        flow: Flow,
+        table: Relation,
+        flows: Sequence[Flow],
+        slot: str,
+        offset: int,
+        owners: RowOwners,
     ) -> None:
         self.db, self.flow, self.slot, self.offset, self.owners = db, flow, slot, offset, owners
-        self.table, self.keys = db.table(flow.resource), sql.key_columns(flow)
+        self.table, self.keys = table, sql.key_columns(flow)
         self.source = Source(flow.resource, self.table, flows)
         self.same_key = " AND ".join(f"t.{quote(name)} = v.c{index}" for index, name in enumerate(self.keys))
         self.writes: Sequence[Write] = ()
         self.history = flow.options.mode == "history"
         sql.require_columns(flow, self.table.columns, flow.options.history_columns if self.history else ())
         unique = [index for index in self.table.indexes if index.unique and set(index.columns) == set(self.keys)]
+        self.has_unique_key = bool(unique)
         self.simple = bool(unique) and not self.table.reactive
         # An insert fails at once if a row has the key.
         self.refuses_duplicates = any(index.immediate for index in unique) and not self.table.rewrites_inserts

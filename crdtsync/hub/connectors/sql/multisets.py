@@ -30,6 +30,7 @@ from crdtsync.hub.connectors.sql import row_names
 from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Row, SqlRows
 from crdtsync.hub.connectors.sql.refusals import Refused, Results
 from crdtsync.hub.connectors.sql.row_forms import RowForms
+from crdtsync.hub.connectors.sql.tables import Table
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import binary_key
 from crdtsync.hub.spec import COPIES, ROW, Flow
@@ -54,9 +55,9 @@ def row_name(values: Mapping[str, Any], references: int, personal: Collection[st
 class Multiset:
     """The table of one flow, for one call of the connector.  Make and use it within a session or a transaction."""
 
-    def __init__(self, db: SqlRows[Any], flow: Flow, notes: Notes) -> None:
+    def __init__(self, db: SqlRows[Any], flow: Flow, notes: Notes, described: Table | None = None) -> None:
         self._db, self._flow, self._notes = db, flow, notes
-        self._table = table = db.table_of(flow.resource)
+        self._table = table = described or db.table_of(flow.resource)
         self._references = sql.columns_in(flow.key_paths)
         self._kinds = {name: db.kind_of(table, name) for name in table.columns}
         # A computed column follows from the others, and PostgreSQL's log leaves it out.
@@ -251,6 +252,20 @@ class Multiset:
             results |= changed
         live = (index for index, write in writes.items() if present[keys[index]] and not write.deleted)
         return {index: self._written(writes[index], keys[index]) for index in live} | results
+
+    def first_copies(self, writes: Sequence[Write]) -> tuple[list[Data], list[str]]:
+        """Return the rows of writes that each insert one, and conditions that find any copy which exists already."""
+        keys = [self.key_of(write.key_data) for write in writes]
+        return list(map(self._row_of, writes)), list(map(self._narrowing, chunks(keys, KEYS_AT_ONCE)))
+
+    def have_notes(self, writes: Sequence[Write]) -> bool:
+        """Return whether the hub has written several copies of any of these rows before."""
+        return any(self._notes.get(self._note(self.key_of(write.key_data))) for write in writes)
+
+    def results_of_first_copies(self, writes: Sequence[Write], stored: Iterable[Data]) -> list[Result]:
+        self._found = {self.key_of(data): data for data in (self.named(row, 1) for row in stored)}
+        keys = ((write, self.key_of(write.key_data)) for write in writes)
+        return [self._written(write, key) if key in self._found else Result() for write, key in keys]
 
     def _written(self, write: Write, key: Key) -> Result:
         """A two-way flow learns from it in which form the table has the values."""

@@ -77,19 +77,22 @@ class Gate:
 
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
         """One result for each item; `WITHHELD` itself for one that is withheld.  Raises Unavailable."""
-        self._require_no_wait()
-        if not holds_records(self._flow):
+        if (decisions := self._decisions(connector, items)) is None:
             return send(items)
-        survey = self._claims.survey() or Survey(is_done=True)
-        if not survey.is_done:
-            raise conditions.MustWait(conditions.SURVEY.about(self._flow.system))
-        decisions = _Decisions(survey)
-        self._decide(connector, items, decisions)
+        survey = decisions.survey
         if not decisions.results:
             return self._send(connector, items, send, survey)
         passing = [item for item in items if item.write.key not in decisions.results]
         results = iter(self._send(connector, passing, send, survey) if passing else ())
         return [decisions.results.get(item.write.key) or next(results) for item in items]
+
+    def passes(self, connector: Connector, items: list[Item]) -> bool:
+        """Save what the items destroy, and return whether none is withheld.  Raises Unavailable.
+
+        It is for a write that fails as a whole if one of its creations meets a row.
+        """
+        decisions = self._decisions(connector, items)
+        return decisions is None or not decisions.results
 
     def passes_creations(self) -> bool:
         """Whether all of a source's creations with `only_new` would pass without a look.  Raises Unavailable."""
@@ -98,6 +101,17 @@ class Gate:
         return survey.is_done and not (self._is_changing(survey) or self._claims.any)
 
     # -- before the write
+
+    def _decisions(self, connector: Connector, items: list[Item]) -> _Decisions | None:
+        """Returns None for a system that holds no records."""
+        self._require_no_wait()
+        if not holds_records(self._flow):
+            return None
+        survey = self._claims.survey() or Survey(is_done=True)
+        if not survey.is_done:
+            raise conditions.MustWait(conditions.SURVEY.about(self._flow.system))
+        self._decide(connector, items, decisions := _Decisions(survey))
+        return decisions
 
     def _require_no_wait(self) -> None:
         if reason := why_writes_wait(self._pipeline, self._witnesses, self._flow):

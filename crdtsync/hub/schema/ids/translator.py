@@ -13,6 +13,7 @@ from crdtsync.hub.config.ids import IdColumns, holds_rows
 from crdtsync.hub.connector import Connector, Event, Gap, Page, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.extension import RowMatcher, extension_of
 from crdtsync.hub.kit.row_locks import Holders, RowLocks
+from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.schema.ids import origins, restores
 from crdtsync.hub.schema.ids.loose import LooseReferences
@@ -234,6 +235,11 @@ class Translator(Connector):
                 fields: list[Any] = [*_before_event(results[place]), event, *_after_event(results[place])]
                 results[place] = Result(*fields)
         return results
+
+    def write_at_once(self, request: SingleRequest) -> list[list[Result]] | None:
+        if any(resource in self._tables.columns for resource in request.resources):
+            return None
+        return self._inner.write_at_once(request)
 
     def _write_rows(
         self, flow: Flow, known: dict[str, Keys], table: IdColumns, writes: Sequence[Write]

@@ -350,6 +350,11 @@ class Delivery:
         with self._sending():
             return self.writer.send(items)
 
+    def writes_for(self, items: list[Item]) -> list[Write] | None:
+        """Prepare items that are sent together with those of other flows.  Raises like `send`."""
+        with self._sending():
+            return self.writer.writes_for(items)
+
     def send_new_rows(self, writes: Sequence[Write]) -> bool:
         """Unless it returns True, undo the transaction.  Raises like `send`."""
         with self._sending():

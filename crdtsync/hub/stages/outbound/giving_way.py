@@ -18,6 +18,7 @@ from typing import TypeVar
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.row_locks import Locked, RowLocks, RowName
+from crdtsync.hub.kit.single_requests import Call, SingleRequest
 from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -55,6 +56,10 @@ class GivingWay:
         """Raises Locked."""
         if wanted and connector.can("lock_rows"):
             connector.lock_rows(wanted, queues=False, insists=self.insists)
+
+    def request(self, calls: Sequence[Call], wanted: Sequence[RowLocks]) -> SingleRequest:
+        """Return a request that takes the locks of `begin` and `lock`."""
+        return SingleRequest(calls, self.queue, wanted, self.insists)
 
     def give_way(self, lock: Locked, wanted: Sequence[RowLocks], flow: Flow) -> float:
         """Return the seconds until the next attempt.  Raises Unavailable once the system's `timeout` has passed.

@@ -79,7 +79,7 @@ class Writer:
     def send(self, items: list[Item]) -> list[Result]:
         """One result for each item.  Raises Unavailable if the system as a whole fails, and TransactionRefused."""
         sendable = [item for item in items if not item.error]
-        with self._sending(len(sendable), sendable):
+        with self.timed(len(sendable)), self._scrubbed(sendable):
             results = self._gate.write(self._worker.connector, sendable, self._call) if sendable else []
         if len(sendable) == len(items):
             return list(results)
@@ -88,7 +88,7 @@ class Writer:
 
     def send_new_rows(self, writes: Sequence[Write]) -> bool:
         """Return whether all are created, and none is returned.  They have no personal data.  Raises like `send`."""
-        with self._sending(len(writes), []):
+        with self.timed(len(writes)), self._scrubbed([]):
             connector = self._worker.connector
             if not self._gate.passes_creations() or (self._may_have_json_null and not connector.has_json_null):
                 return False
@@ -103,10 +103,23 @@ class Writer:
         distinct = results[:1] if results.count(results[0]) == len(results) else results
         return all(result.status == "ok" and result.event is None for result in distinct)
 
+    def writes_for(self, items: list[Item]) -> list[Write] | None:
+        """Do all that `send` does before its call.  Returns None if an item may not be sent.  Raises Unavailable."""
+        with self._scrubbed(items):
+            if any(item.error for item in items) or not self._gate.passes(self._worker.connector, items):
+                return None
+            return self._prepared(items)
+
     @contextmanager
-    def _sending(self, count: int, items: list[Item]) -> Iterator[None]:
-        """Time a call for so many writes, and keep the personal data of the items out of its errors."""
+    def timed(self, count: int) -> Iterator[None]:
+        """Time a call for so many writes."""
         started = self._clock.monotonic()
+        yield
+        self._worker.context.stats.latency(self._flow.name, "deliver", [self._clock.monotonic() - started], count)
+
+    @contextmanager
+    def _scrubbed(self, items: list[Item]) -> Iterator[None]:
+        """Keep the personal data of the items out of errors."""
         try:
             yield
         except TransactionRefused:
@@ -114,7 +127,6 @@ class Writer:
         except Exception as error:
             wait = error.retry_after if isinstance(error, Unavailable) else 0
             raise Unavailable(self._failures.scrub(explain(error), *items), retry_after=wait) from error
-        self._worker.context.stats.latency(self._flow.name, "deliver", [self._clock.monotonic() - started], count)
 
     def _require_readiness(self) -> None:
         """Raise if something that has come up since the turn began forbids the write."""
@@ -133,13 +145,7 @@ class Writer:
         if self._suspects and len(items) > 1 and any(item.write.key in self._suspects for item in items):
             self._suspects.difference_update(item.write.key for item in items)
             return [result for item in items for result in self._call([item])]
-        connector, writes = self._worker.connector, [item.write for item in items]
-        if self._may_have_json_null and not connector.has_json_null:
-            writes = list(map(_without_json_null, writes))
-        if (screen := self._screen) is not None and self._keeps_versions:
-            writes = [_as_erasure(w) if w.deleted and screen.present_verdict(w.key).hides else w for w in writes]
-        self._require_readiness()
-        self._note_withdrawals(writes)
+        connector, writes = self._worker.connector, self._prepared(items)
         try:
             results = connector.write(self._flow, writes)
         except ITEM_ERRORS as error:
@@ -156,6 +162,16 @@ class Writer:
             results = self._after_migration(writes, results)
         self._mapper.note_results(writes, results)
         return results
+
+    def _prepared(self, items: list[Item]) -> list[Write]:
+        connector, writes = self._worker.connector, [item.write for item in items]
+        if self._may_have_json_null and not connector.has_json_null:
+            writes = list(map(_without_json_null, writes))
+        if (screen := self._screen) is not None and self._keeps_versions:
+            writes = [_as_erasure(w) if w.deleted and screen.present_verdict(w.key).hides else w for w in writes]
+        self._require_readiness()
+        self._note_withdrawals(writes)
+        return writes
 
     def _note_withdrawals(self, writes: list[Write]) -> None:
         """A removal that has passed the gate also reaches the data that migrations have saved in the system."""

@@ -94,7 +94,7 @@ class JointConnector(Connector):
 
     def can(self, method: str) -> bool:
         """The round's writer takes only writes and a commit, so it cannot undo a part of them."""
-        return method != "deferring" and self._own.can(method)
+        return method not in ("deferring", "write_at_once") and self._own.can(method)
 
     def catalogue(self) -> Catalogue:
         return self._own.catalogue()

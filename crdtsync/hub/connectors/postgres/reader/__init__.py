@@ -4,6 +4,7 @@
 |-----------|---------------------------------------------------------------------|
 | `aspects` | the queries about a table, such as its columns or the role's rights |
 | `catalog` | runs them for one table or for all, and builds each `Relation`      |
+| `stamps`  | lets a delivery check that its tables have not changed              |
 
 Outside `Catalog.one_look`, every question goes to the server.  Inside, the first question about an aspect reads it for
 the tables of all flows, and the answers last until the look ends.  So no answer is older than the loop that uses it,

@@ -10,6 +10,7 @@
 | `rewinding`      | the records as they were at the end of a window                       |
 | `tables`         | foreign keys and unique keys, and the order that follows from them    |
 | `transaction`    | writes a set of records, and repeats what another write has cured     |
+| `at_once`        | sends an ordinary transaction as one request                          |
 | `locking`        | what a transaction locks first                                        |
 | `overtaking`     | leaves out of a turn what depends on a row that stays locked          |
 | `ties`           | which changes depend on each other                                    |

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 from crdtsync.hub.connector import Connector, Unavailable, Write
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.row_locks import Locked, Purpose, RowLocks
+from crdtsync.hub.kit.single_requests import Call, SingleRequest
 from crdtsync.hub.kit.spelling import joined_key
 from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -35,13 +36,17 @@ class Locking:
         self._locked_at = 0.0
         self._parts: Parts = {}
 
+    @property
+    def is_felt(self) -> bool:
+        """An application is at work in the database."""
+        return self._applications.is_active(self._system.name)
+
     def locks_first(self, parts: Parts) -> bool:
         self._parts = parts
-        if self._applications.is_active(self._system.name):
+        if self.is_felt:
             return True
         is_two_way = any(part.delivery.route.two_way for part in parts.values())
-        is_single = sum(len(part.items) for part in parts.values()) == 1  # it would wait in the server, unnamed
-        return is_two_way and (is_single or connector_class(self._system.type).ends_deadlocks_at_once)
+        return is_two_way and connector_class(self._system.type).ends_deadlocks_at_once
 
     def begin(self, connector: Connector, parts: Parts) -> None:
         """Call it at the start of each transaction.  Raises Locked."""
@@ -54,10 +59,14 @@ class Locking:
         self._locked_at = self._clock.monotonic()
         self.giving_way.lock(connector, wanted)
 
+    def request(self, parts: Parts, calls: list[Call]) -> SingleRequest:
+        """Return a request that takes the locks of `begin` and `lock`."""
+        self._locked_at = self._clock.monotonic()
+        return self.giving_way.request(calls, self._wanted(parts) if self.locks_first(parts) else [])
+
     def seconds_held(self) -> float:
         """Return for how long the transaction that has just ended may have kept an application waiting."""
-        is_felt = self._locked_at and self._applications.is_active(self._system.name)
-        return self._clock.monotonic() - self._locked_at if is_felt else 0
+        return self._clock.monotonic() - self._locked_at if self._locked_at and self.is_felt else 0
 
     def give_way(self, error: Unavailable, lock: Locked) -> float:
         """Return the seconds until the next attempt.  Raises Unavailable once the system's `timeout` has passed."""

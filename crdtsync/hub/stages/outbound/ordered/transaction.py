@@ -1,5 +1,7 @@
 """Writes the records of several flows in one transaction of the target, once it has its locks; see `locking.py`.
 
+An ordinary batch is one request; see `at_once.py`.  Any other takes these steps:
+
 1. Rows are created and updated, parents first.  If one is refused, the rows that it refers to are added.
    Rows that need each other are written together; see `cycles.py`.  A row waits while another record's row has
    its parent's key; see `moving_parents.py`.
@@ -24,6 +26,7 @@ from crdtsync.hub.stages.core.pages import Invalid, Item
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered import cycles, detours
+from crdtsync.hub.stages.outbound.ordered.at_once import AtOnce
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
@@ -70,6 +73,7 @@ class Transaction(Batch):
         super().__init__(dues, attempts)
         self._clock, self._tables, self._cascades, self._compounds = clock, tables, cascades, compounds
         self._moving_parents, self._locking = parents, locking
+        self._at_once = AtOnce(self.parts, tables, cascades, parents, locking)
         self._written = 0  # items
         # By flow, the results of the rows that have got preliminary values, and the keys of those that must not.
         self._detoured: dict[str, dict[str, Result]] = defaultdict(dict)
@@ -161,8 +165,9 @@ class Transaction(Batch):
     def _commit_all(self, connector: Callable[[], Connector]) -> None:
         refusals = restarts = 0
         self._is_atomic = True
-        is_single = sum(len(part.items) for part in self.parts.values()) == 1
-        if is_single and not (connector().can("lock_rows") and self._locking.locks_first(self.parts)):
+        if self._at_once.write(connector()):
+            return
+        if sum(len(part.items) for part in self.parts.values()) == 1 and not connector().can("lock_rows"):
             for part in self.parts.values():
                 part.results = {}
                 self._send(part, part.items)

@@ -1,0 +1,8 @@
+"""Writes a delivery in one request.  `sql/single_requests.py` has the rules.
+
+| module     | job                                                              |
+|------------|------------------------------------------------------------------|
+| `script`   | collects statements, sends them with the commit, and has answers |
+| `tables`   | the statements and the results for one table                     |
+| `requests` | puts the checks, the locks and the tables together               |
+"""

@@ -1,0 +1,34 @@
+"""A delivery that goes to a database as one request, with its locks and its commit."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from crdtsync.hub.kit.messages import Write
+from crdtsync.hub.kit.row_locks import RowLocks
+from crdtsync.hub.spec import Flow
+
+
+class Call(NamedTuple):
+    """These are the arguments of one call of `CanWrite.write`."""
+
+    flow: Flow
+    writes: Sequence[Write]
+
+
+class SingleRequest(NamedTuple):
+    """The server queues for the `awaited` rows, locks the `wanted` ones, and makes the `calls`.
+
+    `CanTransact.lock_rows` explains the locks.
+    """
+
+    calls: Sequence[Call]
+    awaited: Sequence[RowLocks] = ()
+    wanted: Sequence[RowLocks] = ()
+    insists: bool = False
+
+    @property
+    def resources(self) -> list[str]:
+        locked = [each.flow for each in (*self.awaited, *self.wanted)]
+        return list(dict.fromkeys(flow.resource for flow in (*locked, *(call.flow for call in self.calls))))

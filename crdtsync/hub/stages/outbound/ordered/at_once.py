@@ -1,0 +1,97 @@
+"""Sends an ordinary batch as one request, so that the database holds its locks only while it works.
+
+A batch is ordinary if no write depends on the result of another.  Any other, and one that the database refuses, is
+written step by step; see `transaction.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import ExitStack
+
+from crdtsync.hub.connector import Connector
+from crdtsync.hub.kit.row_locks import Locked
+from crdtsync.hub.kit.single_requests import Call
+from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.stages.outbound.batches import Part
+from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
+from crdtsync.hub.stages.outbound.ordered.locking import Locking
+from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
+from crdtsync.hub.stages.outbound.ordered.tables import Tables
+
+UNDISTURBED_ROWS_MAX = 200  # where no application is at work.  For more, the bulk statements of the steps are cheaper
+UNEXPLAINED_LOCKS_MAX = 4  # then the steps show which table is locked
+
+
+class AtOnce:
+    """Serves all attempts at one batch."""
+
+    def __init__(
+        self, parts: Mapping[str, Part], tables: Tables, cascades: Cascades, parents: MovingParents, locking: Locking
+    ) -> None:
+        self._parts, self._tables, self._locking = parts, tables, locking
+        self._cascades, self._moving_parents = cascades, parents
+        self._needs_steps, self._unexplained_locks = False, 0
+
+    def write(self, connector: Connector) -> bool:
+        """Give each item its result, or return False and change nothing.  Raises Unavailable."""
+        if self._needs_steps or self._unexplained_locks >= UNEXPLAINED_LOCKS_MAX:
+            return False
+        try:
+            self._needs_steps = not (connector.can("write_at_once") and self._is_ordinary() and self._send(connector))
+        except Locked as lock:
+            self._unexplained_locks = 0 if lock.rows else self._unexplained_locks + 1
+            raise
+        return not self._needs_steps
+
+    def _is_ordinary(self) -> bool:
+        parts = {flow: part for flow, part in self._parts.items() if part.items}
+        if sum(len(part.items) for part in parts.values()) > UNDISTURBED_ROWS_MAX and not self._locking.is_felt:
+            return False
+        return all(_knows_its_rows(part) and not self._awaits_others(flow, part) for flow, part in parts.items())
+
+    def _awaits_others(self, flow: str, part: Part) -> bool:
+        """The gate saves what a cascade destroys, which shows only once the children's own changes are written."""
+        children = (self._parts[child] for child, _ in self._tables[flow].cascades if child in self._parts)
+        if any(child.items for child in children) and any(item.write.deleted for item in part.items):
+            return True
+        return bool(self._cascades.held(flow, part.items, self._parts) or self._moving_parents.held(flow, part.items))
+
+    def _send(self, connector: Connector) -> bool:
+        batches, calls = self._in_order(), []
+        for part, items in batches:
+            if (writes := part.delivery.writes_for(items)) is None:
+                return False
+            calls.append(Call(part.delivery.flow, writes))
+        with ExitStack() as timers:
+            for part, items in batches:
+                timers.enter_context(part.delivery.writer.timed(len(items)))
+            answers = connector.write_at_once(self._locking.request(self._parts, calls))
+        if answers is None:
+            return False
+        for (part, items), call, results in zip(batches, calls, answers, strict=True):
+            part.delivery.route.mapper.note_results(call.writes, results)
+            part.results.update(zip([item.write.key for item in items], results, strict=True))
+        return True
+
+    def _in_order(self) -> list[tuple[Part, list[Item]]]:
+        """Parents are written before their children, and deleted after them."""
+        tables, first, last = self._tables, [], []
+        for flow in sorted((flow for flow, part in self._parts.items() if part.items), key=tables.place.__getitem__):
+            part = self._parts[flow]
+            deleted = [item for item in part.items if item.write.deleted]
+            others = [item for item in part.items if not item.write.deleted]
+            if tables[flow].referenced:
+                first.append((part, tables.parents_first(flow, others)))
+                last.append((part, deleted))
+            else:
+                first.append((part, deleted + others))
+        return [(part, some) for part, items in (*first, *reversed(last)) for some in part.delivery.calls(items)]
+
+
+def _knows_its_rows(part: Part) -> bool:
+    """Return whether the writes say reliably which rows exist, and none of them has been refused before."""
+    delivery = part.delivery
+    is_mirror = delivery.route.two_way or (delivery.flow.creates and delivery.flow.deletes)
+    is_repeat = bool(part.repeated) and any(item.write.key in part.repeated for item in part.items)
+    return is_mirror and delivery.first_copy.has_ever_ended and not is_repeat
