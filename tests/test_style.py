@@ -88,6 +88,7 @@ ARROWS = {
         "doctor",
         "files",
         "hub",
+        "redis.importer",
         "transport",
         "replication.peers",
         "storage.directory",

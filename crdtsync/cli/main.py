@@ -57,7 +57,7 @@ SECTIONS = {
         "keys": "List keys.",
         "scan": "List keys with their types and values.",
         "sql": "Run SQL queries.",
-        "import": "Import objects from an NDJSON, CSV, xlsx or Parquet file.",
+        "import": "Import from Redis or an NDJSON, CSV, xlsx or Parquet file.",
         "export": "Export objects to an NDJSON, CSV, xlsx or Parquet file.",
         "watch": "Print changes as they happen.",
         "consumers": "List and delete change feed consumers.",

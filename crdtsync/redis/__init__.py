@@ -26,6 +26,7 @@ The data model:
 
 Sorted sets, fractions and large strings wait until every member can read them. `cursors`, `patterns` and `watches`
 serve SCAN and WATCH, and `plain_hashes` makes large hashes fast. `limits` has the limits, and `settings` the checks.
+`importer` copies a running Redis into a node.
 """
 
 from __future__ import annotations

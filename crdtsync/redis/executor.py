@@ -145,7 +145,8 @@ class Executor:
         """Return the replies of the runs, or None if their transaction has failed and changed nothing."""
         writes = not WRITERS.isdisjoint(chain.from_iterable(map(_commands_of, runs)))
         try:
-            return self._with_effects(write if writes else read, database, partial(self._run_all, runs))
+            run: Callable[..., list[list[bytes]]] = write if writes else read
+            return self._with_effects(run, database, partial(self._run_all, runs))
         except NotDurable as error:
             reply = replies.error_of(self._local.refused(error))
             return [[reply] * len(commands) for _, commands in runs]

@@ -16,6 +16,7 @@ from crdtsync.errors import Misuse
 from crdtsync.query import descriptions
 from crdtsync.redis.keyspace import HASH, Keyspace
 from crdtsync.redis.names import HUB_STATE
+from crdtsync.rows.keys import name_of
 from crdtsync.rows.txn import first_live
 
 ENTITIES = HUB_STATE + b"links/"  # + entity: a row for each that the hub has or had; see hub/store/state.py
@@ -42,6 +43,11 @@ def entity_of(space: Keyspace, head: bytes) -> bytes | None:
     """Return the hub's entity whose name is this key's prefix, or None."""
     entity, colon, _ = head.partition(b":")
     return entity if colon and space.has(ENTITIES + entity + b"\0" + lwwregister.CODE) else None
+
+
+def prefixes(space: Keyspace) -> list[str]:
+    """Return how the keys of each entity begin."""
+    return [name_of(rowkey)[len(ENTITIES) :].decode() + ":" for rowkey, _ in space.rows(ENTITIES)]
 
 
 def check_expiry(space: Keyspace, head: bytes) -> None:

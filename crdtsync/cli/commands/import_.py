@@ -1,4 +1,4 @@
-"""`crdtsync import FILE`: imports objects from a file into a node."""
+"""`crdtsync import FILE`: imports objects from a file, or from a running Redis, into a node."""
 
 from __future__ import annotations
 
@@ -8,17 +8,19 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 from uuid import uuid4
 
 import click
+from click.core import ParameterSource
 
 from crdtsync.cli.key_options import identity_option
 from crdtsync.cli.options import FilePath, Integer, Remote, bucket_option, connection_options
 from crdtsync.cli.output import say
 from crdtsync.encryption import Keys, whole_plaintext
-from crdtsync.errors import CrdtsyncError, InvalidValue, Misuse
+from crdtsync.errors import CrdtsyncError, ExtraMissing, InvalidValue, Misuse
 
 if TYPE_CHECKING:
     from crdtsync.files.dump.checkpoint import ImportPosition
@@ -28,6 +30,13 @@ if TYPE_CHECKING:
 
 FORMATS = ("ndjson", "csv", "tsv", "xlsx", "parquet")
 OPEN_LINES_MAX = 1000  # an unclosed quote at the end of a growing file that spans more lines is taken for a stray one
+
+
+class FileOrRedis(click.Path):
+    """It gives a Path, or the URL of a Redis as a str."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return value if str(value).startswith(("redis://", "rediss://")) else super().convert(value, param, ctx)
 
 
 def parse_types(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> dict[str, str]:
@@ -58,7 +67,7 @@ def parse_delimiter(ctx: click.Context, param: click.Parameter, text: str) -> st
 
 
 @click.command("import")
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path), metavar="FILE")
+@click.argument("file", type=FileOrRedis(exists=True, dir_okay=False, allow_dash=True, path_type=Path), metavar="FILE")
 @click.option("--format", type=click.Choice(FORMATS), help="File format.  [default: detected]")
 @click.option("--key-column", metavar="NAME",
               help="Import each row as a map: column NAME is the key, the other columns are fields.")  # fmt: skip
@@ -89,10 +98,10 @@ def parse_delimiter(ctx: click.Context, param: click.Parameter, text: str) -> st
 @bucket_option
 @connection_options
 def command(
-    remote: Remote, file: Path, resume: Path | None, growing: bool | None, line_bytes_max: int | None, dry_run: bool,
-    keys: Keys, bucket: str, **reading: Any,
+    remote: Remote, file: Path | str, resume: Path | None, growing: bool | None, line_bytes_max: int | None,
+    dry_run: bool, keys: Keys, bucket: str, **reading: Any,
 ) -> None:  # fmt: skip
-    """Import objects from an NDJSON, CSV, xlsx or Parquet file.
+    """Import from Redis or an NDJSON, CSV, xlsx or Parquet file.
 
     FILE has the layout that `crdtsync export` writes or, with --key-column, is any table with one row per key. It may
     be gzipped; - reads standard input. Counters are incremented by the values in the file, elements are added to sets,
@@ -103,7 +112,13 @@ def command(
     is skipped or applied twice. Every run must use the same node. Lines appended to FILE in the meantime are imported
     too. A last row without a line break may be incomplete, so it is skipped unless you pass --finished. Skipping it is
     an error unless you pass --growing.
+
+    With redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE] as FILE, each key of that Redis replaces the node's key of its
+    name. The node must run with --redis. The password may also be in REDISCLI_AUTH.
     """
+    if isinstance(file, str):
+        import_from_redis(remote, file, dry_run, {"resume", "growing", "line_bytes_max", "bucket", *reading})
+        return
     from crdtsync.files.dump.checkpoint import exclusive_use
     from crdtsync.files.dump.importer import check
     from crdtsync.files.dump.source import Options, open_source
@@ -141,6 +156,18 @@ def command(
             say(line)
         for row in source.summary.partial:
             report_partial_row(file, row, growing)
+
+
+def import_from_redis(remote: Remote, url: str, dry_run: bool, file_options: set[str]) -> None:
+    ctx = click.get_current_context()
+    for option in ctx.command.params:
+        if option.name in file_options and ctx.get_parameter_source(option.name) is ParameterSource.COMMANDLINE:
+            raise click.UsageError(f"{option.opts[0]} is for files. Each key of Redis keeps its name and database.")
+    if find_spec("redis") is None:
+        raise ExtraMissing("An import from Redis needs redis-py.", hint="Run: pip install 'crdtsync[redis]'")
+    from crdtsync.cli import redis_import
+
+    redis_import.run(remote, url, dry_run)
 
 
 def report_partial_row(file: Path, row: PartialRow, growing: bool | None) -> None:

@@ -9,12 +9,13 @@ from collections.abc import Generator
 from contextlib import suppress
 from typing import Any
 
-from crdtsync.access import READ
+from crdtsync.access import READ, WRITE
 from crdtsync.errors import CrdtsyncError
+from crdtsync.redis import hub_records
 from crdtsync.redis.census import STEPS_MAX
 from crdtsync.redis.commands.arguments import syntax_error, to_integer, wrong_arity
 from crdtsync.redis.commands.spec import Group, InMulti, Step, Steps
-from crdtsync.redis.keyspace import Keyspace
+from crdtsync.redis.keyspace import Keyspace, read
 from crdtsync.redis.limits import CONNECTIONS_MAX, DATABASES
 from crdtsync.redis.parser import Request
 from crdtsync.redis.patterns import compile_pattern
@@ -162,6 +163,9 @@ def config(session: Session, request: Request) -> bytes:
         "databases": DATABASES, "maxclients": CONNECTIONS_MAX, "maxmemory": 0, "maxmemory-policy": "noeviction",
         "proto-max-bulk-len": session.database.string_max, "timeout": 0,
     }  # fmt: skip
+    if b"hub-prefixes" in request[2:]:  # which an import leaves out
+        writable = session.shared.access.guard.scope(session.who, session.database.name, WRITE)
+        settings["hub-prefixes"] = "\n".join(filter(writable.within, read(session.database, hub_records.prefixes)))
     patterns = [compile_pattern(pattern.lower()) for pattern in request[2:]]
     wanted = (name for name in settings if any(pattern.matches(name.encode()) for pattern in patterns))
     return session.protocol.map((name.encode(), bulk(str(settings[name]).encode())) for name in wanted)

@@ -217,7 +217,8 @@ def keys(session: Session, request: Request) -> Steps:
 
 @KEYS.stepwise("DBSIZE", 1, difference=READS_ALL_KEYS)
 def dbsize(session: Session, request: Request) -> Steps:
-    count, after = 0, b""
+    count = 0
+    after: bytes | None = b""
     while after is not None:
         is_readable = session.shared.access.readable(session)
         heads, after = yield Step(session.database, partial(Keyspace.heads, after=after))

@@ -32,6 +32,7 @@ class Interpreter:
 
     def __init__(self) -> None:
         self._lua: Any = None
+        self._clear: Callable[[], None] = lambda: None
         self._compiled: set[bytes] = set()
         self._call: Call | None = None
         self._failure: Exception | None = None  # of a command, which ends the script and discards its transaction
@@ -73,8 +74,7 @@ class Interpreter:
     def _start(self) -> None:
         from lupa.lua51 import LuaError, LuaRuntime
 
-        if self._lua is not None:
-            self._clear()  # Python's garbage collector may free the old state much later
+        self._clear()  # Python's garbage collector may free the old state much later
         self._compiled.clear()
         self._lua_error: type[Exception] = LuaError
         self._lua = LuaRuntime(

@@ -1,0 +1,60 @@
+"""`crdtsync import redis://HOST` copies a real Redis."""
+
+import pytest
+
+import crdtsync
+from crdtsync.redis import serve_redis
+from tests.cli.running import call
+from tests.redis.test_like_redis import Comparison
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def run(stack, node, redis_server):
+    address = stack.enter_context(crdtsync.serve(node, admin="127.0.0.1:0")).admin_address
+    return lambda *options, url=redis_server.url: call("import", url, "--node", address, *options)
+
+
+def test_a_repeated_import_gives_what_redis_has(run, wire, redis):
+    redis.pipeline(
+        "INCRBY n 5", ["SET", b"\xff\0", b"\x80", "EX", 9000], ["SET", "empty", ""], "HSET h f 1 g 2", "SADD s a b",
+        "ZADD z 0.1 a inf b", ["HSET", "wide", *range(2400)], ["ZADD", "long", *range(2400)], "EXPIRE wide 5000",
+        "EXPIRE s 7000", ["MSET", *range(500)], "SELECT 3", "SET other 1", "SELECT 0",
+    )  # fmt: skip
+    assert "Would import 259" in run("--dry-run").err and wire("DBSIZE") == 0
+    for _ in range(2):
+        done = run()
+        assert done.code == 0 and "Imported 259" in done.err and "Left out" not in done.err, done.err
+        Comparison(wire, redis).check(
+            "KEYS *", ["MGET", "n", b"\xff\0", "empty"], ["TTL", b"\xff\0"], "HGETALL h", "HGETALL wide", "SMEMBERS s",
+            "ZRANGE z 0 -1 WITHSCORES", "ZRANGE long 0 -1 WITHSCORES", "TTL wide", "TTL s", "TTL n",
+            "SELECT 3", "GET other", "SELECT 0", "INCR n", "HINCRBY h f 1", "ZINCRBY z 1 a",
+        )  # fmt: skip
+        redis.pipeline("HDEL wide 0", "SREM s a", "PERSIST s")
+
+
+def test_what_is_left_out_is_named(run, node, wire, redis, redis_server):
+    node.lwwregister("~hub/links/item").set({})
+    node.map("item:1").update({"name": "lamp"})
+    redis.pipeline("LPUSH jobs a", "XADD log * a 1", "PFADD seen a", "SETRANGE huge 9000000 x", "HSET item:1 a 1")
+    redis.pipeline("SET kept 1", "SELECT 1", ["SADD", "odd", "x" * 70_000])
+    done = run(url=f"{redis_server.url}/0")
+    assert done.code == 0 and all(
+        f"'{name}' in database 0" in done.err for name in ["jobs", "log", "seen", "huge", "item:1"]
+    )
+    assert wire("KEYS *") == [b"item:1", b"kept"] and node.get("item:1") == {"name": "lamp"}
+    done = run()
+    assert done.code != 0 and "'odd' in database 1), because the node answered" in done.err
+
+
+def test_mistakes_get_advice_and_show_no_password(run, stack, node, redis_server):
+    assert "--redis HOST:PORT" in run().err
+    own = stack.enter_context(serve_redis(node, "127.0.0.1:0")).url
+    for done, advice in [
+        (run(url=own), "is a node of crdtsync"),
+        (run(url=f"redis://:hunter2@127.0.0.1:{redis_server.port}"), "credentials"),
+        (run(url="redis://:hunter2@127.0.0.1:port"), "must have the form"),
+        (run("--bucket", "other"), "--bucket"),
+    ]:
+        assert done.code != 0 and advice in done.err and "hunter2" not in done.err, done.err
