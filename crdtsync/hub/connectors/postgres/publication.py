@@ -119,6 +119,7 @@ class Publication:
         self.default_name = _name(system)
         self.name = db.settings.publication or self.default_name
         self.inventory: Callable[[], Inventory] = Inventory  # the connector sets it
+        self.lacks_old_rows = False  # the last `publish` could not give some counters their replica identity
 
     @cached_property
     def slot(self) -> str:
@@ -203,6 +204,7 @@ class Publication:
         """Publish the tables of the inbound flows.  What is wrong with one flow blocks only that."""
         tables: dict[str, Relation] = {}
         blocked: dict[str, str] = {}
+        self.lacks_old_rows = False
         with self.db.catalog.one_look():
             for flow in self.flows:
                 try:
@@ -243,12 +245,14 @@ class Publication:
         """Return whether it has changed the table.  A busy table that is read already is tried again later."""
         parts = old_rows.lacking_parts(self.db, table, flow)
         if not parts or old_rows.obstacle(self.db, table, parts):
+            self.lacks_old_rows |= bool(parts)
             return False
         self._note_identities(flow, {part.oid: "FULL" for part in parts}, is_for_counters=True)
         try:
             self.db.query(f"{PATIENCE}; {old_rows.statements(parts)}")
         except errors.LockNotAvailable:
             if self.memberships([table]):
+                self.lacks_old_rows = True
                 return False
             raise Unavailable(
                 f"The counters of {table.name} need REPLICA IDENTITY FULL. The hub sets that once no long transaction "

@@ -10,8 +10,9 @@ from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.rows import Source
+from crdtsync.hub.connectors.postgres.schema import reading
 
-PUBLISH_SECONDS = 5.0  # how often to try the flows that are blocked, and to test the others in full
+PUBLISH_SECONDS = 5.0  # how often to try the flows that are blocked, and to look for other changes of the schema
 SECONDS_PER_TABLE = 0.4  # the same for many tables, while none is blocked
 
 
@@ -24,31 +25,42 @@ class Watch:
         self.blocked: dict[str, str] = {}  # as in `Page.blocked`
         self._catalog: dict[int, shapes.Entry] = {}
         self._publish_at = 0.0
-        self._snapshot = ""  # the server's, from before the last thorough look
+        self._version = ""  # the schema's, from before the last thorough look
 
     def look(self, *, thoroughly: bool = False) -> list[Gap]:
         """The gaps since the last look.  Raises Unavailable if no flow can be read, so that the log waits for them."""
-        snapshot = self._db.one("SELECT pg_current_snapshot()::text")
-        if snapshot == self._snapshot and not (thoroughly or self.blocked):  # no transaction has ended since
+        if self.sources and not (thoroughly or self._has_work()):
             return []
-        is_due = thoroughly or time.monotonic() >= self._publish_at
-        if not is_due and self._read_catalog() == self._catalog:
-            return []
+        version = reading.version(self._db)
         sources, memberships, blocked = self._publication.publish()
         if not sources:
             raise Unavailable(next(iter(blocked.values())))
-        self.sources, self.blocked, self._snapshot = sources, blocked, snapshot
-        rest = PUBLISH_SECONDS if blocked else max(PUBLISH_SECONDS, SECONDS_PER_TABLE * len(sources))
-        self._catalog, self._publish_at = self._read_catalog(), time.monotonic() + rest
+        self.sources, self.blocked, self._version = sources, blocked, version
+        self._catalog = self._read_catalog()
+        self._rest()
         if any(self._is_outdated(source) for source in sources):  # a migration came between the two queries
             return self.look(thoroughly=True)
-        is_loaded = self._note_publication()
-        gaps = [*self._note_blocked(), *self._note_tables(memberships)]
+        with self._db.catalog.one_look():
+            is_loaded = self._note_publication()
+            gaps = [*self._note_blocked(), *self._note_tables(memberships)]
         if is_loaded:
             self.note_restore()
             reason = "The publication and its tables were created again, as by loading a dump."
             return [Gap(reason, "restored", is_replaced=True)]  # their rows may still be coming
         return gaps
+
+    def _has_work(self) -> bool:
+        """It takes one small request.  The version of the whole schema shows more, but costs the server more."""
+        if time.monotonic() < self._publish_at:
+            return self._read_catalog() != self._catalog
+        if self.blocked or self._publication.lacks_old_rows or reading.version(self._db) != self._version:
+            return True
+        self._rest()
+        return False
+
+    def _rest(self) -> None:
+        rest = PUBLISH_SECONDS if self.blocked else max(PUBLISH_SECONDS, SECONDS_PER_TABLE * len(self.sources))
+        self._publish_at = time.monotonic() + rest
 
     def note_restore(self) -> None:
         """The tables that cannot be read yet, as while a dump is being loaded, have been restored too."""

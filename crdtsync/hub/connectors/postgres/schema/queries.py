@@ -397,6 +397,8 @@ WATCHED = {
     "pg_ts_config_map": f"mapcfg >= {FIRST_USER_OID}",
     "pg_namespace": "nspname !~ '^pg_'",
     "pg_inherits": "true",
+    "pg_publication": "true",
+    "pg_depend": "refclassid = 'pg_publication'::regclass",  # their tables and schemas
 } | dict.fromkeys(
     (
         *("pg_proc", "pg_enum", "pg_trigger", "pg_rewrite", "pg_policy", "pg_extension", "pg_collation"),
