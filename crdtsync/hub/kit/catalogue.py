@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
-from typing import Any, Literal, NamedTuple, Protocol, TypeVar
+from typing import Any, Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from crdtsync.hub.kit.migrations import Identities, TableIdentity
 from crdtsync.hub.kit.rules import Rule
@@ -254,6 +254,14 @@ class Catalogue(Protocol):
     def one_change(self) -> AbstractContextManager[None]:
         """Others see the objects that are created inside at once, if the database can.  A refusal undoes only one."""
         return nullcontext()
+
+
+@runtime_checkable
+class CreatesAtOnce(Protocol):
+    """A `Catalogue` can have this if its database undoes changes of the schema."""
+
+    def create_at_once(self, objects: Sequence[SchemaObject]) -> bool:
+        """Within `one_change`, create all of them in one request, or none.  Returns whether it has."""
 
 
 def one_look(catalogue: Catalogue | None) -> AbstractContextManager[None]:

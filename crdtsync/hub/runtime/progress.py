@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from datetime import timedelta
 from typing import Any, NamedTuple
 
@@ -17,6 +17,7 @@ from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy, was_ever_read
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
@@ -150,12 +151,15 @@ class CopyMeter:
         """Estimate the tables whose scan has not reported a size.  Other tasks report the system's failures."""
         if not (self._unasked and any(self._backfill(route.flow) for route in self._read)):
             return  # the system is not ready to be read
-        for _ in range(min(ESTIMATES_AT_ONCE, len(self._unasked))):
-            route = self._unasked.popleft()
-            if self._estimates[route.flow.name] is None and self._backfill(route.flow).get("total") is None:
-                with suppress(Unavailable, NotImplementedError):
-                    rows = worker.connector.estimate(route.flow)
-                    self._estimates[route.flow.name] = rows // (route.share.partitions if route.share else 1)
+        with ExitStack() as looks:
+            for _ in range(min(ESTIMATES_AT_ONCE, len(self._unasked))):
+                route = self._unasked.popleft()
+                if self._estimates[route.flow.name] is None and self._backfill(route.flow).get("total") is None:
+                    with suppress(Unavailable, NotImplementedError):
+                        connector = worker.connector
+                        looks.enter_context(one_look(connector.catalogue() if connector.can("catalogue") else None))
+                        rows = connector.estimate(route.flow)
+                        self._estimates[route.flow.name] = rows // (route.share.partitions if route.share else 1)
         if not self._unasked:
             worker.disconnect()
 

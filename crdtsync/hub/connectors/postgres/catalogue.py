@@ -236,6 +236,9 @@ class PostgresCatalogue(Catalogue):
     def create_object(self, wanted: SchemaObject) -> None:
         self._schema.create(wanted)
 
+    def create_at_once(self, objects: Sequence[SchemaObject]) -> bool:
+        return self._schema.create_at_once(objects)
+
     def update_object(self, wanted: SchemaObject, present: SchemaObject) -> None:
         self._schema.update(wanted, present)
 

@@ -9,7 +9,6 @@ from contextlib import suppress
 from functools import cache, partial
 from itertools import compress
 from typing import Any
-from weakref import WeakKeyDictionary
 
 import msgspec
 from psycopg2 import errors
@@ -20,7 +19,7 @@ from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
-from crdtsync.hub.connectors.postgres.sessions import PROCESS, PostgresSession
+from crdtsync.hub.connectors.postgres.sessions import PROCESS, ServerInfo
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE
 from crdtsync.hub.kit.batching import chunks
@@ -56,8 +55,8 @@ CONTROL = """
     FROM pg_control_system(), pg_control_checkpoint()
 """
 
-# The queries of `identify` that each session has answered.  One that the server refuses would fail the others too.
-_answered = WeakKeyDictionary[PostgresSession, list[str]]()
+# The queries of `identify` that each database has last answered.  A refused one would fail the others too.
+_answered: dict[ServerInfo, list[str]] = {}
 
 
 def identify(db: Database, publication: Publication, flows: Sequence[Flow], stored: Any) -> Identity:
@@ -93,9 +92,9 @@ def identify(db: Database, publication: Publication, flows: Sequence[Flow], stor
 
 
 def _ask_server(db: Database) -> dict[str, list[Any]]:
-    """Return the rows of the queries that the server allows.  That is one request, or two in a new session."""
-    catalog, answered = db.catalog, _answered.get(db.session)
-    with suppress(*WITHHELD):  # the table of marks may have gone since
+    """Return the rows of the queries that the server allows.  That is one request, or two at first."""
+    catalog, answered = db.catalog, _answered.get(db.server)
+    with suppress(*WITHHELD, errors.ObjectNotInPrerequisiteState):  # the marks have gone, or it is a standby now
         catalog.together(*answered or ())
     ((*_, is_standby, has_marks),) = catalog.rows(SERVER)
     needed = [SERVER, hub_marks.SELECT] if has_marks else [SERVER]
@@ -107,7 +106,7 @@ def _ask_server(db: Database) -> dict[str, list[Any]]:
     for query in optional:
         with suppress(*WITHHELD):
             answers[query] = catalog.rows(query)
-    _answered[db.session] = list(answers)
+    _answered[db.server] = list(answers)
     return answers
 
 
@@ -139,6 +138,10 @@ def _tables_with_rows(db: Database, flows: Sequence[Flow]) -> set[str]:
 
 def leave_mark(db: Database, mark: Mark) -> bool:
     try:
+        if hub_marks.SELECT in _answered.get(db.server, ()):
+            with suppress(errors.UndefinedTable):
+                db.query(UPSERT, mark.hub, mark.system, mark.counter)
+                return True
         if not db.one(f"SELECT to_regclass('{TABLE}') IS NOT NULL"):
             with suppress(errors.DuplicateTable, errors.DuplicateObject, errors.UniqueViolation):  # another hub did it
                 db.query(CREATE)

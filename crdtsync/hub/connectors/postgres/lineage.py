@@ -20,6 +20,7 @@ from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.sessions import PROCESS
 from crdtsync.hub.connectors.sql import quote
 
+PROCESS_AND_LSN = f"SELECT *, (pg_current_wal_flush_lsn() - '0/0')::int8 FROM ({PROCESS}) process"
 CHECKPOINT_BYTES = 256  # more than a checkpoint's record and a page's header
 # Looks at the BEGIN messages that the slot still has, without using them up.  No text needs to be converted for that.
 REPLAY = f"""
@@ -51,8 +52,7 @@ class Lineage:
 
     def __init__(self, db: Database, publication: Publication) -> None:
         self._db, self._publication = db, publication
-        self._end = db.lsn()
-        ((database, started),) = db.query(PROCESS)
+        ((database, started, self._end),) = db.query(PROCESS_AND_LSN)
         with db.replication() as cursor:
             cursor.execute("IDENTIFY_SYSTEM")
             system, timeline = cursor.fetchone()[:2]
@@ -168,8 +168,9 @@ def _parse_endings(history: str | memoryview) -> dict[int, int]:
 def is_recognised(db: Database, publication: Publication, position: Position) -> bool:
     """Whether a position's offset holds for the server that `db` has reached, so that scans and writes can use it."""
     before = position.server
-    if before is None or db.query(PROCESS) == [(before.database, before.started)]:
-        return position.server_lsn <= db.lsn()
+    ((database, started, end),) = db.query(PROCESS_AND_LSN)
+    if before is None or (database, started) == (before.database, before.started):
+        return position.server_lsn <= int(end)
     try:  # the stream may be paused, or the hub stopped, and a plain restart must not hold up the others
         return not Lineage(db, publication).resume(position).parted
     except Unavailable:  # the stream has the slot, and is about to store its verdict

@@ -6,6 +6,8 @@ from collections.abc import Collection, Mapping, Sequence
 from operator import itemgetter
 from typing import NamedTuple
 
+from psycopg2 import errors
+
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
@@ -16,11 +18,13 @@ from crdtsync.hub.kit.migrations import TableIdentity
 SPACE = """
     SELECT concat_ws('.', (SELECT oid FROM pg_database WHERE datname = current_database()), system_identifier)
     FROM pg_control_system()"""
-MAY_READ_SPACE = "SELECT has_function_privilege('pg_control_system()', 'EXECUTE')"
 
 
 def identities(db: Database, names: Sequence[str]) -> dict[str, TableIdentity]:
-    space = db.one(SPACE) if db.one(MAY_READ_SPACE) else db.server.database
+    try:
+        space = db.one(SPACE)
+    except errors.InsufficientPrivilege:
+        space = db.server.database
     found = zip(names, db.catalog.about_each(list(map(table_name, names)), aspects.COLUMN_NUMBERS), strict=True)
     return {name: TableIdentity(space, f"{space}/{oid}", columns) for name, rows in found for oid, columns in rows}
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
 import psycopg2
 from psycopg2 import errors
 
-from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, unavailable_on_error
+from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Transaction, unavailable_on_error
 from crdtsync.hub.connectors.postgres.reader.catalog import together_sql
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.sequences import Busy, Limit, Place, Position, Sequence, Sequences, highest_row_sql
@@ -227,10 +227,8 @@ class PostgresSequences(Sequences, SteppedSequences):
         """Within the transaction that creates a table, a failure must not undo that.  `setval` is never undone."""
         with unavailable_on_error():
             try:
-                if not self._db.in_transaction:
-                    return self._db.query(f"{PATIENCE}; {statement}")
-                with self._undone():
-                    return self._db.query(statement)
+                with Transaction(self._db) if self._db.is_joined else nullcontext(self._db) as session:
+                    return session.query(f"{PATIENCE}; {statement}")
             except BUSY:
                 raise Busy from None
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
@@ -148,7 +148,7 @@ class PostgresRows(SqlRows[Relation]):
                 same = " AND ".join(f"t.{quote(name)} = {rows.columns[name]}" for name in keys)
                 same += f" AND t.{quote(keys[0])} = ANY ({rows.key_array})" if rows.key_array else ""
                 select = f"SELECT v.n, {columns} FROM {rows.relation} JOIN {table.rows} t ON {same}"
-                with self._reading():
+                with self._reading() if self._db.in_transaction else nullcontext():
                     found += [(int(row[0]), row[1:]) for row in self._texts(select)]
             return found
         except (psycopg2.DataError, psycopg2.IntegrityError, ValueError):
@@ -161,9 +161,9 @@ class PostgresRows(SqlRows[Relation]):
 
     def read(self, table: Relation, statement: str) -> Iterator[Row]:
         try:
-            with self._reading():
+            with self._reading() as begin:
                 count = FETCH_FIRST
-                declare = f"DECLARE crdtsync_rows NO SCROLL CURSOR FOR {statement}"
+                declare = f"{begin}DECLARE crdtsync_rows NO SCROLL CURSOR FOR {statement}"
                 rows = self._texts(f"{declare}; FETCH {count} FROM crdtsync_rows")
                 while len(rows) == count:
                     yield from rows
@@ -177,12 +177,13 @@ class PostgresRows(SqlRows[Relation]):
             raise _unreadable(table, error) from None
 
     @contextmanager
-    def _reading(self) -> Iterator[None]:
-        """It always rolls back, so no error, lock or setting outlasts it."""
+    def _reading(self) -> Iterator[str]:
+        """Yield the start of the first request.  It always rolls back, so no error, lock or setting outlasts it."""
         db, is_nested = self._db, self._db.in_transaction
-        db.query("SAVEPOINT crdtsync_read" if is_nested else "BEGIN")
+        if is_nested:
+            db.query("SAVEPOINT crdtsync_read")
         try:
-            yield
+            yield "" if is_nested else "BEGIN; "
         finally:
             if db.in_transaction:
                 db.query("ROLLBACK TO crdtsync_read; RELEASE crdtsync_read" if is_nested else "ROLLBACK")

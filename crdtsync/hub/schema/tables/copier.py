@@ -13,7 +13,15 @@ from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 
 from crdtsync.hub.kit.alterations import alterations_of, is_rule, is_unique_key
-from crdtsync.hub.kit.catalogue import NOT_NULL, Catalogue, ObjectId, SchemaObject, SchemaRefused, TableDefinition
+from crdtsync.hub.kit.catalogue import (
+    NOT_NULL,
+    Catalogue,
+    CreatesAtOnce,
+    ObjectId,
+    SchemaObject,
+    SchemaRefused,
+    TableDefinition,
+)
 from crdtsync.hub.schema.tables.choice import Choice, Scope, lacking
 from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges
 from crdtsync.hub.schema.tables.leftovers import Leftovers, with_name
@@ -90,6 +98,7 @@ class Pass:
     held: dict[ObjectId, ObjectId] = field(default_factory=dict)  # what is not made now, with the object at fault
     late_columns: dict[ObjectId | None, ObjectId] = field(default_factory=dict)  # by table.  Its later ones wait
     made: list[ObjectId] = field(default_factory=list)
+    is_rehearsal: bool = False  # it only finds out what would be made if nothing were refused
 
     def late_keys(self) -> dict[ObjectId, ObjectId]:
         """Return the keys and indexes that are held by themselves or by another key.  Those left out never come."""
@@ -220,7 +229,8 @@ class Copier:
         for objects, are_together in _batches(due, new):
             with catalogue.one_change() if are_together else nullcontext():
                 made_before = len(work.made)
-                self._make_all(work, objects, new)
+                if not (are_together and self._make_at_once(work, objects, new)):
+                    self._make_all(work, objects, new)
                 if are_together and len(work.made) > made_before:
                     finish()
         self._retries.keep_only(lambda id: work.held.get(id) == id)
@@ -306,6 +316,18 @@ class Copier:
             return False
         return self._copied.digests.get(wanted.id) not in (None, _digest(wanted))
 
+    def _make_at_once(self, work: Pass, objects: list[SchemaObject], new: set[ObjectId]) -> bool:
+        """Try `_make_all` in one request.  If that fails, nothing has changed."""
+        if not isinstance(work.catalogue, CreatesAtOnce) or any(each.id in self._target.objects for each in objects):
+            return False
+        plan = replace(work, held=dict(work.held), late_columns=dict(work.late_columns), made=[], is_rehearsal=True)
+        self._make_all(plan, objects, new)
+        by_id = {each.id: each for each in objects}
+        if not (plan.made and work.catalogue.create_at_once([by_id[id] for id in plan.made])):
+            return False
+        work.held, work.late_columns, work.made = plan.held, plan.late_columns, work.made + plan.made
+        return True
+
     def _make_all(self, work: Pass, objects: list[SchemaObject], new: set[ObjectId]) -> None:
         for each in objects:
             is_column = each.id.kind == "column"
@@ -335,7 +357,7 @@ class Copier:
         try:
             if present := self._target.objects.get(wanted.id):
                 work.catalogue.update_object(wanted, present)
-            else:
+            elif not work.is_rehearsal:
                 work.catalogue.create_object(wanted)
         except SchemaRefused as error:
             self._retries.note(wanted.id, error)

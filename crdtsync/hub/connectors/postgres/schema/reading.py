@@ -11,7 +11,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from crdtsync.hub.connectors.postgres import guards
-from crdtsync.hub.connectors.postgres.database import Database, Transaction
+from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.schema import extensions, queries, relations
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, Entry, PostgresObject
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES, ObjectId
@@ -19,9 +19,16 @@ from crdtsync.hub.kit.catalogue import OWN_PREFIXES, ObjectId
 T = TypeVar("T")
 
 ATTEMPTS = 3
+# Definitions are read with an empty search path.  A table's resource depends on the real one, which is kept aside.
+WITHOUT_PATH = "SELECT set_config('crdtsync.path', current_schemas(true)::text, true); SET LOCAL search_path = ''"
 RESOURCES = f"""
-    SELECT json_object_agg(concat_ws('/', x.tableoid, x.oid), {queries.resource_name("x")})
-    FROM pg_class x WHERE relkind IN ('r', 'p') AND x.oid >= {queries.FIRST_USER_OID}"""
+    SELECT json_object_agg(concat_ws('/', x.tableoid, x.oid), CASE WHEN strpos(relname, '.') = 0 AND nspname = (
+            SELECT name FROM unnest(current_setting('crdtsync.path')::name[]) WITH ORDINALITY path (name, place)
+            JOIN pg_namespace s ON s.nspname = name JOIN pg_class c ON (c.relname, c.relnamespace) = (x.relname, s.oid)
+            ORDER BY place LIMIT 1
+        ) THEN relname::text ELSE nspname || '.' || relname END)
+    FROM pg_class x JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE relkind IN ('r', 'p') AND x.oid >= {queries.FIRST_USER_OID}"""
 RELATION_KINDS = ("table", "partition", "unlogged table", "view", "materialized view")
 NAME = r'(?:"[^"]+"|\w+)'
 NAMED_RELATION = re.compile(rf"\b(?:into|update|from|join)\s+(?:only\s+)?(?:({NAME})\.)?({NAME})", re.IGNORECASE)
@@ -62,16 +69,20 @@ def read_objects(db: Database, own_identities: Iterable[int] = ()) -> list[Postg
 
 
 def _read(db: Database) -> tuple[list[Entry], list[tuple[str, str, bool]]]:
-    with Transaction(db) as transaction:
-        transaction.add("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
-        ((resources, copied),) = transaction.query(f"SELECT ({RESOURCES}), {_as_json(extensions.COPIED)}")
-        before = [*queries.BEFORE_TABLES, *(extensions.query_of_rows(**table) for table in copied)]
-        columns = map(_as_json, [relations.RELATIONS, *before, *queries.AFTER_TABLES])
-        (texts,) = db.texts(f"SET LOCAL search_path = ''; SELECT ({queries.DEPENDENCIES}), {', '.join(columns)}")
-    dependencies, tables, *others = texts
+    """It is one statement, so all objects are from one snapshot."""
+    lists = map(_as_json, [extensions.COPIED, relations.RELATIONS, *queries.BEFORE_TABLES, *queries.AFTER_TABLES])
+    (row,) = db.texts(f"{WITHOUT_PATH}; SELECT ({RESOURCES}), ({queries.DEPENDENCIES}), {', '.join(lists)}")
+    if db.in_transaction:
+        db.query("SET LOCAL search_path TO DEFAULT")
+    resources, dependencies, copied, tables, *others = row
+    between: list[Entry] = []
+    for table in _decoded(copied, list[dict[str, str]]):
+        ((text,),) = db.texts(f"SELECT {_as_json(extensions.query_of_rows(**table))}")
+        between += _decoded(text, list[Entry])
     found = {each.address: each for each in _decoded(tables, list[relations.Relation])}
+    between += relations.entries_of(found, _decoded(resources or "{}", dict[str, str]))
     groups = [_decoded(text, list[Entry]) for text in others]
-    groups.insert(len(before), list(relations.entries_of(found, resources or {})))
+    groups.insert(len(queries.BEFORE_TABLES), between)
     return [entry for group in groups for entry in group], _decoded(dependencies or "[]", list[tuple[str, str, bool]])
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from itertools import compress
 from typing import Any
 
 import psycopg2
@@ -82,26 +83,43 @@ class SchemaWriter:
     def create(self, wanted: SchemaObject) -> None:
         assert isinstance(wanted, PostgresObject)
         with self._attempt({"table": PASSING, VALIDATION: BUSY}.get(wanted.id.kind, (*PASSING, *DUPLICATES))):
-            if wanted.id.kind == "forced row security" and not self._db.one(IS_EXEMPT):
-                raise SchemaRefused("it would hide rows from the hub. Give the hub's role BYPASSRLS")
-            if wanted.id.kind == "not-null constraint" and self._db.server.version < 18_0000:
-                raise SchemaRefused("it is NOT VALID, which takes PostgreSQL 18. Once it is validated, it follows")
             if wanted.id.kind == "index" and wanted.drop and self._is_large(wanted.relation):
                 self._build_concurrently(wanted)
                 return
-            statements = self._requiring(wanted) if wanted.id.kind == NOT_NULL else _creation(wanted)
             try:
-                with self._transaction() as transaction:
-                    transaction.add("\n; ".join(statements) + "\n")  # one may end with a comment
-                    is_missing = f"SELECT true WHERE to_regclass({literal(table_name(wanted.id.name))}) IS NULL"
-                    if wanted.id.kind == "table" and transaction.query(is_missing):
-                        raise SchemaRefused(f"its schema {wanted.namespace} is not in the search path there")
+                self._create([wanted])
             except (errors.CheckViolation, errors.NotNullViolation) as error:
                 if wanted.id.kind == "column":  # its domain takes no NULL, and waiting does not help
                     raise SchemaRefused(reason_of(error)) from None
                 if wanted.id.kind != "partition":
                     raise
                 self._split_default_partition(wanted)
+
+    def create_at_once(self, objects: Sequence[SchemaObject]) -> bool:
+        try:
+            with self._attempt(PASSING):
+                self._create(objects)
+        except SchemaRefused:
+            return False
+        return True
+
+    def _create(self, objects: Sequence[SchemaObject]) -> None:
+        statements = [statement for each in objects for statement in self._statements_of(each)]
+        tables = [each for each in objects if each.id.kind == "table"]
+        tests = [f"to_regclass({literal(table_name(each.id.name))}) IS NULL" for each in tables]
+        with self._transaction() as transaction:
+            transaction.add("\n; ".join(statements) + "\n")  # one may end with a comment
+            are_hidden = transaction.query(f"SELECT ARRAY[{', '.join(tests)}]")[0][0] if tables else []
+            if hidden := next(compress(tables, are_hidden), None):
+                raise SchemaRefused(f"its schema {hidden.namespace} is not in the search path there")
+
+    def _statements_of(self, wanted: SchemaObject) -> list[str]:
+        assert isinstance(wanted, PostgresObject)
+        if wanted.id.kind == "forced row security" and not self._db.one(IS_EXEMPT):
+            raise SchemaRefused("it would hide rows from the hub. Give the hub's role BYPASSRLS")
+        if wanted.id.kind == "not-null constraint" and self._db.server.version < 18_0000:
+            raise SchemaRefused("it is NOT VALID, which takes PostgreSQL 18. Once it is validated, it follows")
+        return self._requiring(wanted) if wanted.id.kind == NOT_NULL else _creation(wanted)
 
     def update(self, wanted: SchemaObject, present: SchemaObject) -> None:
         assert isinstance(wanted, PostgresObject) and isinstance(present, PostgresObject)
@@ -153,7 +171,11 @@ class SchemaWriter:
     @contextmanager
     def _transaction(self) -> Iterator[Transaction]:
         with Transaction(self._db) as transaction:
-            transaction.add(SESSION)
+            # An older server may not know a statement's syntax.  It then runs none of the request, not even SAVEPOINT.
+            if self._db.is_joined:
+                transaction.query(SESSION)
+            else:
+                transaction.add(SESSION)
             yield transaction
 
     def _run(self, transaction: Transaction, statements: Iterable[str]) -> None:
