@@ -12,6 +12,8 @@ STOP_LOOK_SECONDS = 0.25
 
 # Whether the current task is to end, because the hub stops or the node has lost its role.
 is_stopping: ContextVar[Callable[[], bool]] = ContextVar("is_stopping", default=lambda: False)
+# Whether the stream of the current task has reason to ask its server where the log ends.  If so, it must ask now.
+takes_look: ContextVar[Callable[[], bool]] = ContextVar("takes_look", default=lambda: True)
 
 
 def pause(seconds: float, clock: Clock = SYSTEM_CLOCK) -> None:

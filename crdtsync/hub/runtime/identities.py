@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 
 from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.runtime.tasks.activity import Poll
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import REST, Worker, WorkerContext
@@ -22,14 +23,15 @@ from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
+from crdtsync.hub.store.logs.stats import CHANGES
 from crdtsync.hub.store.state import State
 
 TICK_SECONDS = 0.25
 MARK_SECONDS = 2.0  # at least between two marks, while there are changes
 LOOK_SECONDS = 10.0  # between two looks at an idle system
+LOOK_PAUSE_MAX = 300.0  # the same while a server shows no activity
 RETRY_SECONDS = 2.0  # the same during a doubt, or after a failure
 QUOTA_RETRY_SECONDS = 5.0
-CHANGES = (("in", "applied"), ("out", "delivered"))  # outcomes in the statistics
 
 
 def expect_witnesses(config: HubConfig, store: State, witnesses: Witnesses) -> None:
@@ -97,6 +99,10 @@ class Watcher:
         self._busy = 0.0  # there were changes after this time, which no mark has followed yet
         self._looked_at, self._marked_at = -self._look_every, -self._mark_every
         self._has_failed = False
+        self._activity = context.activity(system)
+        self._poll = Poll([self._activity], follows_rows=True, pause_max=LOOK_PAUSE_MAX)
+        self._edits = [(flow.name, *CHANGES[0]) for flow in self._flows if flow.inbound]
+        self._marked_edits = -1  # their sum at the last mark
         self.worker = Worker(context, f"identity/{system}", self._run)
 
     def _run(self, worker: Worker) -> Steps[None]:
@@ -140,12 +146,20 @@ class Watcher:
             if (self._busy or guard.is_mark_postponed) and not is_troubled:
                 self._look(guard, leaves_mark=True)
             return
-        wants_mark = bool(self._busy) and now >= self._marked_at + self._mark_every
+        wants_mark = bool(self._busy) and now >= self._marked_at + self._mark_pause()
         wants_mark |= guard.has_waiting_mark and now >= self._looked_at + self._retry_after
         is_due = now >= self._looked_at + (self._retry_after if is_troubled else self._look_every)
+        if is_due and not (is_troubled or wants_mark or self._poll.take()):
+            is_due, self._looked_at = False, now
         paused = (self._pipeline.state.is_paused(flow.name) for flow in self._flows)
         if (is_due or (wants_mark and not is_troubled)) and not all(paused):
             self._look(guard, leaves_mark=wants_mark)
+
+    def _mark_pause(self) -> float:
+        """Deliveries alone call for fewer marks while the hub follows the log, which shows a restore too."""
+        is_followed = bool(self._edits) and self._activity.is_watched
+        has_no_edits = is_followed and self._pipeline.stats.sum_of(self._edits) == self._marked_edits
+        return max(self._mark_every, self._look_every) if has_no_edits else self._mark_every
 
     def _count_changes(self) -> None:
         now, changes = self._pipeline.clock.time(), self._pipeline.stats.sum_of(self._outcomes)
@@ -160,6 +174,7 @@ class Watcher:
         connector.term = self.worker.term
         with suppress(Unavailable), closing(connector):
             if leaves_mark:
+                self._marked_edits = pipeline.stats.sum_of(self._edits)
                 guard.renew_mark(connector, busy=self._busy, is_stopping=self.worker.stopping)
                 self._busy, self._marked_at = 0, self._pipeline.clock.monotonic()
             else:

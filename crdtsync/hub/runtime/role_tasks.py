@@ -14,6 +14,7 @@ from crdtsync.hub.runtime.identities import with_guard
 from crdtsync.hub.runtime.inventories import inventory_takers
 from crdtsync.hub.runtime.partitions import PartitionHost, look_for_strays
 from crdtsync.hub.runtime.progress import copy_meters
+from crdtsync.hub.runtime.pulses import pulse_takers
 from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.runtime.upkeep import Upkeep
@@ -83,6 +84,7 @@ class RoleTasks:
             workers.append(MigrationWatcher(ranged, role).worker)
         workers += reference_watchers(ranged, role)
         workers += inventory_takers(self._context, role)
+        workers += pulse_takers(self._context, role)
         workers += log_meters(self._context, role)
         workers += copy_meters(ranged, pipeline.routes, role)
         workers += [sequences.worker] if sequences else []

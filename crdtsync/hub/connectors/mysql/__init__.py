@@ -33,6 +33,7 @@
 | `fence`                                            | keeps out a node that has lost its role                    |
 | `delivery_numbers`                                 | commits and fences the numbers of deliveries               |
 | `removal`                                          | finds and undoes what the hub has put into the database    |
+| `capacity`, `replicas`                             | limits on connections; a replica that has stopped          |
 | `requirements`, `checks`                           | what the hub needs, and `crdtsync hub check`               |
 """
 
@@ -55,7 +56,7 @@ from crdtsync.hub.capabilities import (
     CanWrite,
 )
 from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
-from crdtsync.hub.connectors.mysql import horizon, identity, lineage, locks, marks, removal
+from crdtsync.hub.connectors.mysql import capacity, horizon, identity, lineage, locks, marks, removal, replicas
 from crdtsync.hub.connectors.mysql.at_once.requests import SingleRequests
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
@@ -111,12 +112,23 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         self._numbers = MySQLNumbers(self._db)
         self._requests = SingleRequests(self._schema, self._marks, partial(self._new_writer, self._schema))
         self._recognised: tuple[str, int | None] = "", None  # a server and its offset, for writes
+        self._replica = replicas.ReplicaWatch(self._db)
         self._deferred = DeferredChecks(self._schema)
         self._pagers: dict[str, Pager] = {}  # by resource
 
     def check(self) -> list[Problem]:
         with unavailable_on_error(), self._schema.reader.one_look():
-            return list(Checker(self._schema).problems())
+            return [*capacity.problems(self._db), *replicas.problems(self._db), *Checker(self._schema).problems()]
+
+    def pulse(self) -> object:
+        if self._read_tables >= {flow.resource for flow in self.flows}:
+            return super().pulse()
+        with unavailable_on_error():
+            return super().pulse(), self._db.query("SHOW GLOBAL STATUS LIKE 'Com_truncate'")
+
+    def standstill(self) -> str:
+        with unavailable_on_error():
+            return self._replica.standstill(self.stored_notes)
 
     def check_fence(self) -> list[Problem]:
         with unavailable_on_error():

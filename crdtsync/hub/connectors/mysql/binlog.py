@@ -19,13 +19,14 @@ import zstandard
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.database import Database, text_literal
 from crdtsync.hub.connectors.mysql.gtids import GtidSet, Intervals
+from crdtsync.hub.connectors.sql.borrower import silence_seconds
 from crdtsync.hub.store import compiled
 
 HEADER = 19  # bytes of an event: its time, kind, server, size, end in the file and flags
 KIND_AT, SIZE_AT, FLAGS_AT = 4, 9, 17
 PACKET_MAX = 0xFFFFFF  # a packet of this size is continued in the next
 RECEIVE_BYTES = 1 << 18
-HEARTBEAT_SECONDS = 0.5
+HEARTBEAT_SECONDS = 2.0  # at most.  The server notices a reader that has left only when it sends one
 UNREAD_SECONDS = 3600  # for which the hub may leave the log unread.  The session holds no lock
 COM_BINLOG_DUMP, COM_BINLOG_DUMP_GTID = 0x12, 0x1E
 STOP_AT_END, THROUGH_GTID = 1, 4  # their flags
@@ -102,7 +103,7 @@ class BinaryLog:
     """It has a connection of its own.  Unless it `follows` the log, the server stops at the present end."""
 
     def __init__(self, db: Database, after: GtidSet, *, follows: bool = True) -> None:
-        self._db, self._timeout = db, max(db.settings.timeout, 4 * HEARTBEAT_SECONDS)
+        self._db, self._timeout = db, silence_seconds(db.settings.timeout)
         self._session = db.open_for_log(is_stream=follows)
         self._chunks: list[bytes] = []  # received, and not yet cut into events
         self._missing = 0  # bytes, before the next packet is complete
@@ -121,7 +122,7 @@ class BinaryLog:
     def _request(self, after: GtidSet, flags: int) -> socket.socket:
         replica = 1 << 31 | secrets.randbits(31)  # the server drops an earlier connection with the same id
         variables = {"master_binlog_checksum": "@@global.binlog_checksum"}
-        variables["master_heartbeat_period"] = str(int(HEARTBEAT_SECONDS * 1e9))
+        variables["master_heartbeat_period"] = str(int(min(HEARTBEAT_SECONDS, self._timeout / 4) * 1e9))
         if isinstance(after, Intervals):
             variables |= {name.replace("master", "source"): value for name, value in variables.items()}
             gtids = after.encode()

@@ -16,6 +16,7 @@ from pymysql.converters import escape_string
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.fence import enter
 from crdtsync.hub.connectors.mysql.results import row_groups
+from crdtsync.hub.connectors.mysql.sessions import DENIED as DENIED
 from crdtsync.hub.connectors.mysql.sessions import PROCESS, SQL_MODE, MySQLSession, Server, open_session, set_up_sql
 from crdtsync.hub.connectors.mysql.settings import Address, Settings
 from crdtsync.hub.connectors.sql.borrower import Borrower
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
     from crdtsync.hub._native import MySQLColumns
 
 SCRIPT_CHARACTERS = 200_000  # of the statements in one round trip; four bytes each fit the smallest usual packet limit
-DENIED = (1044, 1142, 1143, 1227)  # error numbers: a privilege is missing
 LOCK_TIMEOUT = 1205  # an error number
 LOCKED = (LOCK_TIMEOUT, 1213, 3572)  # error numbers: that, a deadlock, and NOWAIT
 
@@ -97,11 +97,19 @@ class Database(Borrower[MySQLSession]):
         enter(session, self.fence, self.address.database, self.settings.timeout)
 
     def _end_sessions(self, session: MySQLSession, abandoned: list[MySQLSession]) -> None:
-        """A running server never gives out an id twice.  Behind a proxy, the session may be another client's by now."""
-        for each in abandoned:
-            if not each.is_proxied:
+        """A session is known by its client's port too, since a server that has restarted gives out the ids again.
+
+        Behind a proxy, it may be another client's by now.
+        """
+        known = [each for each in abandoned if not each.is_proxied and ":" in (each.client_address or "")]
+        if not known:
+            return
+        with session.connection.cursor() as cursor:
+            pairs = [(each.id, each.client_address) for each in known]
+            cursor.execute("SELECT id FROM information_schema.processlist WHERE (id, host) IN %s", [pairs])
+            for (id,) in cursor.fetchall():
                 with Ignoring(ER.NO_SUCH_THREAD, ER.KILL_DENIED_ERROR, *DENIED):
-                    session.connection.query(f"KILL {each.id:d}")
+                    cursor.execute(f"KILL {id:d}")
 
     def _outage(self, message: str) -> Exception:
         return pymysql.OperationalError(CR.CR_SERVER_LOST, message)

@@ -23,6 +23,7 @@ from crdtsync.hub.connectors.mysql.database import (
 )
 from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.mysql.reader import Reader, Status
+from crdtsync.hub.connectors.mysql.replicas import is_read_only
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.sessions import PROCESS, STARTED
 from crdtsync.hub.connectors.mysql.tables import Name, Relation
@@ -117,7 +118,7 @@ def leave_mark(db: Database, mark: Mark) -> bool:
         f"INSERT INTO {TABLE} ({COLUMNS}) VALUES ({values}) "
         f"ON DUPLICATE KEY UPDATE counter = GREATEST(counter, {mark.counter:d})"
     )
-    if db.one("SELECT @@global.read_only") not in (0, "OFF"):
+    if is_read_only(db):
         return False
     with Ignoring(*DENIED, *READ_ONLY):
         _run_on_table(db, upsert)

@@ -21,10 +21,11 @@ from crdtsync.hub.connectors.sql.log_progress import LogProgress
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.migrations import report_migration
 from crdtsync.hub.kit.page_sizes import events_at_once
+from crdtsync.hub.kit.waiting import takes_look
 
 PAGE_EVENTS = 1000
 PAGE_BYTES = 8 << 20
-LOOK_SECONDS = 1.0  # how often to look at the end of the log, and to have the hub store an idle stream's position
+LOOK_SECONDS = 1.0  # at least between two looks at the end of the log, and two positions of an idle stream
 TABLES_SECONDS = 5.0  # how often to look at the tables and the server's settings, beside after a migration
 STALL_SECONDS = 10.0  # after which a stream that is behind and gets nothing starts again
 
@@ -63,12 +64,16 @@ class Replication:
         self._look()
         self._cascades.learn()
         yield from self._pages(is_due=True)
+        store_at = time.monotonic() + LOOK_SECONDS
         while True:
             is_learning = self._cascades.learn()
             try:
                 self._read(0 if is_learning else IDLE_SECONDS)
-                if is_due := time.monotonic() >= self._progress.looked + LOOK_SECONDS:
+                now = time.monotonic()
+                if looks := now >= self._progress.looked + LOOK_SECONDS and takes_look.get()():
                     self._look()
+                if is_due := looks or now >= store_at:
+                    store_at = now + LOOK_SECONDS
             finally:  # also if it cannot read any table now, since its only one may have been renamed
                 self._report_migration()
             if decoder.events or decoder.gaps or is_due:
@@ -98,10 +103,14 @@ class Replication:
 
     def _look(self) -> None:
         db, progress, now = self._db, self._progress, time.monotonic()
-        progress.looked, progress.server_time = now, float(db.one("SELECT UNIX_TIMESTAMP(NOW(6))"))
-        progress.end = horizon.logged(db).count
+        if self._tally.done.count >= progress.end:  # it had nothing to wait for since the last look
+            self._advanced = now
+        variable = "gtid_binlog_pos" if db.server.is_mariadb else "gtid_executed"
+        ((server_time, text),) = db.texts(f"SELECT UNIX_TIMESTAMP(NOW(6)) t, @@global.{variable} g")
+        logged = gtids.parse(text, is_mariadb=db.server.is_mariadb)
+        progress.looked, progress.server_time, progress.end = now, float(server_time), logged.count
         progress.mark(now, progress.end)
-        self._require_same_history(now)
+        self._require_same_history(now, logged)
         if now >= self._tables_seen + TABLES_SECONDS:
             self._tables_seen, before = now, self._watch.sources
             try:
@@ -110,10 +119,11 @@ class Replication:
             finally:  # the catalogue is ahead of the log
                 self._decoder.has_migrated |= self._watch.sources != before
 
-    def _require_same_history(self, now: float) -> None:
+    def _require_same_history(self, now: float, logged: gtids.GtidSet) -> None:
         """An administrator can reset the GTIDs of a running server, or add some that its log does not have."""
         db, done = self._db, self._tally.done
-        if not horizon.has_applied(db, gtids.parse(self._seen, is_mariadb=db.server.is_mariadb)):
+        seen = gtids.parse(self._seen, is_mariadb=db.server.is_mariadb)
+        if not (logged.includes(seen) or horizon.has_applied(db, seen)):
             raise Unavailable("The server no longer lists transactions that the hub has read.")
         if str(done) != self._seen or done.count >= self._progress.end or self._decoder.in_transaction:
             self._seen, self._advanced = str(done), now

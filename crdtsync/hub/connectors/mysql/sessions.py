@@ -26,6 +26,7 @@ SOCKET_MARGIN = 2  # s that the server gets to report its own timeout
 MARIADB_MIN, MYSQL_MIN = (10, 5), (8, 0)  # their logs name the columns
 # Strict, so that no value is cut off.  Zero dates and the id 0 are stored as they are, since a source may have them.
 SQL_MODE = "STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION"
+DENIED = (1044, 1142, 1143, 1227)  # error numbers: a privilege is missing
 TCP_OPTIONS = {
     socket.TCP_KEEPIDLE: borrower.KEEPALIVE_IDLE,
     socket.TCP_KEEPINTVL: borrower.KEEPALIVE_INTERVAL,
@@ -50,7 +51,7 @@ PROCESS = f"CONCAT_WS('/', {IDENTITY}, @@hostname, @@port, ({STARTED}))"
 # ProxySQL would answer a plain CONNECTION_ID() itself.  A greeting has only these bits of it.
 IDENTIFY = f"""
     SELECT {PROCESS} p, {IDENTITY} i, VERSION() v, @@lower_case_table_names l, @@max_allowed_packet m,
-        CONNECTION_ID() & 0xFFFFFFFF c
+        CONNECTION_ID() & 0xFFFFFFFF c, (SELECT host FROM information_schema.processlist WHERE id = CONNECTION_ID()) h
 """
 
 
@@ -60,6 +61,7 @@ class _Client(pymysql.Connection):
     _rfile: Any
     _sock: Any
     _secure: bool
+    was_denied = False
 
     def connect(self, sock: Any = None) -> None:
         """Each read of the library's small buffer would give up the GIL, and wait to get it back."""
@@ -79,6 +81,13 @@ class _Client(pymysql.Connection):
                 self._force_close()  # type: ignore[attr-defined]
                 raise pymysql.OperationalError(CR.CR_SERVER_GONE_ERROR, f"The server has gone away ({error})") from None
         super()._write_bytes(unsent)  # type: ignore[misc]
+
+    def _read_query_result(self, unbuffered: bool = False) -> Any:
+        try:
+            return super()._read_query_result(unbuffered)  # type: ignore[misc]
+        except pymysql.MySQLError as error:
+            self.was_denied |= bool(error.args) and error.args[0] in DENIED
+            raise
 
     def set_character_set(self, charset: str, collation: str | None = None) -> None:
         """`SET_UP` does that, without a round trip of its own."""
@@ -108,7 +117,7 @@ class Server:
 class MySQLSession(Session):
     def __init__(self, connection: Any, row: tuple[Any, ...], timeout: float) -> None:
         """`row` is the answer to `IDENTIFY`."""
-        process, identity, version, ignores_case, packet_max, self.id = row
+        process, identity, version, ignores_case, packet_max, self.id, self.client_address = row
         super().__init__(connection, process)
         numbers = tuple(int(part) for part in version.split(".")[:2])
         self.server = Server("mariadb" in version.lower(), numbers, str(identity), bool(ignores_case), packet_max)
@@ -121,6 +130,10 @@ class MySQLSession(Session):
     @property
     def in_transaction(self) -> bool:
         return bool(self.connection.open and self.connection.server_status & SERVER_STATUS.SERVER_STATUS_IN_TRANS)
+
+    @property
+    def was_denied(self) -> bool:
+        return bool(self.connection.was_denied)
 
     def close(self) -> None:
         with suppress(pymysql.MySQLError):

@@ -50,6 +50,7 @@
 | `user_triggers` | reads the application's triggers, and guards them       |
 | `removal`     | finds and undoes what the hub has put into the database   |
 | `checks`      | `crdtsync hub check`                                      |
+| `capacity`    | its findings about standbys and limits on connections     |
 | `advice`      | words its advice for the role and for managed services    |
 """
 
@@ -75,7 +76,7 @@ from crdtsync.hub.capabilities import (
 )
 from crdtsync.hub.connector import BrokenReference, Event, Page, Problem, Range, Result, TransactionRefused, Write
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
-from crdtsync.hub.connectors.postgres import checks, fence, identity, locks, removal
+from crdtsync.hub.connectors.postgres import capacity, checks, fence, identity, locks, removal
 from crdtsync.hub.connectors.postgres.at_once.requests import SingleRequests
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.completion import await_visibility
@@ -151,7 +152,7 @@ class Postgres(
 
     def check(self) -> list[Problem]:
         with unavailable_on_error(), self.db.catalog.one_look():
-            return list(checks.check(self.db, self.publication, self.flows))
+            return [*capacity.problems(self.db), *checks.check(self.db, self.publication, self.flows)]
 
     def check_fence(self) -> list[Problem]:
         with unavailable_on_error(), self.db.held():

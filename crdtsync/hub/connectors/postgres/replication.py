@@ -31,6 +31,7 @@ from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.log_progress import LogProgress
 from crdtsync.hub.kit.migrations import report_migration
 from crdtsync.hub.kit.page_sizes import events_at_once
+from crdtsync.hub.kit.waiting import takes_look
 
 PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one row
 PAGE_EVENTS = 1000
@@ -39,8 +40,9 @@ FINISHING_MESSAGES = 20  # that a full page takes on top, so that it mostly ends
 # Extra wait for the rest of a transaction.  In a page of their own, the first rows of a DELETE would pass the brake.
 FINISHING_SECONDS = 2.0
 CONFIRM_SECONDS = 1.0
+FEEDBACK_SECONDS = 10.0  # the same while the log brings nothing, or only the hub's own writes
 SKIPPED_CONFIRMATIONS = 2  # after each one while pages are full, because the stream waits for the disk to confirm
-LOOK_SECONDS = 1.0  # how often to look at the end of the log and at the catalog
+LOOK_SECONDS = 1.0  # at least between two looks at the end of the log and at the catalog
 LOOK_SECONDS_PER_TABLE = 0.015  # the same for many tables
 OFFSET_MARGIN = 1 << 36  # scans and writes may have used later versions than the stream
 FLUSH_SECONDS = 1.0  # an asynchronous commit is visible at once, and flushed within three times `wal_writer_delay`
@@ -59,6 +61,8 @@ class Replication:
         self.cursor: Any = None
         self._connection = ExitStack()  # closes that of the cursor
         self.confirmed = 0
+        self._feedback_due = 0.0
+        self._has_only_echoes: bool | None = None  # among the events since the last feedback; None without any
         self._offered: Commit | None = None  # the last transaction before the last call of `_confirm`
         self._needs_witness = False  # changes were read after the last one
         self._without_loss: Gap | None = None  # a restore after which the slot has every later change
@@ -124,7 +128,9 @@ class Replication:
                 self._read_text_as_stored(error)
                 sync_can_wait = False
             now, changed = time.monotonic(), False
-            if now >= look_at or decoder.gaps or decoder.has_new_layout:  # a gap goes before the events after it
+            if (
+                decoder.gaps or decoder.has_new_layout or (now >= look_at and takes_look.get()())
+            ):  # a gap goes before the events after it
                 changed, decoder.has_new_layout = self._look(), False
                 look_at = now + max(LOOK_SECONDS, LOOK_SECONDS_PER_TABLE * len(decoder.sources))
             is_behind = sync_can_wait and bool(decoder.events)
@@ -144,8 +150,11 @@ class Replication:
         """While idle, psycopg2 confirms the end of the log instead.  A standby that lacks that position sees a gap."""
         is_idle, self._offered = self.decoder.last_commit == self._offered, self.decoder.last_commit
         if (lsn := acknowledgements.due(stored, is_idle=is_idle)) is not None:
-            self.cursor.send_feedback(write_lsn=lsn, flush_lsn=lsn, force=True)
-            self.confirmed = lsn
+            now = time.monotonic()
+            is_news = lsn != self.confirmed and not self._has_only_echoes
+            if is_news or now >= self._feedback_due:
+                self.cursor.send_feedback(write_lsn=lsn, flush_lsn=lsn, force=True)
+                self.confirmed, self._feedback_due, self._has_only_echoes = lsn, now + FEEDBACK_SECONDS, None
 
     def _look(self) -> bool:
         """Collect the gaps that the catalog shows.  Returns whether the hub has anything else to store."""
@@ -261,6 +270,7 @@ class Replication:
         decoder.events, decoder.moved, decoder.gaps = [], [], []
         if events:
             self._needs_witness = True
+            self._has_only_echoes = self._has_only_echoes is not False and all(event.own for event in events)
             position.read_until = max(position.read_until, lsn_of(events[-1].version, position.offset) + 1)
         for piece in complete(self.db, decoder.sources, events, moved):
             yield Page(piece, backlog=self.progress.unfinished(position.server_lsn), unfinished=True)

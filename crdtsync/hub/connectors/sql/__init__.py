@@ -3,7 +3,7 @@
 | modules                                           | job                                                     |
 |---------------------------------------------------|---------------------------------------------------------|
 | `connector`, `tables`                             | the base classes of the connectors, and of their tables |
-| `pool`, `borrower`, `spool`                       | the few sessions that a system's connectors share       |
+| `pool`, `borrower`, `spool`, `capacity`           | the few sessions that a system's connectors share       |
 | `dialect`, `cascade`, `put_back`                  | read whole rows with their cascades, and put them back  |
 | `formula_reader`, `formula_writer`, `closest`     | translate checks and indexes between kinds              |
 | `definitions`                                     | read and edit the SQL of columns, views and triggers    |

@@ -45,6 +45,7 @@ class Borrower(Generic[S]):
         self.fence = fence
         self.process: Hashable = None  # once it is set, every session must have it as its `process`
         self._pool: Pool[S] = pool_for((folder, fence.system, astuple(settings)), settings.connections)
+        self._connections: int = settings.connections
         self._wait_seconds = max(2 * settings.timeout, WAIT_MIN)
         self._loan: Loan[S] | None = None
         self._holds = 0  # the `held` blocks that use the loan
@@ -67,6 +68,11 @@ class Borrower(Generic[S]):
     def _outage(self, message: str) -> Exception:
         """Return the client library's error for a failed connection, which no caller blames on a table or a row."""
         raise NotImplementedError
+
+    @property
+    def connections_needed(self) -> int:
+        """A system that is only written has no stream."""
+        return self._connections if any(flow.inbound for flow in self.fence.flows) else self._connections - 1
 
     @contextmanager
     def held(self) -> Iterator[Any]:

@@ -184,6 +184,14 @@ class SqlServer(SqlConnector):
     def lists_records(self, flow: Flow) -> bool:
         return bool(flow.options.mode != "outbox")
 
+    def pulse(self) -> object:
+        """Return a cheap value that changes with the schema, and when a table that no stream follows is emptied."""
+        return self.catalogue().schema_version()
+
+    def standstill(self) -> str:
+        """Return why the log lacks the application's changes although it can be read, or an empty string."""
+        return ""
+
     def _recognised_offset(self) -> int | None:
         """The offset in the stream's stored position; None if that may be of another server's log."""
         raise NotImplementedError

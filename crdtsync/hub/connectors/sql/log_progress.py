@@ -1,4 +1,4 @@
-"""How far a stream is behind a database's log, from a look at the end of the log about once a second."""
+"""How far a stream is behind a database's log, from its looks at the end of the log."""
 
 from __future__ import annotations
 

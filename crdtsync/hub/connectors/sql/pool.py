@@ -55,6 +55,11 @@ class Session:
     def in_transaction(self) -> bool:
         raise NotImplementedError
 
+    @property
+    def was_denied(self) -> bool:
+        """Whether it has lacked a privilege that only a new session could have got since."""
+        return False
+
     def close(self) -> None:
         raise NotImplementedError
 
@@ -126,7 +131,7 @@ class Pool(Generic[S]):
         Raises Exhausted after so many `seconds`, and the errors of `connect`.
         """
         loan: Loan[S] = Loan()
-        self._close_unfit(term)
+        self._close_unfit(term, is_for_new_user=user not in self._users)
         with self._changed:
             self._users.add(user)
             self._await_turn(loan, seconds)
@@ -276,12 +281,13 @@ class Pool(Generic[S]):
             self._start_pinging(session.idle_seconds_max)
             self._changed.notify_all()
 
-    def _close_unfit(self, term: Term | None) -> None:
+    def _close_unfit(self, term: Term | None, *, is_for_new_user: bool) -> None:
         """Close the idle sessions that are lost or old, and those of an ended term, which its successor would end."""
 
         def is_unfit(session: S) -> bool:
             is_outdated = session.term is not None and session.term is not term and session.term.is_over
             session.is_retired |= is_outdated or time.monotonic() > session.opened_at + AGE_MAX
+            session.is_retired |= is_for_new_user and session.was_denied
             if not session.is_retired and session.has_ended():
                 self._note_loss(session)
             return session.is_retired

@@ -21,6 +21,7 @@ from crdtsync.hub.kit.waiting import is_stopping
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason, first_reason, reason_behind
 from crdtsync.hub.runtime.lifecycle.waits import WaitTracker
+from crdtsync.hub.runtime.tasks.activity import Activity
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.hub.safety.identity.guard import Guard
 from crdtsync.hub.safety.identity.witnesses import Witnesses
@@ -84,6 +85,7 @@ class WorkerContext:
         self.schema_changes: Counter[str] = Counter()  # by system, how often the hub has changed its schema
         self.connections: Counter[str] = Counter()  # by system, how often a task has connected to it
         self._trackers: dict[str, Tracker] = {}
+        self._activities: dict[str, Activity] = {}
         # Wakes every worker that rests.  It is set for rare events, such as a pause or the end of a doubt.
         self.changed = Signal()
         self.checks: tuple[Check, ...] = ()  # its workers start their jobs only while none of these gives a reason
@@ -92,6 +94,9 @@ class WorkerContext:
         """Return the one that the tasks of a system share."""
         kind = Tracker if self.config.partition is None else PartitionTracker
         return self._trackers.get(system) or self._trackers.setdefault(system, kind(self.config, self.store, system))
+
+    def activity(self, system: str) -> Activity:
+        return self._activities.get(system) or self._activities.setdefault(system, Activity(self.store.clock))
 
     def requiring(self, check: Check) -> WorkerContext:
         """Return a context whose workers also wait for this check.  Set `changed` when the check's answer changes.

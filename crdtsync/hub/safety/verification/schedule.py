@@ -14,6 +14,9 @@ from crdtsync.hub.store.logs.verifications import Report
 from crdtsync.support.clock import Clock
 
 CONFIRMATIONS_MAX = 3  # in a row, for a flow that has no regular pass to show that its drift is gone
+SLOWING = 4  # times as long as the pause before
+SOURCE_PAUSE_MAX = 6 * 3600.0  # s
+TARGET_PAUSE_MAX = 900.0  # s.  No log shows that somebody has edited a one-way copy
 
 
 class Purpose(Enum):
@@ -39,6 +42,8 @@ class Schedule:
         self.due = self._regular_turn(0 if report.error or report.drift else report.finished or report.since)
         self._confirmations, self._failures, self._retry_at = 0, 0, 0.0
         self._gap_id, self._gap_seen_at = "", 0.0
+        self._pause = every  # after the last pass
+        self.news: object = None  # as of the last `slow_down`
 
     def _regular_turn(self, after: float) -> float:
         return after + self.every if self.every else math.inf
@@ -93,6 +98,19 @@ class Schedule:
         else:
             self.purpose, self.due = Purpose.REGULAR, self._regular_turn(self._clock.time())
         self._failures = 0
+
+    def slow_down(self, news: object) -> None:
+        """Call it after a pass that found nothing.  While `news` stays the same, the pauses grow."""
+        longest = SOURCE_PAUSE_MAX if self.flow.inbound else TARGET_PAUSE_MAX
+        self._pause = min(SLOWING * self._pause, longest) if self.news in (None, news) else self.every
+        self.news, self.due = news, self._clock.time() + self._pause
+
+    @property
+    def is_slowed(self) -> bool:
+        return self._pause > self.every
+
+    def speed_up(self) -> None:
+        self._pause, self.due = self.every, min(self.due, self._regular_turn(self._clock.time()))
 
     def after_failure(self, longest_wait: float) -> None:
         self.memory = Memory()  # the ranges may no longer fit the table

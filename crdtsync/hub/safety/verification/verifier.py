@@ -12,6 +12,7 @@ from crdtsync import errors
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
+from crdtsync.hub.runtime.tasks.activity import Poll
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
@@ -32,6 +33,7 @@ from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues, verifications
+from crdtsync.hub.store.logs.stats import CHANGES
 from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report
 
 log = logging.getLogger("crdtsync.hub")
@@ -74,6 +76,9 @@ class Verifier:
         self._news = Signal()  # a gap or a request has changed since the last look
         self._has_gap = False  # as of the last look
         self._epochs_due = 0.0
+        self._activity = context.activity(system)
+        self._epochs_poll = Poll([self._activity])
+        self._compared_at = 0.0  # when it last looked for news of the flows that are slowed down
         self.has_flows = bool(self._schedules)
         self.worker = Worker(context, f"verify/{system}", self._run, system)
 
@@ -135,6 +140,7 @@ class Verifier:
     def _verify_next(self, worker: Worker) -> Steps[None]:
         now, began = self._clock.time(), self._clock.processor_time()
         self._unusual = [each for each in self._schedules if not each.is_routine]
+        self._speed_up_changed_flows()
         due = sorted((each for each in self._schedules if each.is_due(now)), key=lambda each: each.due)
         urgent = None if self._is_calm else self._most_urgent()
         if (chosen := urgent or next(filter(self._is_ready, due), None)) is None:
@@ -148,6 +154,25 @@ class Verifier:
             yield from self._verify(chosen)
             if urgent is None and len(due) > MANY_DUE:
                 yield PAUSE_IF_MANY
+
+    def _news_of(self, schedule: Schedule) -> object:
+        """Return a value that changes with the flow's records, with a migration and with an outage."""
+        outcomes = ((route.flow.name, *outcome) for route in schedule.side.routes for outcome in CHANGES)
+        return self._pipeline.stats.sum_of(outcomes), self._activity.migrations, self._activity.is_watched
+
+    def _speed_up_changed_flows(self) -> None:
+        if self._clock.monotonic() >= self._compared_at + EPOCH_SECONDS:
+            self._compared_at = self._clock.monotonic()
+            for schedule in self._schedules:
+                if schedule.is_slowed and schedule.news != self._news_of(schedule):
+                    schedule.speed_up()
+
+    def _choose_pause(self, schedule: Schedule, *, is_clean: bool) -> None:
+        """A `verify_every` in the file is kept to."""
+        if is_clean and schedule.flow.verify_every is None and self._activity.is_watched:
+            schedule.slow_down(self._news_of(schedule))
+        else:
+            schedule.speed_up()
 
     def _watches_first_copy(self) -> bool:
         """Then it stays connected, since a new connection for each question about the epochs would slow the copy."""
@@ -228,7 +253,7 @@ class Verifier:
         """In the middle of a pass, a failure is the pass's."""
         if self._clock.monotonic() < self._epochs_due:
             return
-        for schedule in self._schedules:
+        for schedule in self._schedules if self._epochs_poll.take() else ():
             if not schedule.flow.inbound and self._is_running(schedule) and schedule.take_epoch_turn():
                 try:
                     if self.worker.connector.can("data_epoch"):
@@ -238,6 +263,7 @@ class Verifier:
                 except errors.Closed:
                     raise
                 except Exception:
+                    self._epochs_poll.repeat()
                     if not is_idle:
                         continue
                     self.worker.disconnect()
@@ -284,6 +310,7 @@ class Verifier:
             may_have_left_rows = gap is not None and gap.loaded_at > 0  # that were loaded during the pass
             to_confirm = (current.repairs.has_queued or drift_would_stay or may_have_left_rows) and question is None
             schedule.after_pass(to_confirm=to_confirm, was_urgent=is_urgent, had_gap=gap is not None)
+            self._choose_pause(schedule, is_clean=not (is_urgent or to_confirm or question or current.tally.different))
             self._finish(schedule, current.tally, question, gap)
         except Abandoned:
             self.worker.disconnect()  # it may be in the middle of a scan

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.runtime.tasks.activity import Poll
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.schema.new_tables.endings import QUIET_SECONDS
@@ -28,6 +29,7 @@ class MigrationWatcher:
         self._config, self._store, self._system = context.config.whole, context.store, system
         self._clock = context.store.clock
         self.worker = Worker(context, f"migrations/{system}", self._run, system, lane=f"care/{system}")
+        self._poll = Poll([context.activity(system)])
         self._version, self._tables = "", dict[str, TableDefinition]()
         self._started = self._clock.monotonic()
         self._changed_at: dict[str, float] = {}  # by table, when it appeared, changed or vanished
@@ -40,6 +42,9 @@ class MigrationWatcher:
 
     def _run(self, worker: Worker) -> Steps[None]:
         started = self._clock.monotonic()
+        if not (self._poll.take() or worker.failures or started >= self._due):
+            yield LOOK_SECONDS
+            return
         version = worker.connector.catalogue().schema_version()
         rest = self._rest_since(started)
         if not self._is_outdated and (not version or version != self._version or started >= self._due):

@@ -14,6 +14,7 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.counters import note_references
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition, one_look
+from crdtsync.hub.runtime.tasks.activity import Poll
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.schema.tables import uncopied
@@ -61,7 +62,11 @@ def _follow(flows: list[Flow], worker: Worker) -> Steps[None]:
     """The tasks that read the tables report a database that is down, so this one does not."""
     config, store, seen, retry = worker.context.config, worker.context.store, "", RETRY_SECONDS
     pointers: uncopied.Tables = ()
+    poll = Poll([worker.context.activity(worker.system)], follows_rows=True)
     while not worker.stopping:
+        if not poll.take() and seen:
+            yield LOOK_SECONDS
+            continue
         is_complete = False
         try:
             if not all(store.is_paused(flow.name) for flow in flows) or not seen:

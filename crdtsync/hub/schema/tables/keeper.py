@@ -33,6 +33,7 @@ from crdtsync.hub.operations import actions
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.runtime.lifecycle.copies import COPIED, INCOMPLETE, REFUSED_KEYS, has_had_first_copy
+from crdtsync.hub.runtime.tasks.activity import Poll
 from crdtsync.hub.runtime.tasks.feeds import Changes
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
@@ -77,6 +78,7 @@ SECONDS_PER_TABLE = 0.2  # or longer if there are many tables
 REST_FACTOR = 25  # times as long as a look has taken
 BUSY_REST_FACTOR = 3  # the same before a look that a glance calls for
 QUIET_FACTOR = 5  # times `LOOK_SECONDS_MAX`, while glances find no change
+IDLE_SECONDS_MAX = 3600.0  # between two looks while no schema of a server changes
 VANISHED_SECONDS = 10.0  # for which a table may be missing, as in a migration, before it is created again
 SECOND_RETRY_SECONDS = 15.0  # for the refusals that were still under way when a schema changed
 WARNINGS_MAX = 50
@@ -136,6 +138,10 @@ class TableKeeper:
         self._is_blocked = False  # a copy may refuse or delete rows that its model keeps
         self._is_unfinished = False  # a migration is under way, or a table has yet to follow one
         self._unfinished_since = math.inf
+        systems = [context.activity(name) for name in (system, *self._models)]
+        self._glance_poll, self._look_poll = Poll(systems), Poll(systems, pause_max=IDLE_SECONDS_MAX)
+        self._retry_poll = Poll(systems, follows_rows=True)  # other rows may end what it warns of
+        self._glanced_versions: list[str] = []
 
     def reason_to_wait(self) -> Reason | None:
         """The check of the tasks that use the tables."""
@@ -156,9 +162,10 @@ class TableKeeper:
                 now = self._glance(catalogue) if self.has_begun else None, self._looks_of_trackers()
                 rest = REST_FACTOR * (clock.monotonic() - started)
                 self._awaited_keys.note_versions(now[0].versions if now[0] else [])
-                if now != seen or started >= look_at or self._is_retry_due():
+                if now != seen or (started >= look_at and self._may_have_work()) or self._is_retry_due():
                     self._look(catalogue)
                     self._begin()
+                    self._glance_poll.repeat()
                     seen, spent = now, clock.monotonic() - started
                     look_at, rest = clock.monotonic() + self._pause(spent, now[0]), self._busy_rest(spent)
                 for model, (due, flows) in list(self._second_retries.items()):
@@ -171,6 +178,10 @@ class TableKeeper:
             migrations.close()
             while self._model_systems:
                 self._model_systems.popitem()[1].close()
+
+    def _may_have_work(self) -> bool:
+        poll = self._retry_poll if self.worker.details.get("warnings") else self._look_poll
+        return poll.take() or self._is_unfinished or bool(self._missing_since or self._unfilled)
 
     def _is_retry_due(self) -> bool:
         return self._awaited_keys.is_retry_due or any(each.is_retry_due for each in self._copiers.values())
@@ -220,7 +231,9 @@ class TableKeeper:
         if not (self._copiers or self._rules.is_used):
             return None
         self._unfilled = [flow for flow in self._unfilled if not has_had_first_copy(self._store, flow)]
-        return Glance(self._versions(catalogue), len(self._unfilled), list(self._store.bucket.keys(state.PAUSED)))
+        if self._glance_poll.take():
+            self._glanced_versions = self._versions(catalogue)
+        return Glance(self._glanced_versions, len(self._unfilled), list(self._store.bucket.keys(state.PAUSED)))
 
     def _looks_of_trackers(self) -> list[object]:
         """It changes when a migration has been noted in the system or in one of its models, or a person answers."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.runtime.tasks.activity import Poll
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.schema.ids.checks import searched_flows, undeclared_problems
@@ -23,9 +24,16 @@ def reference_watchers(context: WorkerContext, system: str) -> list[Worker]:
 class ReferenceWatcher:
     def __init__(self, context: WorkerContext, system: str) -> None:
         self._config, self._system, self._version = context.config, system, ""
+        self._poll = Poll([context.activity(system)])
         self.worker = Worker(context, f"references/{system}", self._run, system, lane=f"care/{system}")
 
     def _run(self, worker: Worker) -> Steps[None]:
+        if self._poll.take():
+            self._look(worker)
+        worker.succeeded()
+        yield max(LOOK_SECONDS, SECONDS_PER_TABLE * len(self._config.entities))
+
+    def _look(self, worker: Worker) -> None:
         """The tasks that need the system report its failures, so this one does not."""
         with suppress(Unavailable):
             catalogue = worker.connector.catalogue()
@@ -34,5 +42,3 @@ class ReferenceWatcher:
                 worker.warn([problem.message for problem in problems][:WARNINGS_MAX])
                 self._version = version
         worker.disconnect()
-        worker.succeeded()
-        yield max(LOOK_SECONDS, SECONDS_PER_TABLE * len(self._config.entities))

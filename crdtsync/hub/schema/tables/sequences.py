@@ -19,6 +19,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Reason
+from crdtsync.hub.runtime.tasks.activity import Poll
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.checks import known_connector
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("crdtsync.hub")
 
 LOOK_SECONDS = 1.0
+PAUSE_MAX = 60.0  # s between two looks while the logs are still.  They show most moves of a sequence, but not all
 THOROUGH_EVERY = 15  # looks
 WARNINGS_MAX = 20
 
@@ -177,21 +179,33 @@ class SequenceKeeper:
     def _run(self, worker: Worker) -> Steps[None]:
         with ExitStack() as stack:
             parts = self._parts(stack, worker.connector.catalogue())
+            flows = self._config.flows_of(self._system)
+            models = {flow.table_like for flow in copied_flows(self._config, self._system)}
+            systems = [worker.context.activity(name) for name in (self._system, *models)]
+            poll, thorough_poll = (
+                Poll(systems, follows_rows=True, pause_max=PAUSE_MAX),
+                Poll(systems, follows_rows=True),
+            )
+            is_unseen = _keeps_ids_apart(self._config, self._system) and not any(flow.inbound for flow in flows)
             for count in itertools.count():
                 if worker.stopping or (worker.guard is not None and worker.guard.doubt):
                     return
-                if not all(self._store.is_paused(flow.name) for flow in self._config.flows_of(self._system)):
-                    with suppress(Busy):
-                        is_thorough = count % THOROUGH_EVERY == 0
-                        worker.warn(
-                            [text for part in parts for text in part.keep(is_thorough=is_thorough)][:WARNINGS_MAX]
-                        )
-                        self._note_look()
-                        if is_thorough:
-                            setters = (part for part in parts if isinstance(part, Setter))
-                            worker.details["gauges"] = [each.as_row() for part in setters for each in part.gauges()]
+                is_troubled = bool(worker.details.get("warnings"))
+                is_thorough = count % THOROUGH_EVERY == 0 and (thorough_poll.take() or is_troubled)
+                if (poll.take() or is_unseen or is_thorough) and not all(self._store.is_paused(f.name) for f in flows):
+                    try:
+                        self._keep(parts, is_thorough=is_thorough)
+                    except Busy:
+                        poll.repeat()
                 worker.succeeded()
                 yield LOOK_SECONDS
+
+    def _keep(self, parts: list[Part], *, is_thorough: bool) -> None:
+        self.worker.warn([text for part in parts for text in part.keep(is_thorough=is_thorough)][:WARNINGS_MAX])
+        self._note_look()
+        if is_thorough:
+            setters = (part for part in parts if isinstance(part, Setter))
+            self.worker.details["gauges"] = [each.as_row() for part in setters for each in part.gauges()]
 
     def _note_look(self) -> None:
         if self._lacks_ranges:

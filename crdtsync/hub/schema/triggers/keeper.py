@@ -20,6 +20,7 @@ from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.kit.hub_objects import GUARD, RULE_GUARD, HubObject
 from crdtsync.hub.kit.triggers import KEPT_COLUMNS, GuardRefused, Trigger
 from crdtsync.hub.operations.pending import Drain
+from crdtsync.hub.runtime.tasks.activity import Poll
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.schema.triggers import advice
@@ -64,6 +65,7 @@ class TriggerKeeper:
         self._inventory = StoredInventory(pipeline.state, system)
         self._drain: Drain | None = None  # while guards wait for it
         self._is_drained = False
+        self._is_unsettled = False  # the last judgement is to be repeated soon
         self._tell_mappers_of_stamps()
 
     def before_write(self, connector: Connector, resources: Collection[str]) -> None:
@@ -78,8 +80,13 @@ class TriggerKeeper:
                     raise Unavailable(self._holds[resource])
 
     def _run(self, worker: Worker) -> Steps[None]:
+        names = (self._system.name, *(each.name for each in self._survey.origins))
+        own, every = (Poll(map(worker.context.activity, each)) for each in (names[:1], names))
         try:
             while not worker.stopping:
+                if not ((every if self._survey.reading.triggers else own).take() or self._has_work()):
+                    yield LOOK_SECONDS
+                    continue
                 # No writer uses an origin that has failed, so none has to wait for its timeout.
                 has_returned = [each.retry() for each in self._survey.origins if each.failure]
                 connector, has_drained = worker.connector, self._drain is not None and not self._drain.look()
@@ -94,11 +101,16 @@ class TriggerKeeper:
             with self._lock:
                 self._survey.close()
 
+    def _has_work(self) -> bool:
+        """Return whether a look may change the verdicts or the guards, although no schema has changed."""
+        return self._is_unsettled or self._drain is not None or self._survey.is_waiting
+
     def _look(self, connector: Connector) -> None:
         started = self._clock.monotonic()
         is_due, later, self._next_judgement = started >= self._next_judgement, self._next_judgement, 0
         if self._survey.refresh(connector, in_any_case=is_due):
-            self._next_judgement = started + self._judge(connector)
+            seconds = self._judge(connector)
+            self._next_judgement, self._is_unsettled = started + seconds, seconds < JUDGE_SECONDS
             return
         self._look_seconds, self._next_judgement = self._clock.monotonic() - started, later
 

@@ -156,6 +156,11 @@ class Survey:
             return False
         return self._store.node.name not in system.nodes
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the verdicts may change when a first copy ends, or when an origin answers again."""
+        return bool(self._copying) or any(origin.failure for origin in self.origins)
+
     def refresh(self, connector: Connector, *, in_any_case: bool = False) -> bool:
         """Returns whether the verdicts may have changed.  It leaves out the origins that have failed."""
         changes = [self.reading.refresh(connector, in_any_case=in_any_case), any(map(self._has_copied, self._copying))]

@@ -44,12 +44,23 @@ class Watermarks:
 
     def __init__(self) -> None:
         self._until: dict[str, float] = {}
+        self._awaited: dict[str, float] = {}
 
     def advance(self, name: str, until: float) -> None:
         self._until[name] = until
 
     def has_reached(self, name: str, moment: float) -> bool:
-        return self._until.get(name, 0) >= moment
+        if self._until.get(name, 0) >= moment:
+            return True
+        self.await_time(name, moment)
+        return False
+
+    def await_time(self, name: str, moment: float) -> None:
+        """Note that a task waits for the work to reach a time."""
+        self._awaited[name] = max(self._awaited.get(name, 0), moment)
+
+    def is_awaited(self, name: str) -> bool:
+        return self._awaited.get(name, 0) > self._until.get(name, 0)
 
     def is_behind(self, name: str, moment: float) -> bool:
         """Whether the work has yet to reach that time.  False if another process does the work."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
@@ -16,7 +17,6 @@ from crdtsync.hub.stages.core.signals import Backpressure
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.rereads import confirm_deletions
-from crdtsync.hub.stages.inbound.streams import Poller
 from crdtsync.hub.store import codec
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.pii import Cipher
@@ -32,10 +32,10 @@ PAGE_SECONDS = 1.0  # webhooks that were received within this time can share a p
 
 class InboxReader:
     def __init__(
-        self, store: State, cipher: Cipher | None, intake: Intake, backfills: Backfills, poller: Poller
+        self, store: State, cipher: Cipher | None, intake: Intake, backfills: Backfills, read_now: Callable[[], None]
     ) -> None:
         self._store, self._cipher = store, cipher
-        self._intake, self._backfills, self._poller = intake, backfills, poller
+        self._intake, self._backfills, self._read_now = intake, backfills, read_now
         self._routes = {route.flow.name: route for route in intake.routes}
 
     def drain(self, worker: Worker) -> Steps[None]:
@@ -66,7 +66,7 @@ class InboxReader:
         size = 0
         for entry in entries:
             if entry.get("poll"):
-                self._poller.request()
+                self._read_now()
             if entry.get("backfill") in self._routes:
                 self._backfills.restart(self._routes[entry["backfill"]])
             if "events" in entry:

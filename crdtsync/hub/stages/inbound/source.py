@@ -37,6 +37,7 @@ from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.runs import Runs
 
 PREPARE_LOOK = 0.005  # s
+COMMAND_SECONDS = 5.0  # for which the stream keeps looking at the end of the log for a command
 
 
 class Source:
@@ -60,6 +61,7 @@ class Source:
             self._lag = float(connector.lag())
         self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
         self.gaps, self.slow_reads = self._intake.gaps, self._intake.slow_reads
+        self._await_stream = partial(context.progress.streams.await_time, system)
         self.tracker = context.tracker(system)
         self._flows = [route.flow for route in self._intake.routes]
         self._readers = {each.link_prefix: each for each in self._intake.routes if not each.flow.movements}
@@ -71,7 +73,7 @@ class Source:
         self.runs = {each.flow.name: Runs(pipeline.state, each.flow, "in", each.fingerprint) for each in scheduled}
         self._poller = Poller(self._pages, pipeline.config.systems[system].poll_interval, list(self.runs.values()))
         self._intake.request_poll = self._poller.request
-        inbox = InboxReader(pipeline.state, pipeline.cipher, self._intake, self._backfills, self._poller)
+        inbox = InboxReader(pipeline.state, pipeline.cipher, self._intake, self._backfills, self._read_now)
         self._preparing, self._ready = threading.Lock(), False
         self._clock, self._started = pipeline.clock, pipeline.clock.time()
         jobs = {"stream": self._pages.stream, "poll": self._poller.run, "scan": self._backfill, "inbox": inbox.drain}
@@ -83,6 +85,11 @@ class Source:
         }
         if "stream" not in self.workers:
             context.progress.streams.advance(system, math.inf)
+
+    def _read_now(self) -> None:
+        """A command waits for the system to be read.  Its clock may be ahead of this one."""
+        self._poller.request()
+        self._await_stream(self._clock.time() + COMMAND_SECONDS)
 
     def _page_reader(
         self, system: str, methods: set[str], exchange: Exchange | None, passed_on: list[Flow]
@@ -153,6 +160,7 @@ class Source:
         """
         is_guarded = "stream" in self.workers and self._can_find_missed_edits(self._reader_of(flow))
         if is_guarded and self.restarts.is_unread(self._pages.read_until):
+            self._await_stream(self._clock.time())
             raise conditions.MustWait(conditions.RESTART.about(flow.system))
 
     def _can_find_missed_edits(self, reader: Route) -> bool:
@@ -206,7 +214,10 @@ class Source:
 
     def has_read_until(self, moment: float) -> bool:
         """Whether the stream, if there is one, has brought every change from before a time."""
-        return "stream" not in self.workers or self._pages.read_until >= moment
+        if "stream" not in self.workers or self._pages.read_until >= moment:
+            return True
+        self._await_stream(moment)
+        return False
 
     def poll(self, waiting: Worker, purpose: str = "The system cannot be polled") -> Steps[None]:
         """Return after a complete poll that began after this call, if the system is polled."""

@@ -7,12 +7,15 @@ import logging
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
+from functools import partial
 from typing import Any, Literal
 
 from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.kit.migrations import Migrating, on_migration
+from crdtsync.hub.kit.waiting import takes_look
 from crdtsync.hub.runtime.lifecycle import conditions
+from crdtsync.hub.runtime.tasks.activity import Poll
 from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.schema.ids.interleaving.strays import StrayFinder
@@ -36,6 +39,7 @@ from crdtsync.hub.store.records.generated_keys import note_generated_keys
 log = logging.getLogger("crdtsync.hub")
 
 POLL_SPACING = 0.5  # s at least between polls on demand
+LOOK_PAUSE_MAX = 60.0  # s between two looks at the end of an idle log
 KEYS_SECONDS = 15.0  # between two looks at the tables, while the status warns of a missing unique index
 
 Method = Literal["stream", "poll"]
@@ -64,6 +68,8 @@ class PageReader:
         self._is_unreplicated = False  # the stream has brought events since a standby last confirmed
         self.read_until = 0.0  # every change that the system made before this time has come through the stream
         self._keys_checked_at = 0.0
+        self._is_behind = False  # the last page has reported a backlog
+        self._calm_at = -math.inf  # when the stream last had no reason to look.  A backlog's age counts from then
         self.restarts = Restarts(pipeline.clock)
         self.reports_backlog = collect is not None  # so an empty page without one does not mean that it has caught up
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
@@ -79,7 +85,14 @@ class PageReader:
 
     def stream(self, worker: Worker) -> Steps[None]:
         tracker = worker.context.tracker(self._system)
-        on_migration.set(tracker.look_for_stream if tracker.is_used else None)
+        activity = worker.context.activity(self._system)
+
+        def note_migration(catalogue: Any) -> Any:
+            activity.note_migration()
+            return tracker.look_for_stream(catalogue) if tracker.is_used else None
+
+        on_migration.set(note_migration)
+        takes_look.set(partial(self._takes_look, worker, Poll([activity], follows_rows=True, pause_max=LOOK_PAUSE_MAX)))
         try:
             with self._dispatcher.attached(worker) if self._dispatcher else nullcontext(True) as is_ready:
                 if is_ready:
@@ -89,8 +102,18 @@ class PageReader:
             worker.disconnect()
             yield SETTLE_SECONDS
         finally:
+            activity.lacks_stream = True
             worker.disconnect()
         yield 0 if worker.paused else WAKE
+
+    def _takes_look(self, worker: Worker, poll: Poll) -> bool:
+        """Only a look advances `read_until`.  Partitions cannot tell the main hub that they wait for that."""
+        if poll.take() or self._dispatcher is not None or self._blocked or self._is_behind:
+            return True
+        if worker.context.progress.streams.is_awaited(self._system):
+            return True
+        self._calm_at = self._pipeline.clock.monotonic()
+        return False
 
     def poll(self, worker: Worker) -> Steps[bool]:
         with self._intake.slow_reads.reading():
@@ -115,6 +138,10 @@ class PageReader:
                 check_page(page, method)
                 page = self._after_migrations(page, worker) if method == "stream" else page
                 until = self._complete_until(page, asked)
+                if method == "stream":
+                    worker.context.activity(self._system).note_page(
+                        page, has_moved=page.position not in (None, position)
+                    )
                 try:
                     own = self._own_part(page, until, worker) if method == "stream" else page
                     self._strays.look_at(own.events)
@@ -291,7 +318,11 @@ class PageReader:
         """Call it once a page of the stream is stored."""
         if page.backlog is not None:
             self.reports_backlog = True
-            worker.details["backlog"] = dataclasses.asdict(page.backlog)
+            self._is_behind = page.backlog.size > 0
+            seconds = page.backlog.seconds and min(
+                page.backlog.seconds, self._pipeline.clock.monotonic() - self._calm_at
+            )
+            worker.details["backlog"] = dataclasses.asdict(page.backlog) | {"seconds": seconds}
         self.read_until = max(self.read_until, read_until or 0)
         worker.details["read_until"] = self.read_until
         worker.context.progress.streams.advance(self._system, self.read_until)

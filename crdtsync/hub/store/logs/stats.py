@@ -11,6 +11,8 @@ from typing import Any
 from crdtsync.hub.runtime.tasks.steps import Signal
 from crdtsync.hub.store.logs.histogram import Histogram
 
+CHANGES = (("in", "applied"), ("out", "delivered"))  # the directions and outcomes that change a record
+
 
 @dataclass
 class Totals:
