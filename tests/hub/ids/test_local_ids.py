@@ -271,7 +271,7 @@ def test_a_change_does_not_make_the_stream_ask_about_every_table(hub, office, br
     ready(hub(hub_file(*both, tables=TABLES)))
     until_names(both, "Ada")
     asked = []
-    monkeypatch.setattr(Tables, "note_highest_id", lambda _, entity: asked.append(entity))
+    monkeypatch.setattr(Tables, "watch", lambda tables: asked.append(tables.system))
     branch.add("Ben")
     until_names(both, "Ada", "Ben")
     assert asked == []

@@ -16,13 +16,28 @@ Answer = list[Any] | pymysql.MySQLError
 
 CLIENT_ERRORS = range(2000, 3000)
 NO_WAIT = "SET STATEMENT lock_wait_timeout = 0 FOR "  # only MariaDB has it
+SHORT_WAIT = "SET @crdtsync_wait = @@lock_wait_timeout, lock_wait_timeout = 1"
+USUAL_WAIT = "SET lock_wait_timeout = @crdtsync_wait"
 SHOWN_DEFAULT = re.compile(rb"(?<= DEFAULT )'((?:[^'\\]|''|\\.)*)'", re.DOTALL)
 SHOWN_ESCAPES = {b"''": b"'", rb"\0": b"\0", rb"\n": b"\n", rb"\r": b"\r", rb"\Z": b"\x1a"}
 
 
 def first_answers(db: Database, statements: Iterable[str]) -> list[Answer]:
     """Make one request with as many statements as fit.  The server stops at an error, which is the last answer then."""
-    script, answers = next(within_size(statements, len, SCRIPT_CHARACTERS)), list[Answer]()
+    script = next(within_size(statements, len, SCRIPT_CHARACTERS))
+    if sum(statement.startswith("SHOW CREATE") for statement in script) < 2:
+        return _answers(db, script)
+    with db.held():  # a locked table must not keep the others waiting, and MySQL has no `NO_WAIT`
+        first, *answers = _answers(db, [SHORT_WAIT, *script, USUAL_WAIT])
+        if isinstance(first, pymysql.MySQLError):
+            raise first
+        if isinstance(answers[-1], pymysql.MySQLError):
+            db.run([USUAL_WAIT])
+    return answers[: len(script)]
+
+
+def _answers(db: Database, script: list[str]) -> list[Answer]:
+    answers: list[Answer] = []
     with db.held() as connection, connection.cursor() as cursor:
         try:
             for statement in script:

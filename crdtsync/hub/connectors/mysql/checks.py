@@ -178,7 +178,7 @@ def _trials(privileges: list[str], table: str, column: str) -> dict[str, str]:
     statements = {
         "SELECT": f"SELECT * FROM {table}",
         "INSERT": f"INSERT INTO {table} () VALUES ()",
-        "UPDATE": f"UPDATE {table} SET {quote(column)} = DEFAULT",
+        "UPDATE": f"UPDATE {table} SET {quote(column)} = NULL",
         "DELETE": f"DELETE FROM {table}",
     }
     return {privilege: statements[privilege] for privilege in privileges}

@@ -6,7 +6,6 @@ statement is asked once, and those that are expected travel with the next reques
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from contextlib import contextmanager
@@ -14,9 +13,11 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, NamedTuple, TypeVar
 
+import pymysql
+
 from crdtsync.hub.connectors.mysql import queries
 from crdtsync.hub.connectors.mysql.batches import NO_WAIT, Answer, first_answers
-from crdtsync.hub.connectors.mysql.database import LOCK_TIMEOUT, Database, Ignoring
+from crdtsync.hub.connectors.mysql.database import LOCK_TIMEOUT, Database, error_number
 from crdtsync.hub.connectors.mysql.queries import Name
 
 T = TypeVar("T")
@@ -138,13 +139,15 @@ class Reader:
 
     def show_create(self, kind: str, name: Name) -> list[str]:
         """Return the row of SHOW CREATE for an object."""
-        statement = self.showing(kind, name)
-        for _ in range(math.ceil(self.db.settings.timeout / LOCK_PAUSE) if statement.startswith(NO_WAIT) else 0):
-            with Ignoring(LOCK_TIMEOUT):
+        statement, deadline = self.showing(kind, name), time.monotonic() + self.db.settings.timeout
+        while True:
+            try:
                 return list(self.rows(statement)[0])
+            except pymysql.MySQLError as error:
+                if error_number(error) != LOCK_TIMEOUT or self.db.in_transaction or time.monotonic() >= deadline:
+                    raise
             time.sleep(LOCK_PAUSE)
             self.ask_again([statement])
-        return list(self.rows(statement)[0])
 
     # -- lists
 

@@ -423,11 +423,6 @@ class Tables:
         entity = pairs.flow.entity
         return OriginalIds(self._config, self._store, pairs, self._id_columns[entity], self._origins(entity).first)
 
-    def note_highest_id(self, entity: str) -> None:
-        pairs = self.pairs(entity)
-        if pairs is not None and pairs.spelling.is_plain:
-            origins.note_highest_id(self._store, entity, pairs.highest_row() or 0)
-
     def watch(self) -> None:
         """Note the highest ids of the tables that are read.  One that is missing holds up only its own flows."""
         with one_look(self._connector.catalogue()):

@@ -77,7 +77,7 @@ class Translator(Connector):
         is_first, blocked = True, None
         for page in self._inner.stream(position):
             if is_first or page.gaps or page.blocked not in (None, blocked):  # it asks about every table
-                self._watch()
+                self._tables.watch()
                 blocked = page.blocked
             yield dataclasses.replace(page, events=self._logged(page)) if page.events else page
             # A restored database can be scanned only once the position after its gap is stored.
@@ -113,14 +113,6 @@ class Translator(Connector):
                 matcher.meet(page.events, self._adding_pairs, is_log=True)
                 events = self._reader.logged(page.events).events
         return events
-
-    def _watch(self) -> None:
-        """A table that is missing holds up only its own flows."""
-        for entity, table in self._tables.local.items():
-            if table.is_read and self._tables.db.has_table(table.flow.resource):
-                self._tables.note_highest_id(entity)
-                if entity in self._tables.generated:
-                    self._tables.db.watch(table.flow)
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         for page in self._inner.scan(flow, position):
@@ -182,6 +174,7 @@ class Translator(Connector):
     @contextmanager
     def transaction(self) -> Iterator[None]:
         self._unusable = {}
+        self._tables.open_together(self._tables.local)
         for entity, table in self._tables.local.items():
             try:
                 self._tables.pairs(entity)
