@@ -7,17 +7,17 @@ import math
 FIRST_BYTES = 512 << 10
 LEAST_BYTES = 16 << 10
 PAGE_SECONDS = 2.0  # longer pages gain little, and keep other work from the connection and the line
+TRANSFER_SECONDS = 3600  # for what cannot be made smaller, such as one row, as long as its bytes keep moving
 SHRINKING = 8  # how many times smaller a page is after a time-out
 
 
 class Pace:
-    """Holds the `size` in bytes of the next page of one reader or writer.  A page has at least one row."""
+    """Holds the `size` in bytes of the next page of one reader.  A page has at least one row."""
 
     def __init__(self, timeout: float, size_max: int) -> None:
         self._timeout, self._size_max = timeout, size_max
         self._quickest = math.inf  # the seconds of the quickest page
         self.size = min(FIRST_BYTES, size_max)
-        self.has_timed_out = False  # since the pages last had their full size
 
     @property
     def seconds(self) -> float:
@@ -33,11 +33,9 @@ class Pace:
         self._quickest = min(self._quickest, seconds)
         fitting = int(size * self.seconds / max(seconds, 1e-6))
         self._resize(fitting if seconds > self.seconds else max(fitting, self.size))
-        self.has_timed_out &= self.size < self._size_max
 
     def note_timeout(self) -> None:
         self._resize(min(self.size, FIRST_BYTES) // SHRINKING)
-        self.has_timed_out = True
 
     def _resize(self, size: int) -> None:
         self.size = min(max(size, LEAST_BYTES), self._size_max)

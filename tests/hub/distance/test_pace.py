@@ -34,6 +34,6 @@ def test_a_short_page_does_not_make_the_next_one_small():
 def test_a_retry_is_smaller_and_a_mended_line_gets_full_pages_again():
     pace = after_pages(1, 50e6)
     pace.note_timeout()
-    assert pace.size < FIRST_BYTES and pace.has_timed_out
+    assert pace.size < FIRST_BYTES
     pace.note(pace.size, 0.001)
-    assert pace.size == MOST and not pace.has_timed_out
+    assert pace.size == MOST

@@ -22,6 +22,7 @@ from crdtsync.hub.connectors.mysql.settings import Address, Settings
 from crdtsync.hub.connectors.sql.borrower import Borrower
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.kit.batching import within_size
+from crdtsync.hub.kit.pace import TRANSFER_SECONDS
 from crdtsync.hub.kit.row_locks import Locked
 
 if TYPE_CHECKING:
@@ -137,8 +138,7 @@ class Database(Borrower[MySQLSession]):
         """Yield a function that does in one request what `run` does in an unhurried `apart`."""
 
         def run(statements: Iterable[str]) -> None:
-            lines = (f"{statement}\n" for statement in statements)  # a routine may end with a comment
-            other.run([other._no_time_limit, *lines, *self._restoring])
+            other.run([other._no_time_limit, *statements, *self._restoring])
 
         with self._session_apart(is_unhurried=True) as other:
             yield run
@@ -190,9 +190,17 @@ class Database(Borrower[MySQLSession]):
         rows = self.query(statement)
         return rows[0][0] if rows else None
 
+    def with_time_to_transfer(self, statement: str) -> str:
+        """Let a query's rows take long on a slow line.  The socket's limit ends it if nothing arrives for `timeout`."""
+        if not statement.startswith("SELECT"):
+            return statement
+        if self.server.is_mariadb:
+            return f"SET STATEMENT max_statement_time = {TRANSFER_SECONDS} FOR {statement}"
+        return f"SELECT /*+ MAX_EXECUTION_TIME({TRANSFER_SECONDS * 1000}) */{statement.removeprefix('SELECT')}"
+
     def raw_rows(self, statement: str) -> Iterator[Any]:
         """Rows of bytes, as they arrive.  The session is busy until the last, or until the iterator is closed."""
-        with closing(self.raw_row_groups(statement)) as groups:
+        with closing(self.raw_row_groups(self.with_time_to_transfer(statement))) as groups:
             for rows, _ in groups:
                 yield from rows
 

@@ -22,6 +22,7 @@ from crdtsync.hub.connectors.postgres.reader.catalog import Catalog
 from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.postgres.sessions import PostgresSession, ServerInfo, open_session
 from crdtsync.hub.connectors.postgres.settings import Settings
+from crdtsync.hub.connectors.postgres.time_limits import time_limits_of
 from crdtsync.hub.connectors.sql import literal as plain_literal
 from crdtsync.hub.connectors.sql.borrower import Borrower
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
@@ -91,7 +92,7 @@ class Database(Borrower[PostgresSession]):
 
     def __init__(self, settings: Settings, fence: Fence = UNFENCED, folder: Path = Path()) -> None:
         super().__init__(settings, folder, fence)
-        self.settings = settings
+        self.settings, self._limits = settings, time_limits_of(self._pool, settings.timeout)
         self.numbers = PostgresNumbers(self.query, unavailable_on_error)
         # Chooses `Relation.json_nulls` among the JSON columns of a resource.
         self.json_nulls: Callable[[str, list[str]], Mapping[str, bool]] = lambda _resource, _names: {}
@@ -173,9 +174,15 @@ class Database(Borrower[PostgresSession]):
         """What the transaction need not ask the server again.  Outside `remembering`, nothing stays in it."""
         return {} if self._answers is None else self._answers
 
+    @contextmanager
+    def request(self, size: int) -> Iterator[Any]:
+        """Yield a cursor for one request that sends about `size` bytes."""
+        with self.held() as connection, self._limits.request(self.session, size), connection.cursor() as cursor:
+            yield cursor
+
     def query(self, statement: str, *parameters: Any, as_text: bool = False) -> list[Any]:
         """The rows of a statement.  One that holds users' names takes `literal` values, because a name may have a %."""
-        with self.held() as connection, connection.cursor() as cursor:
+        with self.request(len(statement)) as cursor:
             if as_text:
                 cursor.string_types = AS_TEXT
             cursor.execute(statement, parameters or None)
@@ -191,7 +198,7 @@ class Database(Borrower[PostgresSession]):
         """The rows of a statement as text.  A byte that is no character becomes a surrogate, which the hub refuses."""
         if not (codec := self.unchecked_codec):
             return self.query(statement, as_text=True)
-        with self.held() as connection, connection.cursor() as cursor:
+        with self.request(len(statement)) as cursor:
             cursor.string_types = AS_BYTES
             cursor.execute(f"{AS_STORED.format(local='true')}; {statement}")
             rows = cursor.fetchall()
@@ -322,7 +329,7 @@ class Transaction:
 
     def copy(self, statement: str, data: bytes) -> None:
         """Run a COPY FROM STDIN."""
-        with self._db.held() as connection, connection.cursor() as cursor:
+        with self._db.request(len(data)) as cursor:
             cursor.copy_expert(self._after_unsent(statement), BytesIO(data), COPY_CHUNK)
 
     def query(self, statement: str, *, as_text: bool = False) -> list[Any]:

@@ -49,15 +49,6 @@ def page_sql(values: Sequence[str], size: str, rest: str, order: str, limit: int
     return f"({select}) page ({aliases(len(values))}, size, through)"
 
 
-def without_time_limit(select: str) -> str:
-    """Return a request in which only the server's work has the time limit, and the rows may take as long as they need.
-
-    `statement_timeout` also counts the time on the line.  So a first statement takes the locks and finds the rows, but
-    sends none.  TCP's keepalive ends a connection on which nothing arrives any more.
-    """
-    return f"SELECT count(*) FROM ({select}) found; {UNLIMITED}; {select}"
-
-
 class Pager:
     """Reads pages that fit the line.  Use it outside transactions."""
 
@@ -69,15 +60,15 @@ class Pager:
 
         Each row ends with the column `through`.
         """
-        pace, size_max, started = self._pace, self._pace.size, time.monotonic()
-        select = f"SELECT {columns}, through FROM {page} WHERE through - size < {size_max}"
         try:
-            rows = self._db.texts(without_time_limit(select) if pace.has_timed_out else select)
-        except errors.QueryCanceled:
-            if pace.has_timed_out:
-                raise
-            pace.note_timeout()
-            return self.read(columns, page, limit)
+            return self._read(columns, page, limit)
+        except errors.QueryCanceled:  # if even one row is too large for the line, `TimeLimits` now allows for it
+            self._pace.note_timeout()
+            return self._read(columns, page, limit)
+
+    def _read(self, columns: str, page: str, limit: int) -> tuple[list[Any], bool]:
+        pace, size_max, started = self._pace, self._pace.size, time.monotonic()
+        rows = self._db.texts(f"SELECT {columns}, through FROM {page} WHERE through - size < {size_max}")
         size = int(rows[-1][-1]) if rows else 0
         pace.note(size, time.monotonic() - started)
         return rows, len(rows) == limit or size >= size_max
