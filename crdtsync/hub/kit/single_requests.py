@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
 
 from crdtsync.hub.kit.messages import Write
 from crdtsync.hub.kit.row_locks import RowLocks
@@ -17,6 +17,13 @@ class Call(NamedTuple):
     writes: Sequence[Write]
 
 
+class DeferredLook(NamedTuple):
+    """A look at the triggers is due.  A single request checks their `version`, and any other write has to `look`."""
+
+    version: Any
+    look: Callable[[], None]
+
+
 class SingleRequest(NamedTuple):
     """The server queues for the `awaited` rows, locks the `wanted` ones, and makes the `calls`.
 
@@ -27,6 +34,7 @@ class SingleRequest(NamedTuple):
     awaited: Sequence[RowLocks] = ()
     wanted: Sequence[RowLocks] = ()
     insists: bool = False
+    triggers: Any = None  # a result of `Triggers.version` that must still hold, if any
 
     @property
     def resources(self) -> list[str]:

@@ -30,9 +30,11 @@ class Table:
     def __init__(self, connector, line):
         self.connector, self.flow, self.line = connector, connector.flows[0], line
 
-    def at_once(self, *writes):
+    def at_once(self, *writes, triggers=None):
         locks = [RowLocks(self.flow, writes, "update")]
-        answers = self.connector.write_at_once(SingleRequest([Call(self.flow, writes)], wanted=locks))
+        answers = self.connector.write_at_once(
+            SingleRequest([Call(self.flow, writes)], wanted=locks, triggers=triggers)
+        )
         return answers and answers[0]
 
     def in_steps(self, *writes):
@@ -98,6 +100,16 @@ def test_a_migration_is_noticed_before_the_commit(target, table):
     target.run("ALTER TABLE t ADD m integer DEFAULT 7")
     assert t.at_once(add(1, n=1)) is None
     assert t.at_once(add(1, n=1))[0].event.data == {"id": 1, "n": 2, "m": 7}
+
+
+def test_a_new_trigger_is_noticed_before_the_commit(target, table):
+    t = table("n integer", "(1, 0)")
+    version = t.connector.triggers().version()
+    assert t.at_once(add(1, n=1), triggers=version)
+    action = "EXECUTE FUNCTION suppress_redundant_updates_trigger()" if target.kind == "postgres" else "SET NEW.n = 0"
+    target.run(f"CREATE TABLE other (n integer); CREATE TRIGGER a BEFORE UPDATE ON other FOR EACH ROW {action}")
+    assert t.at_once(add(1, n=1), triggers=version) is None
+    assert t.at_once(add(1, n=1), triggers=t.connector.triggers().version())[0].event.data["n"] == 2
 
 
 def test_every_type_is_read_back_and_compared_as_in_the_steps(target, table):

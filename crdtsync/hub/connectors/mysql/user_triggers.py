@@ -6,6 +6,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from functools import cache, partial
+from typing import Any
 
 from crdtsync.hub.connectors.mysql import guards, queries
 from crdtsync.hub.connectors.mysql.database import DENIED, Ignoring, quote, unavailable_on_error
@@ -33,6 +34,13 @@ class MySQLTriggers(Triggers):
             checksums = [queries.within(queries.PROGRAM_CHECKSUMS, each) for each in self._databases()]
             self._reader.expect(checksums)
             return [self._reader.grants(), *map(self._reader.rows, checksums)]
+
+    def unchanged_since(self, version: list[Any]) -> Iterator[str]:
+        """Yield conditions that hold while the user sees the triggers and routines of a `version`."""
+        for database, rows in zip(self._databases(), version[1:], strict=True):
+            total = sum(int(count) + int(checksum or 0) for count, checksum in rows)
+            checksums = queries.within(queries.PROGRAM_CHECKSUMS, database)
+            yield f"(SELECT sum(n + coalesce(crc, 0)) FROM ({checksums}) programs) = {total}"
 
     def read(self, resources: Collection[str]) -> list[Trigger]:
         with unavailable_on_error(), self._reader.one_look():

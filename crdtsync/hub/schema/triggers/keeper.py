@@ -12,12 +12,14 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Collection
+from functools import partial
 
 from crdtsync.hub.config.checks import StoredNotes
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.kit.hub_objects import GUARD, RULE_GUARD, HubObject
+from crdtsync.hub.kit.single_requests import DeferredLook
 from crdtsync.hub.kit.triggers import KEPT_COLUMNS, GuardRefused, Trigger
 from crdtsync.hub.operations.pending import Drain
 from crdtsync.hub.runtime.tasks.activity import Poll
@@ -68,16 +70,36 @@ class TriggerKeeper:
         self._is_unsettled = False  # the last judgement is to be repeated soon
         self._tell_mappers_of_stamps()
 
-    def before_write(self, connector: Connector, resources: Collection[str]) -> None:
-        """Raises Unavailable while a write would set off a trigger that lacks its guard."""
+    def before_write(self, connector: Connector, resources: Collection[str], *, defers: bool) -> DeferredLook | None:
+        """Raises Unavailable while a write would set off a trigger that lacks its guard.
+
+        `defers`: the write can check the triggers itself, which saves a round trip.
+        """
         with self._lock:
+            deferred = None
             if (now := self._clock.monotonic()) >= self._next_look:
-                self._look(connector)
+                if defers and self._survey.refresh_origins():
+                    self._next_judgement = 0
+                if defers and now < self._next_judgement and not self._holds:
+                    deferred = DeferredLook(
+                        self._survey.reading.version, partial(self._look_late, connector, resources)
+                    )
+                else:
+                    self._look(connector)
                 cost = WRITE_REST_FACTOR * self._look_seconds
                 self._next_look = min(max(self._next_look, now - CREDIT_SECONDS) + cost, now + SHARED_SECONDS_MAX)
-            for resource in ("", *resources) if self._holds else ():
-                if resource in self._holds:
-                    raise Unavailable(self._holds[resource])
+            self._require_no_hold(resources)
+        return deferred
+
+    def _look_late(self, connector: Connector, resources: Collection[str]) -> None:
+        with self._lock:
+            self._look(connector)
+            self._require_no_hold(resources)
+
+    def _require_no_hold(self, resources: Collection[str]) -> None:
+        for resource in ("", *resources) if self._holds else ():
+            if resource in self._holds:
+                raise Unavailable(self._holds[resource])
 
     def _run(self, worker: Worker) -> Steps[None]:
         names = (self._system.name, *(each.name for each in self._survey.origins))

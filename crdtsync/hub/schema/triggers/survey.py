@@ -163,7 +163,12 @@ class Survey:
 
     def refresh(self, connector: Connector, *, in_any_case: bool = False) -> bool:
         """Returns whether the verdicts may have changed.  It leaves out the origins that have failed."""
-        changes = [self.reading.refresh(connector, in_any_case=in_any_case), any(map(self._has_copied, self._copying))]
+        has_changed = self.reading.refresh(connector, in_any_case=in_any_case)
+        return self.refresh_origins(in_any_case=in_any_case) or has_changed
+
+    def refresh_origins(self, *, in_any_case: bool = False) -> bool:
+        """Do the part of `refresh` that does not ask the database itself."""
+        changes = [any(map(self._has_copied, self._copying))]
         if self.reading.triggers:
             changes += [origin.refresh(in_any_case=in_any_case) for origin in self.origins if not origin.failure]
         return any(changes)

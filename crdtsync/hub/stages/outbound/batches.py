@@ -9,8 +9,10 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from crdtsync.hub.connector import Connector, Result
+from crdtsync.hub.kit.single_requests import DeferredLook
 from crdtsync.hub.runtime.lifecycle.conditions import CASCADE, COPY_SCHEMA, MIGRATION, MustWait, Reason, reason_behind
 from crdtsync.hub.stages.core.pages import Item
 from crdtsync.hub.stages.outbound.delivery import Delivery, Postponement
@@ -21,11 +23,14 @@ from crdtsync.hub.stages.outbound.retries import Retries
 
 Dues = dict[Delivery, Due]
 Reasons = dict[Delivery, Reason]
-# Called with a connector and the resources before those are written, outside a transaction.  Raises Unavailable.
-BeforeWrite = Callable[[Connector, Collection[str]], None]
 Attempts = Mapping[str, Counter[str]]  # by flow and key
 
 AFTER_MIGRATIONS = (MIGRATION, COPY_SCHEMA, CASCADE)  # a write that is given up for these is often followed by a gap
+
+
+class BeforeWrite(Protocol):
+    def __call__(self, connector: Connector, resources: Collection[str], *, defers: bool) -> DeferredLook | None:
+        """Prepare a write to these resources, outside a transaction; see `TriggerKeeper.before_write`."""
 
 
 def is_for_migration(error: Exception) -> bool:
@@ -105,6 +110,7 @@ class Batch:
         self.parts = {each.flow.name: Part(each, due, attempts[each.flow.name]) for each, due in dues.items()}
         self._is_atomic = False  # a write that is given up leaves nothing of it in the system
         self._is_complete = False
+        self.deferred_look: DeferredLook | None = None  # only if it `may_be_one_request`
         # Its last write has given way, or has added creations that await a standby.  It has left nothing in the system.
         self.is_postponed = False
         self.pause = 0.0  # s for which the system is to be left to its application after the last write
@@ -136,6 +142,9 @@ class Batch:
         except Exception as error:
             self.give_up(is_undone=self._is_atomic and is_for_migration(error))
             raise
+
+    def may_be_one_request(self, connector: Connector) -> bool:
+        return False
 
     def give_up(self, *, is_undone: bool) -> None:
         """`is_undone`: the system is known not to have applied its items."""

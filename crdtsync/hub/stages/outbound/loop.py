@@ -320,13 +320,15 @@ class DeliveryLoop:
 
     def _write(self, batch: Batch) -> None:
         with self._before_sending([batch]):
-            self._prepare_write([part.delivery.flow.resource for part in batch.parts.values() if part.items])
+            self._prepare_write([part.delivery.flow.resource for part in batch.parts.values() if part.items], batch)
         batch.write(lambda: self._worker.connector)
 
-    def _prepare_write(self, resources: list[str]) -> None:
+    def _prepare_write(self, resources: list[str], batch: Batch | None = None) -> None:
         self._end_turnaround()
         if resources and self._before_write and self._worker.stand_in is None:  # which leaves it to the joint writer
-            self._before_write(self._worker.connector, resources)
+            defers = batch is not None and batch.may_be_one_request(self._worker.connector)
+            if (deferred := self._before_write(self._worker.connector, resources, defers=defers)) and batch:
+                batch.deferred_look = deferred
 
     def _stand_by(self, dues: Dues) -> None:
         """Other work need not stand back while these flows wait."""

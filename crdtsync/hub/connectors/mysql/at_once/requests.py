@@ -15,6 +15,7 @@ from crdtsync.hub.connectors.mysql.marks import Marks
 from crdtsync.hub.connectors.mysql.rows import Source
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import Relation
+from crdtsync.hub.connectors.mysql.user_triggers import MySQLTriggers
 from crdtsync.hub.connectors.sql.single_requests import UNWRITABLE, KnownTables, NeedsSteps
 from crdtsync.hub.kit.delivery_numbers import Sender
 from crdtsync.hub.kit.single_requests import SingleRequest
@@ -70,6 +71,8 @@ class SingleRequests:
             table, stamp = self._known.tables[resource], text_literal(self._known.stamps[resource])
             script.checks.append(f"SELECT count(*) INTO @crdtsync_unused FROM {table.sql} WHERE false FOR UPDATE")
             script.checks.append(requirement(f"{self._stamp(resource)} = {stamp}"))
+        if request.triggers is not None:
+            script.checks += map(requirement, MySQLTriggers(self._schema).unchanged_since(request.triggers))
 
     def _add_locks(self, script: Script, request: SingleRequest) -> dict[int, locks.TableLocks]:
         """Returns, by the place of each statement, what it locks."""

@@ -8,7 +8,7 @@ from contextlib import nullcontext
 from typing import NamedTuple
 
 from crdtsync.hub.connector import Result
-from crdtsync.hub.connectors.postgres import locks
+from crdtsync.hub.connectors.postgres import locks, user_triggers
 from crdtsync.hub.connectors.postgres.at_once.script import LOCKED, Script, requirement
 from crdtsync.hub.connectors.postgres.at_once.tables import MultisetScript, TableScript
 from crdtsync.hub.connectors.postgres.database import WITHHELD, Database
@@ -75,6 +75,10 @@ class SingleRequests:
         # By now the transaction's locks keep migrations away.
         stamps = db.literal([known.stamps[resource] for resource in request.resources])
         script.statements.append(f"SELECT {requirement(f'{self._stamps(request.resources)} = {stamps}')}")
+        if request.triggers is not None:
+            version = db.literal(request.triggers[0])
+            same = f"({user_triggers.VERSION}) v (n, xids) WHERE (n, xids) IS NOT DISTINCT FROM {version}"
+            script.statements.append(f"SELECT {requirement('count(*) = 1')} FROM {same}")
         return script, writers
 
 

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.row_locks import Locked
-from crdtsync.hub.kit.single_requests import Call
+from crdtsync.hub.kit.single_requests import Call, DeferredLook
 from crdtsync.hub.stages.core.pages import Item
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
@@ -33,22 +33,24 @@ class AtOnce:
         self._cascades, self._moving_parents = cascades, parents
         self._needs_steps, self._unexplained_locks = False, 0
 
-    def write(self, connector: Connector) -> bool:
+    def may_try(self, connector: Connector) -> bool:
+        """Return whether nothing speaks against one request, as far as that shows without the database."""
+        if self._needs_steps or self._unexplained_locks >= UNEXPLAINED_LOCKS_MAX or not connector.can("write_at_once"):
+            return False
+        parts = [part for part in self._parts.values() if part.items]
+        is_small = sum(len(part.items) for part in parts) <= UNDISTURBED_ROWS_MAX
+        return (is_small or self._locking.is_felt) and all(map(_knows_its_rows, parts))
+
+    def write(self, connector: Connector, look: DeferredLook | None) -> bool:
         """Give each item its result, or return False and change nothing.  Raises Unavailable."""
-        if self._needs_steps or self._unexplained_locks >= UNEXPLAINED_LOCKS_MAX:
+        if not self.may_try(connector) or any(self._awaits_others(*each) for each in self._parts.items()):
             return False
         try:
-            self._needs_steps = not (connector.can("write_at_once") and self._is_ordinary() and self._send(connector))
+            self._needs_steps = not self._send(connector, look)
         except Locked as lock:
             self._unexplained_locks = 0 if lock.rows else self._unexplained_locks + 1
             raise
         return not self._needs_steps
-
-    def _is_ordinary(self) -> bool:
-        parts = {flow: part for flow, part in self._parts.items() if part.items}
-        if sum(len(part.items) for part in parts.values()) > UNDISTURBED_ROWS_MAX and not self._locking.is_felt:
-            return False
-        return all(_knows_its_rows(part) and not self._awaits_others(flow, part) for flow, part in parts.items())
 
     def _awaits_others(self, flow: str, part: Part) -> bool:
         """The gate saves what a cascade destroys, which shows only once the children's own changes are written."""
@@ -57,7 +59,7 @@ class AtOnce:
             return True
         return bool(self._cascades.held(flow, part.items, self._parts) or self._moving_parents.held(flow, part.items))
 
-    def _send(self, connector: Connector) -> bool:
+    def _send(self, connector: Connector, look: DeferredLook | None) -> bool:
         batches, calls = self._in_order(), []
         for part, items in batches:
             if (writes := part.delivery.writes_for(items)) is None:
@@ -66,9 +68,12 @@ class AtOnce:
         with ExitStack() as timers:
             for part, items in batches:
                 timers.enter_context(part.delivery.writer.timed(len(items)))
-            answers = connector.write_at_once(self._locking.request(self._parts, calls))
+            request = self._locking.request(self._parts, calls)
+            answers = connector.write_at_once(request._replace(triggers=look.version) if look else request)
         if answers is None:
             return False
+        for part in self._parts.values():
+            part.results = {}
         for (part, items), call, results in zip(batches, calls, answers, strict=True):
             part.delivery.route.mapper.note_results(call.writes, results)
             part.results.update(zip([item.write.key for item in items], results, strict=True))

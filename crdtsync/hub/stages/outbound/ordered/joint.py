@@ -152,7 +152,7 @@ class JointWriter:
                     if not has_begun:
                         resources = [flow.resource for flow in self._flows.values()]
                         if self._before_write is not None:
-                            self._before_write(self.worker.connector, resources)
+                            self._before_write(self.worker.connector, resources, defers=False)
                         transaction.enter_context(self._transaction(numbers))
                         has_begun = True
                     pending[ask(seat, self._carry_out(request))] = seat

@@ -152,6 +152,9 @@ class Transaction(Batch):
 
     # -- write
 
+    def may_be_one_request(self, connector: Connector) -> bool:
+        return self._at_once.may_try(connector)
+
     def _send_all(self, connector: Callable[[], Connector]) -> None:
         connector()  # a failure to connect is that of all flows
         try:
@@ -165,8 +168,11 @@ class Transaction(Batch):
     def _commit_all(self, connector: Callable[[], Connector]) -> None:
         refusals = restarts = 0
         self._is_atomic = True
-        if self._at_once.write(connector()):
+        if self._at_once.write(connector(), self.deferred_look):
             return
+        if self.deferred_look is not None:
+            self.deferred_look.look()
+            self.deferred_look = None
         if sum(len(part.items) for part in self.parts.values()) == 1 and not connector().can("lock_rows"):
             for part in self.parts.values():
                 part.results = {}
