@@ -30,6 +30,10 @@ def size_in(image: bytes | None, value_bytes_max: int) -> int:
     """Return the encoded size of the large string in a row, or 0 if it holds none."""
     if image is None or len(image) <= value_bytes_max or image[0] != LATEST:
         return 0
-    payload = row_latest(image)[3] or b""
+    return size_of(row_latest(image)[3] or b"", value_bytes_max)
+
+
+def size_of(payload: bytes, value_bytes_max: int) -> int:
+    """Return the size of a register's payload if it is a large string, or else 0."""
     is_large = value_bytes_max < len(payload) <= payload_bytes_max(value_bytes_max) and payload.startswith(HEADERS)
     return len(payload) if is_large else 0

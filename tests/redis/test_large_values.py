@@ -37,10 +37,13 @@ def test_a_larger_value_gets_an_error_and_the_connection_goes_on(wire, largest):
 def test_it_survives_a_restart_a_join_and_a_backup(tmp_path, wire_to, largest):
     with crdtsync.open(tmp_path / "a") as node:
         assert wire_to(node).pipeline(*(["SET", key, largest] for key in "abc")) == [OK] * 3
+        hashes = [["HSET", size, "f", largest[:size]] for size in (2 * MIB, 8 * MIB)]
+        assert wire_to(node).pipeline(*hashes) == [1, 1]
     with crdtsync.open(tmp_path / "a", listen="127.0.0.1:0") as node:
         with crdtsync.open(tmp_path / "b", listen="127.0.0.1:0", join=[node.address]) as joined:
             wire_to(node)("SET", "d", largest)
             until(lambda: joined.get_many(list("abcd")) == [largest] * 4, 60)
+            assert joined.digest() == node.digest()
         node.backup(tmp_path / "backup")
     assert call("check", str(tmp_path / "b")).code == 0
     done = call("backup", "restore", str(tmp_path / "backup"), str(tmp_path / "c"), "--new-cluster")

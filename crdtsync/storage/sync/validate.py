@@ -136,7 +136,8 @@ def _with_records(staged: ValidatedChunk, config: Config) -> ValidatedChunk:
     if size > 2 * bounds.part_bytes_max:  # the sender counts with its own actor indexes, which may be shorter
         raise ValueError(f"its packed records stand for {size} bytes, over twice cluster.part_bytes_max")
     for payload in unclear:
-        values.decode(payload, bounds.depth_max, bounds.value_bytes_max)
+        most = large_strings.size_of(payload, bounds.value_bytes_max) or bounds.value_bytes_max
+        values.decode(payload, bounds.depth_max, most)
     keys = keys_unpack(part.count, part.keys, len(part.actors))
     if keys and not _records_of(part).keys().isdisjoint(map(map_prefix, keys)):
         raise ValueError("a map appears both as a packed record and as rows")
