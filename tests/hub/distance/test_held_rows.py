@@ -4,9 +4,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from crdtsync.hub.stages.outbound import held_rows
+from crdtsync.hub.stages.outbound import giving_way, held_rows
 from crdtsync.hub.stages.outbound.delivery import Delivery
-from crdtsync.hub.stages.outbound.ordered import overtaking
+from crdtsync.hub.stages.outbound.giving_way import GivingWay
+from crdtsync.hub.stages.outbound.ordered import overtaking, transaction
 from tests.hub.helpers import until
 from tests.hub.whole_databases.databases import Postgres, has
 
@@ -146,6 +147,31 @@ def test_a_change_of_keys_waits_without_holding_other_rows(shops, kind):
         until(lambda: is_named(sites, "stock with sku = c"))
         for sku in "abd":
             sites.far.run(f"SELECT * FROM stock WHERE sku = '{sku}' FOR UPDATE NOWAIT")
+    assert_ends_right(sites)
+
+
+@pytest.mark.parametrize("kind", ["postgres", "mariadb"])
+def test_a_transaction_that_had_to_be_split_waits_without_holding_other_rows(shops, monkeypatch, kind):
+    sites = shops(kind)
+    monkeypatch.setattr(transaction, "REFUSALS_MAX", 0)
+    monkeypatch.setattr(transaction.AtOnce, "write", lambda *_: False)
+    with holding(sites.far, "stock WHERE sku = 'd'"):
+        sell(sites, "split", *"abcd")
+        has(sites.far, QUANTITIES, [(99,), (99,), (99,), (100,)])
+    assert_ends_right(sites)
+    assert sites.far.run(QUANTITIES) == [(99,)] * 4
+
+
+@pytest.mark.parametrize("kind", ["mariadb", "mysql"])
+def test_the_hub_does_not_insist_against_a_gap_lock_that_is_kept(shops, monkeypatch, kind):
+    sites, insisted, give_way = shops(kind), [], GivingWay.give_way
+    monkeypatch.setattr(GivingWay, "give_way", lambda *args: (insisted.append(args[0].insists), give_way(*args))[1])
+    monkeypatch.setattr(giving_way, "INSISTS_AFTER", 2)
+    monkeypatch.setattr(held_rows, "SHOWN_AFTER", 4)
+    with holding(sites.far, "sale WHERE code > 'p'") as session:
+        sell(sites, "sold", "a")
+        until(lambda: is_named(sites, "a lock that its write", f"held by session {session} "))
+        assert len(insisted) > 2 and not any(insisted)
     assert_ends_right(sites)
 
 

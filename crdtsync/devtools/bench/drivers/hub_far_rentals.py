@@ -65,8 +65,8 @@ def _trips_of_checkout(system: FarPostgres, number: int) -> int:
 
 
 def _idle_day(system: FarPostgres, params: Params) -> dict[str, float]:
-    """Verification takes hours to slow down.  So the hub gets its longest interval at once, and one pass is counted."""
-    from crdtsync.hub.safety.verification.verifier import EVERY_IF_CHEAP as LONGEST
+    """Verification takes hours to slow down.  So the regular passes are put off, and one pass is counted apart."""
+    from crdtsync.hub.safety.verification.schedule import SOURCE_PAUSE_MAX
 
     system.line.round_trip = 0
     system.hub.stop()
@@ -80,7 +80,7 @@ def _idle_day(system: FarPostgres, params: Params) -> dict[str, float]:
     time.sleep(params.rest_seconds)
     with system.line.measure() as polls:
         time.sleep(params.idle_seconds)
-    per_second = polls.bytes / params.idle_seconds + verification.bytes / LONGEST
+    per_second = polls.bytes / params.idle_seconds + verification.bytes / SOURCE_PAUSE_MAX
     return {"idle": per_second * DAY / 1e6, "verification": verification.bytes / 1e6}
 
 

@@ -13,11 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.kit.row_locks import Locked, RowLocks, RowName
+from crdtsync.hub.kit.row_locks import Locked, RowLocks, RowName, lock_behind
 from crdtsync.hub.kit.single_requests import Call, SingleRequest
 from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.spec import Flow
@@ -120,6 +121,22 @@ class GivingWay:
 def _only(wanted: Sequence[RowLocks], rows: Collection[RowName]) -> list[RowLocks]:
     found = [(each, [write for write in each.writes if (each.flow.name, write.key) in rows]) for each in wanted]
     return [each._replace(writes=writes) for each, writes in found if writes]
+
+
+def forbid_waits(connector: Connector) -> None:
+    """Have the open transaction raise Locked instead of waiting for a lock."""
+    if connector.can("lock_rows"):
+        connector.lock_rows([], queues=False, insists=False)
+
+
+def send_or_queue(connector: Connector, send: Callable[[list[T]], list[Result]], items: list[T]) -> list[Result]:
+    """Commit items that cannot be postponed.  If one is locked, each waits by itself, while no other is held."""
+    try:
+        return send_apart(connector, partial(forbid_waits, connector), send, items)
+    except Unavailable as error:
+        if lock_behind(error) is None:
+            raise
+    return [result for item in items for result in send([item])]
 
 
 def send_apart(

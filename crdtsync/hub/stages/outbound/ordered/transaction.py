@@ -25,6 +25,7 @@ from crdtsync.hub.kit.row_locks import lock_behind
 from crdtsync.hub.stages.core.pages import Invalid, Item
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.stages.outbound.giving_way import forbid_waits, send_or_queue
 from crdtsync.hub.stages.outbound.ordered import cycles, detours
 from crdtsync.hub.stages.outbound.ordered.at_once import AtOnce
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
@@ -81,6 +82,7 @@ class Transaction(Batch):
         self._joined: dict[str, set[str]] = defaultdict(set)  # by flow, the keys that were written with their cycles
         self._committed: dict[str, dict[str, Result]] = defaultdict(dict)  # by flow, what no rollback undoes
         self._deferring: Callable[[], AbstractContextManager[None]] | None = None  # if the connector can
+        self._is_deferring = False
 
     # -- plan
 
@@ -274,15 +276,18 @@ class Transaction(Batch):
     def _call(self, part: Part, items: list[Item]) -> list[Result]:
         """Send items, without what an earlier write of this batch has done already, such as adding to a counter."""
         flow = part.delivery.flow.name
+        send: Callable[[list[Item]], list[Result]] = part.delivery.send
+        if not (self._is_atomic or self._is_deferring):
+            send = partial(send_or_queue, part.delivery.worker.connector, send)
         if earlier := self._detoured[flow] | self._committed[flow]:
             pairs = [(item, earlier.get(item.write.key)) for item in items]
-            answers = part.delivery.send([detours.sequel(item, first) if first else item for item, first in pairs])
+            answers = send([detours.sequel(item, first) if first else item for item, first in pairs])
             results = [
                 detours.outcome(item, first, last) if first else last
                 for (item, first), last in zip(pairs, answers, strict=True)
             ]
         else:
-            results = part.delivery.send(items)
+            results = send(items)
         if any(map(attrgetter("is_committed"), results)):
             written = zip(items, results, strict=True)
             self._committed[flow] |= {item.write.key: result for item, result in written if result.is_committed}
@@ -325,6 +330,7 @@ class Transaction(Batch):
         if self._deferring is None:
             return False
         written, results, rest = self._written, {flow: dict(self.parts[flow].results) for flow in dict(group)}, group
+        self._is_deferring = True
         try:
             with self._deferring():
                 for _ in range(2):
@@ -338,6 +344,8 @@ class Transaction(Batch):
             for flow, before in results.items():
                 self.parts[flow].results = before
             return False
+        finally:
+            self._is_deferring = False
         for flow, item in group:
             self._joined[flow].add(item.write.key)
         return True
@@ -422,6 +430,8 @@ def _deferring(connector: Connector, *, in_transaction: bool) -> Iterator[None]:
     """Outside a transaction it has one of its own, whose refusal concerns no other rows."""
     try:
         with nullcontext() if in_transaction else connector.transaction(), connector.deferring():
+            if not in_transaction:
+                forbid_waits(connector)
             yield
     except TransactionRefused as error:
         if in_transaction:

@@ -23,6 +23,7 @@ from crdtsync.hub.stages.outbound.backlog import ChangedRows
 from crdtsync.hub.stages.outbound.batches import is_for_migration
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.dues import Due, DueRecords
+from crdtsync.hub.stages.outbound.giving_way import forbid_waits
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.ordered.window import RECORDS_USUAL, Share, is_whole_page, surviving_pages
 from crdtsync.hub.stages.outbound.page_creations import PlannedPages
@@ -120,8 +121,7 @@ def _write_all(connector: Connector, delivery: Delivery, calls: Iterable[Sequenc
     """Make all calls in one transaction, or return False and write nothing.  None is a call that cannot be made."""
     try:
         with connector.transaction():
-            if connector.can("lock_rows"):
-                connector.lock_rows([], queues=False, insists=False)
+            forbid_waits(connector)
             if not all(writes is not None and delivery.send_new_rows(writes) for writes in calls):
                 raise _Refused
         return True
