@@ -14,8 +14,9 @@ from libc.string cimport memchr, memcmp, memcpy, strlen
 
 from buffer cimport Buffer, VARINT_MAX, close_buffer, open_buffer, put, put_byte, put_bytes, reserve, taken
 from cursor cimport Cursor, fail, skim, take
+from dicts cimport hint_hash
 
-__all__ = ["Shortcuts", "requests_parse"]
+__all__ = ["Shortcuts", "other_rows", "requests_parse", "use_huge_pages"]
 
 # The store's own routines for one row.
 include "varint.pxi"
@@ -23,6 +24,7 @@ include "row_codec.pxi"
 include "rows.pxi"
 include "operations.pxi"
 
+include "hub_arenas.pxi"
 include "redis_text.pxi"
 include "redis_requests.pxi"
 include "redis_rows.pxi"

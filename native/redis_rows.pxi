@@ -16,6 +16,7 @@ cdef class _Rows:
     cdef list keys
     cdef list layers  # the memtables, the active one first
     cdef list loose  # their rows; None for one that has packed records
+    cdef list searched  # the dicts in which `get` is likely to look
     cdef bint has_table
     cdef set written  # the heads of the first `seen` of `keys`
     cdef Py_ssize_t seen, lookups
@@ -50,6 +51,10 @@ cdef class _Rows:
             self.layers = [layer for layer in (self.bucket.active, self.bucket.frozen) if layer is not None]
             self.loose = [None if layer.records else layer.loose for layer in self.layers]
             self.cache, self.has_table = self.bucket.cache, self.bucket.table_dirty
+            self.searched = [rows for rows in (*self.loose, *self.cache.generations) if type(rows) is dict]
+        cdef Py_hash_t hashed = hash(rowkey)
+        for rows in self.searched:  # so that their cache misses overlap
+            hint_hash(<PyObject*>rows, hashed)
         for at in range(len(self.layers)):
             rows = self.loose[at]
             if (found := entry_in(self.layers[at].rows_for(rowkey) if rows is None else rows, rowkey)) != NULL:
@@ -93,6 +98,20 @@ cdef class _Rows:
                 order.update({key for key in self.keys[len(self.keys) - self.unpublished :] if key not in order})
             self.unpublished = 0
         return 0
+
+
+def other_rows(rowkeys):
+    """Return the row keys but those of the registers in top-level maps. Reference: `_other_rows` of compiled.py."""
+    cdef bytes rowkey
+    cdef list found = []
+    cdef const char* text
+    cdef Py_ssize_t size, at
+    for rowkey in rowkeys:
+        size, text = len(rowkey), PyBytes_AS_STRING(rowkey)
+        at = strlen(text) + 1
+        if at >= size or text[at] != c"m" or at + <Py_ssize_t>strlen(text + at) != size - 2 or text[size - 1] != c"l":
+            found.append(rowkey)
+    return found
 
 
 cdef inline PyObject* entry_in(dict rows, bytes rowkey) except? NULL:

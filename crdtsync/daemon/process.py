@@ -232,9 +232,13 @@ def _open(
             web.add_hub(running)
     if settings.service.redis:  # after the hub has said which keys are its records
         from crdtsync.redis import serve_redis
+        from crdtsync.redis.compiled import use_huge_pages
+        from crdtsync.support.allocators import tune_malloc
 
         if hub is None:
             _tune_interpreter()
+            use_huge_pages()
+            tune_malloc()
         redis = serve_redis(node, settings.service.redis, buckets=settings.service.redis_buckets)
         addresses = addresses._replace(redis=stack.enter_context(redis).address)
     if web is not None:

@@ -1,12 +1,14 @@
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, final
 
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.txn import Txn
 
-__all__ = ["Shortcuts", "requests_parse"]
+__all__ = ["Shortcuts", "other_rows", "requests_parse", "use_huge_pages"]
 
+def use_huge_pages() -> None: ...
+def other_rows(rowkeys: Iterable[bytes]) -> list[bytes]: ...
 def requests_parse(data: bytes, requests: deque[list[bytes]], argument_max: int) -> bytes: ...
 
 @final

@@ -7,7 +7,9 @@ with CRDTSYNC_KERNELS=pure, the Python code handles every case.
 from __future__ import annotations
 
 import os
+import re
 from collections import deque
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from crdtsync import kernels
@@ -15,6 +17,11 @@ from crdtsync import kernels
 
 def _parse_none(data: bytes, requests: deque[list[bytes]], argument_max: int) -> bytes:
     return data
+
+
+def _other_rows(rowkeys: Iterable[bytes]) -> list[bytes]:
+    """Return the row keys but those of the registers in top-level maps."""
+    return [rowkey for rowkey in rowkeys if not re.fullmatch(rb"[^\0]*\0m[^\0]*\0l", rowkey)]
 
 
 class _NoShortcuts:
@@ -46,8 +53,8 @@ def _native_loads() -> bool:
 
 AVAILABLE = _native_loads()
 if TYPE_CHECKING or AVAILABLE:
-    from crdtsync.redis._native import Shortcuts, requests_parse
+    from crdtsync.redis._native import Shortcuts, other_rows, requests_parse, use_huge_pages
 else:
-    Shortcuts, requests_parse = _NoShortcuts, _parse_none
+    Shortcuts, other_rows, requests_parse, use_huge_pages = _NoShortcuts, _other_rows, _parse_none, lambda: None
 
-__all__ = ["AVAILABLE", "Shortcuts", "requests_parse"]
+__all__ = ["AVAILABLE", "Shortcuts", "other_rows", "requests_parse", "use_huge_pages"]

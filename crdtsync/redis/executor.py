@@ -65,17 +65,17 @@ class Executor:
     def __init__(self, shared: Shared) -> None:
         self._shared, self._access, self._local = shared, shared.access, shared.node.local
         self._room = 0  # bytes of replies that the present call may still add
-        self._is_open = False  # `Access.is_open`, for the present call
         self._stall: Overloaded | None = None  # a write has timed out on the disk, so the others fail at once
 
     def serve(self, sessions: Iterable[Session]) -> None:
         """Move some of each session's requests, usually all, to its replies. Call it again for the rest."""
-        self._room, self._is_open, self._stall = REPLY_BYTES_AT_ONCE, self._access.is_open, None
+        self._room, self._stall = REPLY_BYTES_AT_ONCE, None
+        is_open = self._shared.is_open = self._access.is_open
         runs: defaultdict[Database, list[Run]] = defaultdict(list)
         for session in sessions:
             requests = session.requests
             # Most clients send one request at a time, which is a run by itself and needs no `_advance`.
-            is_single = len(requests) == 1 and self._is_open and session.steps is None and session.queue is None
+            is_single = len(requests) == 1 and is_open and session.steps is None and session.queue is None
             single = is_single and not session.subscriptions and ALONE.get(requests[0][0])
             if commands := single or self._advance(session):
                 runs[session.database].append((session, commands))
@@ -97,7 +97,7 @@ class Executor:
         if session.only_listens:
             return []
         commands: Iterator[Any] = takewhile(bool, map(IN_RUNS.get, map(_name_of, session.requests)))
-        run = list(commands if self._is_open else self._access.permitted(session, commands))
+        run = list(commands if self._shared.is_open else self._access.permitted(session, commands))
         return run[: _whole_transactions(session, run)] if MULTI in run or EXEC in run else run
 
     def _answer(self, session: Session, reply: bytes | None) -> None:
@@ -178,7 +178,7 @@ class Executor:
         """Replace the first requests of each run by their replies."""
         for (session, commands), answered in zip(runs, answers, strict=False):
             requests = session.requests
-            if not self._is_open:
+            if not self._shared.is_open:
                 self._access.wrote(session, islice(zip(commands, requests, strict=False), len(answered)))
             session.replies += answered
             if len(answered) == len(requests):
@@ -259,7 +259,7 @@ class Executor:
             raise refusal(self._shared, request)
         if len(request) not in command.lengths:
             raise wrong_arity(request[0])
-        if command.needs_user and not self._is_open:
+        if command.needs_user and not self._shared.is_open:
             self._access.check_user(session)
             self._access.check_keys(session, command, request)
         if session.only_listens and command.name not in WHILE_SUBSCRIBED:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from crdtsync.kernels import keys_named, row_dead
+from crdtsync.redis.compiled import other_rows
 from crdtsync.rows.keys import MAP, name_of
 
 if TYPE_CHECKING:
@@ -51,7 +52,7 @@ class PlainHashes:
         self._unused_rows = 0
         if known.is_plain and known.start is not None:
             rows, known.start = bucket.scan_page(head + MAP, known.start, ROWS_AT_ONCE, skip_damaged=True)
-            known.is_plain = all(is_field_register(rowkey) or row_dead(image) for rowkey, image in rows)
+            known.is_plain = not other_rows(rowkey for rowkey, image in rows if not row_dead(image))
         return known.is_plain and known.start is None and not bucket.damaged
 
     def _add(self, name: bytes) -> Examined:
@@ -68,14 +69,10 @@ class PlainHashes:
             self._store.core.on_change.remove(self._note)
 
     def _note(self, bucket: str, rowkeys: Sequence[bytes], is_local: bool) -> None:
-        for at in keys_named(list(rowkeys), self._hashes) if bucket == self._name else ():
-            if not is_field_register(rowkeys[at]) and (known := self._hashes.get(name_of(rowkeys[at]))):
+        others = other_rows(rowkeys) if bucket == self._name else []
+        for at in keys_named(others, self._hashes):
+            if known := self._hashes.get(name_of(others[at])):
                 known.is_plain = False
         self._unused_rows += len(rowkeys)
         if self._unused_rows > UNUSED_ROWS_MAX:
             self.clear()
-
-
-def is_field_register(rowkey: bytes) -> bool:
-    """Return whether a row is the register of a field of a top-level map."""
-    return rowkey.count(0) == 2 and rowkey.endswith(b"\0l") and rowkey[rowkey.index(0) + 1] == MAP[0]

@@ -40,6 +40,7 @@ class Shared:
         self.ids = count(1)
         self.started = time.monotonic()
         self.commands_run = 0
+        self.is_open = False  # `Access.is_open`, for the present round
         self.refused: Counter[str] = Counter()  # the commands that the node does not have, by name
         self.scripts, self.interpreter = ScriptCache(), Interpreter() if is_installed() else None
         self.after_commit: list[Callable[[], None]] = []  # effects of the present transaction outside the store

@@ -111,6 +111,7 @@ def test_a_script_reaches_only_its_own_globals_and_leaves_nothing(wire):
         ("local t = {} t[1] = t return t", "stack limit"),
         ("error(setmetatable({}, {__tostring = function() while true do end end}))", "unknown error"),
         ("for i = 1, 1e9 do redis.call('SETRANGE', i, 1e6, 'x') end", "A script writes over"),
+        ("local s, t = ('x'):rep(1e5), {} for i = 1, 999 do t[i] = s end redis.call(unpack(t))", "a command may"),
         (" " * 300_000, "a script may have"),
     ]:
         assert refused(wire("EVAL", script, 0), error), script

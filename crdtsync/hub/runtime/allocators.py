@@ -1,32 +1,13 @@
-"""Lets a process that runs a hub use its freed memory again, instead of having the system clear new pages for it.
-
-Each page of events and each checkpoint needs as much memory as the one before has just freed.
-"""
+"""Sets up the allocators of a process that runs a hub."""
 
 from __future__ import annotations
 
-import ctypes
-import os
-
 from crdtsync.hub.store import compiled
-
-# The parameters of glibc's `mallopt`.
-TRIM_THRESHOLD, MMAP_THRESHOLD, ARENA_MAX = -1, -3, -8
-KEPT_BYTES = 64 << 20  # that are free, at the end of the heap
-HEAP_BLOCK_BYTES_MAX = 32 << 20  # a larger block is mapped by itself, and goes back to the system at once
+from crdtsync.support.allocators import tune_malloc
 
 
 def tune_allocators() -> None:
-    """Call it before the process starts threads.  What the environment says of glibc's allocator has precedence."""
+    """Call it before the process starts threads."""
     if compiled.AVAILABLE:
         compiled.native.use_huge_pages()
-    libc = ctypes.CDLL(None)
-    is_set = "glibc.malloc." in os.environ.get("GLIBC_TUNABLES", "") or any(map(_is_about_malloc, os.environ))
-    if hasattr(libc, "gnu_get_libc_version") and not is_set:
-        libc.mallopt(ARENA_MAX, 1)  # or each thread would keep its own free memory.  Most allocations hold the GIL
-        libc.mallopt(MMAP_THRESHOLD, HEAP_BLOCK_BYTES_MAX)
-        libc.mallopt(TRIM_THRESHOLD, KEPT_BYTES)
-
-
-def _is_about_malloc(variable: str) -> bool:
-    return variable.startswith("MALLOC_")
+    tune_malloc()

@@ -23,6 +23,8 @@ from crdtsync.redis.transaction import Transaction
 
 SCRIPTS = Group("Scripts")
 FLAGS = {b"", b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"}
+UNMEASURED_BYTES_MAX = 10_000
+KEY_COUNTS = {b"%d" % count: count for count in range(1, 10)}  # which saves parsing the usual ones
 NOT_IN_SCRIPTS = {"CLIENT", "CONFIG", "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "UNWATCH"}
 
 
@@ -30,7 +32,7 @@ NOT_IN_SCRIPTS = {"CLIENT", "CONFIG", "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO"
 @SCRIPTS.reader("EVAL_RO EVALSHA_RO", -3, NO_KEY)
 def eval_(space: Keyspace, request: Request) -> bytes:
     session, name, started = space.session, request[0].upper(), time.monotonic()
-    interpreter, key_count = _interpreter(session.shared, name), to_integer(request[2])
+    interpreter, key_count = _interpreter(session.shared, name), KEY_COUNTS.get(request[2]) or to_integer(request[2])
     if key_count > len(request) - 3:
         raise ErrorReply("Number of keys can't be greater than number of args")
     if key_count < 0:
@@ -104,18 +106,25 @@ class _Commands:
     def __init__(self, space: Keyspace, may_write: bool) -> None:
         self._space, self._session, self._may_write = space, space.session, may_write
         self._answer = space.shortcuts(entity_of).answer
-        self._is_checked = self._needs_audit = not space.session.shared.access.is_open
+        self._is_checked = self._needs_audit = not space.session.shared.is_open
+        self._unmeasured = 0  # bytes of the requests since the last `check_size`
 
     def run(self, version: int, request: Request) -> bytes:
         space, session = self._space, self._session
+        protocol = RESP3 if version == 3 else RESP2
+        # A shortcut takes only a valid command, and writes about as many bytes as that has.
+        self._unmeasured += sum(map(len, request))
+        is_free = self._may_write and not self._is_checked and self._unmeasured < UNMEASURED_BYTES_MAX
+        if is_free and request and (reply := self._answer(request, protocol.null)):
+            return reply
         try:
             command = self._admitted(request)
         except ErrorReply as error:
             return error.reply
         except (Denied, InvalidKey) as error:
             return error_of(session.shared.node.local.refused(error))
-        session.protocol = RESP3 if version == 3 else RESP2
-        reply = self._answer(request, session.protocol.null) or run_inside(space, command, request)
+        session.protocol, self._unmeasured = protocol, 0
+        reply = self._answer(request, protocol.null) or run_inside(space, command, request)
         if isinstance(space, Transaction):
             space.check_size()
         if self._needs_audit and command.written(request):
@@ -125,6 +134,8 @@ class _Commands:
 
     def _admitted(self, request: Request) -> Command:
         shared = self._session.shared
+        if not request:
+            raise ErrorReply("Please specify at least one argument for this redis lib call")
         if (command := shared.commands.get(request[0].upper())) is None:
             raise refusal(shared, request)
         if len(request) not in command.lengths:

@@ -8,14 +8,16 @@ from importlib.util import find_spec
 from typing import Any, NoReturn
 
 from crdtsync.errors import Misuse
-from crdtsync.redis.limits import SCRIPT_BYTES_MAX, SCRIPT_MEMORY_MAX, SCRIPT_SECONDS
+from crdtsync.redis.limits import REQUEST_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_MEMORY_MAX, SCRIPT_SECONDS
 from crdtsync.redis.parser import Request
-from crdtsync.redis.replies import ErrorReply, array, bulk
+from crdtsync.redis.replies import ErrorReply
 from crdtsync.redis.scripts.cache import digest_of
 
 Call = Callable[[int, Request], bytes]  # runs a command, and returns its reply in that version of the protocol
 SCRIPTS_ARE_OFF = "Lua scripts are off, since lupa is not installed. Run: pip install 'crdtsync[lua]'"
 OUT_OF_TIME = 1  # as in sandbox.lua
+STACK_ITEMS_MAX = 1000  # arguments that are passed one by one, which is quicker than making tables
+INTEGER = ord(":")
 MODULES = ("resp", "patterns", "cjson")
 
 
@@ -54,9 +56,15 @@ class Interpreter:
         """Return the reply to an EVAL, in a version of the protocol. Raises Misuse at a limit, and what `call` does."""
         # The commands of a failed transaction are repeated one by one, and this one would take its whole time again.
         if self._stopped is None or self._stopped[0] is not request:
-            arguments, self._call = array(map(bulk, request[3:])), call
+            arguments, self._call = request[3:], call
             try:
-                reply = self._run(digest, arguments, key_count, version) if self._has_room(arguments) else None
+                if sum(map(len, arguments)) > SCRIPT_MEMORY_MAX // 2:  # `compile` has left more room than that
+                    reply = None
+                elif len(arguments) <= STACK_ITEMS_MAX:
+                    reply = self._run(digest, version, key_count, *arguments)
+                else:
+                    tables = map(self._lua.table_from, (arguments[:key_count], arguments[key_count:]))
+                    reply = self._run(digest, version, None, *tables)
             except self._lua_error:  # a limit was met while the sandbox was ending the run
                 reply = None
             finally:
@@ -81,9 +89,9 @@ class Interpreter:
             encoding=None, register_eval=False, register_builtins=False, attribute_filter=_refuse_attribute,
             max_memory=2 * SCRIPT_MEMORY_MAX,
         )  # fmt: skip
-        self._compile, self._run, self._clear = self._load(
-            "sandbox", *map(self._load, MODULES), self._on_command, self._on_digest, SCRIPT_SECONDS, SCRIPT_MEMORY_MAX
-        )
+        limits = SCRIPT_SECONDS, SCRIPT_MEMORY_MAX, REQUEST_BYTES_MAX
+        parts = *map(self._load, MODULES), self._on_command, self._on_digest
+        self._compile, self._run, self._clear = self._load("sandbox", *parts, *limits)
 
     def _load(self, name: str, *arguments: object) -> Any:
         return self._lua.execute(files(__package__).joinpath(f"{name}.lua").read_bytes(), *arguments, name=f"={name}")
@@ -97,13 +105,15 @@ class Interpreter:
 
     # Lua calls the following. They raise nothing, and return None to stop the script.
 
-    def _on_command(self, version: int, *request: bytes) -> bytes | None:
+    def _on_command(self, version: int, *request: bytes) -> bytes | float | None:
         try:
             assert self._call is not None
             reply = self._call(version, list(request))
         except Exception as error:
             self._failure = error
             return None
+        if reply[0] == INTEGER:  # which is the usual reply, and takes no memory in Lua
+            return float(reply[1:])
         return reply if self._has_room(reply) else None
 
     def _on_digest(self, data: bytes) -> bytes | None:

@@ -3,16 +3,17 @@
 -- A hook checks the limits. It cannot interrupt a function that is written in C, so those that can run for long
 -- without allocating memory are wrapped. Coroutines would escape it, and are left out.
 
-local resp, patterns, cjson, run_command, digest_of, SECONDS, BYTES_MAX = ...
+local resp, patterns, cjson, run_command, digest_of, SECONDS, BYTES_MAX, COMMAND_BYTES_MAX = ...
 
 local OUT_OF_TIME, OUT_OF_MEMORY = 1, 2
 local HOOK_INSTRUCTIONS = 100 -- few, since one of them can copy many megabytes
 local ITEMS_MAX = BYTES_MAX / 16 -- no array can have more
 local SOURCE = "@user_script"
+local select, type, unpack = select, type, unpack
 local clock, sethook, decode, encode = os.clock, debug.sethook, resp.decode, resp.encode
 
 local scripts = {} -- the compiled ones, by digest
-local deadline, stopped, version -- of the present run
+local running, client_version, version, deadline, stopped, outcome -- of the present run
 
 -- Limits
 
@@ -23,10 +24,13 @@ local function stop(reason)
 end
 
 local function check_limits()
-  -- The clock is a system call, which a script that ends before the first check does not need.
-  local now = clock()
-  deadline = deadline or now + SECONDS
-  if now > deadline then stop(OUT_OF_TIME) end
+  if deadline == nil then
+    deadline = false -- the clock is a system call, which the usual script of a few commands does without
+  elseif not deadline then
+    deadline = clock() + SECONDS
+  elseif clock() > deadline then
+    stop(OUT_OF_TIME)
+  end
   if gcinfo() * 1024 > BYTES_MAX then
     collectgarbage()
     if gcinfo() * 1024 > BYTES_MAX then stop(OUT_OF_MEMORY) end
@@ -91,29 +95,38 @@ local tables = with(table, "concat getn maxn", {
 
 -- The table `redis`
 
-local function command(...)
-  local request, count = { ... }, select("#", ...)
-  if count == 0 then return { err = "ERR Please specify at least one argument for this redis lib call" } end
-  for index = 1, count do
-    local kind = type(request[index])
-    if kind == "number" then
-      request[index] = string.format("%.17g", request[index])
-    elseif kind ~= "string" then
-      return { err = "ERR Lua redis lib command arguments must be strings or integers" }
+local function failure(text) return { err = "ERR " .. text } end
+
+-- Make redis.call if it `raises` errors, or else redis.pcall.
+local function caller(raises)
+  return function(...)
+    local request, size, reply = { ... }, 0, nil
+    for index = 1, select("#", ...) do
+      local argument = request[index]
+      if type(argument) == "string" then
+        size = size + #argument -- Python gets a copy of each, even if they are one string here
+      elseif type(argument) == "number" then
+        request[index] = string.format("%.17g", argument)
+      else
+        reply = failure("Lua redis lib command arguments must be strings or integers")
+      end
     end
+    if size > COMMAND_BYTES_MAX then reply = failure("a command may have " .. COMMAND_BYTES_MAX .. " bytes") end
+    if not reply then
+      reply = run_command(version, unpack(request)) or stop(OUT_OF_MEMORY)
+      if type(reply) == "number" then return reply end
+      reply = decode(reply, 1)
+    end
+    if raises and type(reply) == "table" and reply.err then error(reply) end
+    return reply
   end
-  return (decode(run_command(version, unpack(request)) or stop(OUT_OF_MEMORY), 1))
 end
 
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REDIS_VERSION = "7.0.0", REDIS_VERSION_NUM = 0x070000,
-  pcall = command,
-  call = function(...)
-    local reply = command(...)
-    if type(reply) == "table" and reply.err then error(reply) end
-    return reply
-  end,
+  call = caller(true),
+  pcall = caller(false),
   error_reply = function(text)
     text = string.gsub(text, "^%-", "")
     return { err = string.find(text, " ", 1, true) and text or "ERR " .. text }
@@ -173,8 +186,9 @@ local function compile(digest, source)
   return problem
 end
 
--- Return the reply for a script's error. No hook runs here, so it must call no code of the script.
-local function describe(problem, digest)
+-- Make the reply for a script's error. No hook runs here, so it must call no code of the script.
+local function describe(problem)
+  sethook()
   local text, place = type(problem) == "table" and rawget(problem, "err"), ""
   if type(text) ~= "string" then
     text = "ERR " .. ((type(problem) == "string" or type(problem) == "number") and problem or "unknown error")
@@ -186,34 +200,31 @@ local function describe(problem, digest)
       break
     end
   end
-  return resp.line("-", string.sub(text, 1, 4096) .. " script: " .. digest .. place .. ".")
+  outcome = resp.line("-", string.sub(text, 1, 4096) .. " script: " .. running .. place .. ".")
 end
 
--- Return a script's reply, or the number of the limit that has stopped it. `encoded` has its keys and arguments.
-local function run(digest, encoded, key_count, client_version)
-  local reply
-  deadline, stopped, version = nil, nil, 2
-  xpcall(function()
-    local keys, arguments = {}, {}
-    for index, item in ipairs((decode(encoded, 1))) do
-      if index <= key_count then keys[index] = item else arguments[index - key_count] = item end
-    end
-    globals.KEYS, globals.ARGV = keys, arguments
-    sethook(check_limits, "", HOOK_INSTRUCTIONS)
-    local result = scripts[digest]()
-    reply = encode(result, client_version, version, 0)
-    sethook()
-  end, function(problem)
-    sethook()
-    reply = describe(problem, digest)
-  end)
-  sethook() -- Lua calls no handler when it is out of memory
-  globals.KEYS, globals.ARGV = nil, nil
-  return stopped or reply or OUT_OF_MEMORY
+local function execute()
+  sethook(check_limits, "", HOOK_INSTRUCTIONS)
+  local result = scripts[running]()
+  outcome = encode(result, client_version, version, 0)
+  sethook()
+end
+
+-- Return a script's reply, or the number of the limit that has stopped it.
+-- The keys and arguments follow one by one, or without `key_count` as two tables.
+local function run(digest, protocol, key_count, ...)
+  running, client_version, version, deadline, stopped, outcome = digest, protocol, 2, nil, nil, nil
+  if key_count then
+    globals.KEYS, globals.ARGV = { unpack({ ... }, 1, key_count) }, { select(key_count + 1, ...) }
+  else
+    globals.KEYS, globals.ARGV = ...
+  end
+  if not xpcall(execute, describe) then sethook() end -- Lua calls no handler when it is out of memory
+  return stopped or outcome or OUT_OF_MEMORY
 end
 
 local function clear()
-  scripts = {}
+  scripts, outcome, globals.KEYS, globals.ARGV = {}, nil, nil, nil
   collectgarbage()
 end
 
