@@ -20,16 +20,13 @@ PASSING = (1205, 1213, 1062, 1138, 1263, 1265, 3819, 4025)  # a lock, or rows th
 UNTRUSTED = (1418, 1419)  # a function or a trigger
 
 
-def alter(db: Database, statements: Sequence[str]) -> None:
-    """In a session of their own, whose settings they may change.  Raises SchemaRefused or Unavailable."""
-    with unavailable_on_error(), db.script_apart() as run, _refused_on_error(db):
+def alter(db: Database, statements: Sequence[str], *, has_body: bool = False) -> None:
+    """In a session of their own, whose settings they may change.  Raises SchemaRefused or Unavailable.
+
+    `has_body`: the last creates a program.  MySQL would keep a semicolon after it as part of its text.
+    """
+    with unavailable_on_error(), db.script_apart(ends_request=has_body) as run, _refused_on_error(db):
         run([SHORT_WAIT, *statements])
-
-
-def define_program(db: Database, statements: Sequence[str]) -> None:
-    """Like `alter`, where the last statement has a body.  It ends its request, or MySQL would keep a semicolon."""
-    with unavailable_on_error(), db.apart(is_unhurried=True) as session, _refused_on_error(session):
-        session.run([SHORT_WAIT, *statements])
 
 
 @contextmanager

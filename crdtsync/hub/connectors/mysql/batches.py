@@ -10,6 +10,7 @@ import pymysql
 from pymysql.constants import ER
 
 from crdtsync.hub.connectors.mysql.database import SCRIPT_CHARACTERS, Database, error_number
+from crdtsync.hub.connectors.mysql.results import undecoded
 from crdtsync.hub.kit.batching import within_size
 
 Answer = list[Any] | pymysql.MySQLError
@@ -61,16 +62,12 @@ def _answers(db: Database, script: list[str]) -> list[Answer]:
 def raw_results(db: Database, statements: Iterable[str]) -> list[list[Any]]:
     """Return the rows of each query, as `Database.raw_rows` has them.  Raises the first error."""
     results = []
-    with db.held() as connection, connection.cursor() as cursor:
-        decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
-        try:
-            for script in within_size(statements, len, SCRIPT_CHARACTERS):
-                cursor.execute(";".join(script))
+    with db.held() as connection, connection.cursor() as cursor, undecoded(connection):
+        for script in within_size(statements, len, SCRIPT_CHARACTERS):
+            cursor.execute(";".join(script))
+            results.append(list(cursor.fetchall()))
+            while cursor.nextset():
                 results.append(list(cursor.fetchall()))
-                while cursor.nextset():
-                    results.append(list(cursor.fetchall()))
-        finally:
-            connection.decoders, connection.use_unicode = decoders, True
     return results
 
 

@@ -15,7 +15,7 @@ from pymysql.converters import escape_string
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.fence import enter
-from crdtsync.hub.connectors.mysql.results import row_groups
+from crdtsync.hub.connectors.mysql.results import row_groups, undecoded
 from crdtsync.hub.connectors.mysql.sessions import DENIED as DENIED
 from crdtsync.hub.connectors.mysql.sessions import PROCESS, SQL_MODE, MySQLSession, Server, open_session, set_up_sql
 from crdtsync.hub.connectors.mysql.settings import Address, Settings
@@ -134,11 +134,16 @@ class Database(Borrower[MySQLSession]):
             other.run(self._restoring)
 
     @contextmanager
-    def script_apart(self) -> Iterator[Callable[[Iterable[str]], None]]:
-        """Yield a function that does in one request what `run` does in an unhurried `apart`."""
+    def script_apart(self, *, ends_request: bool) -> Iterator[Callable[[Iterable[str]], None]]:
+        """Yield a function that does what `run` does in an unhurried `apart`.
+
+        That takes one request, or two with `ends_request`, which lets nothing follow the last statement.
+        """
 
         def run(statements: Iterable[str]) -> None:
-            other.run([other._no_time_limit, *statements, *self._restoring])
+            other.run([other._no_time_limit, *statements, *([] if ends_request else self._restoring)])
+            if ends_request:
+                other.run(self._restoring)
 
         with self._session_apart(is_unhurried=True) as other:
             yield run
@@ -190,7 +195,7 @@ class Database(Borrower[MySQLSession]):
         rows = self.query(statement)
         return rows[0][0] if rows else None
 
-    def with_time_to_transfer(self, statement: str) -> str:
+    def _with_time_to_transfer(self, statement: str) -> str:
         """Let a query's rows take long on a slow line.  The socket's limit ends it if nothing arrives for `timeout`."""
         if not statement.startswith("SELECT"):
             return statement
@@ -198,11 +203,12 @@ class Database(Borrower[MySQLSession]):
             return f"SET STATEMENT max_statement_time = {TRANSFER_SECONDS} FOR {statement}"
         return f"SELECT /*+ MAX_EXECUTION_TIME({TRANSFER_SECONDS * 1000}) */{statement.removeprefix('SELECT')}"
 
-    def raw_rows(self, statement: str) -> Iterator[Any]:
+    def raw_rows(self, *statements: str) -> Iterator[Any]:
         """Rows of bytes, as they arrive.  The session is busy until the last, or until the iterator is closed."""
-        with closing(self.raw_row_groups(self.with_time_to_transfer(statement))) as groups:
-            for rows, _ in groups:
-                yield from rows
+        for script in within_size(map(self._with_time_to_transfer, statements), len, SCRIPT_CHARACTERS):
+            with closing(self.raw_row_groups(";".join(script))) as groups:
+                for rows, _ in groups:
+                    yield from rows
 
     def raw_row_groups(
         self, statement: str, packer: MySQLColumns | None = None
@@ -212,18 +218,20 @@ class Database(Borrower[MySQLSession]):
         With a `packer` for exactly the statement's columns, most rows are packed.
         """
         with self.held() as connection:
-            decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
-            cursor = connection.cursor(pymysql.cursors.SSCursor)
-            try:
+            cursor, session = connection.cursor(pymysql.cursors.SSCursor), self.session
+            with undecoded(connection):
                 cursor.execute(statement)
-            finally:
-                connection.decoders, connection.use_unicode = decoders, True
-            result, session = cursor._result, self.session
-            try:
-                yield from row_groups(cursor, packer)
-            finally:
-                session.is_retired |= bool(result.unbuffered_active)  # that is cheaper than receiving the other rows
-                result.unbuffered_active = False  # or the library would read them when it is collected
+            while True:
+                result = cursor._result
+                try:
+                    yield from row_groups(cursor, packer)
+                finally:
+                    session.is_retired |= bool(result.unbuffered_active)  # that is cheaper than receiving the rest
+                    result.unbuffered_active = False  # or the library would read the rest when it is collected
+                if not result.has_next:
+                    return
+                with undecoded(connection):
+                    cursor.nextset()
 
     def run(self, statements: Iterable[str]) -> list[int]:
         """Execute statements in order, several in each round trip.  Returns the id that each has generated, or 0."""

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from crdtsync.hub.connectors.mysql import queries
 from crdtsync.hub.connectors.mysql.database import Ignoring, quote, table_name
 from crdtsync.hub.connectors.mysql.paging import TIMED_OUT
-from crdtsync.hub.connectors.mysql.reader import Reader, Status
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.connectors.mysql.tables import Relation, Tables
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
 
@@ -20,11 +19,10 @@ def expect_small(tables: Tables, first: TableDefinition, define: Callable[[Relat
     if not tables.reader.is_looking:
         return
     tables.get(first.name)
-    found = {table.full_name: define(table) for table in tables.read_so_far()}
-    doubtful = {name: table for name, table in found.items() if any(map(_is_doubtful, table.columns))}
-    for name, (status,) in tables.reader.by_table(queries.STATUS, doubtful).items():
-        if name in doubtful and (Status(*status).estimated_rows or 0) <= SMALL_ROWS:
-            tables.reader.expect([_examination(doubtful[name])])
+    for relation in tables.read_so_far():
+        table = define(relation)
+        if any(map(_is_doubtful, table.columns)) and (tables.status(relation).estimated_rows or 0) <= SMALL_ROWS:
+            tables.reader.expect([_examination(table)])
 
 
 def fitted(reader: Reader, table: TableDefinition) -> TableDefinition:

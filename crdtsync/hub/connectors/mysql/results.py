@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import pymysql
@@ -14,6 +15,16 @@ if TYPE_CHECKING:
     from crdtsync.hub._native import MySQLColumns
 
 RawRow = tuple[bytes | None, ...] | bytes  # its values, or all of them as a `MySQLColumns` has packed them
+
+
+@contextmanager
+def undecoded(connection: Any) -> Iterator[None]:
+    """The results that begin within it have bytes for values."""
+    decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
+    try:
+        yield
+    finally:
+        connection.decoders, connection.use_unicode = decoders, True
 
 
 def row_groups(cursor: Any, packer: MySQLColumns | None) -> Iterator[tuple[list[RawRow], int]]:

@@ -16,7 +16,7 @@ from crdtsync.hub.connectors.mysql import queries
 from crdtsync.hub.connectors.mysql.database import DENIED, Database, Ignoring, error_number, quote
 from crdtsync.hub.connectors.mysql.queries import Name as Name
 from crdtsync.hub.connectors.mysql.queries import qualified as qualified
-from crdtsync.hub.connectors.mysql.reader import Reader
+from crdtsync.hub.connectors.mysql.reader import Reader, Status
 from crdtsync.hub.connectors.sql import tables
 from crdtsync.hub.connectors.sql.tables import Address, Index, MissingTable, NotATable, Table
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES
@@ -181,6 +181,12 @@ class Tables:
     def expect_usual(self) -> None:
         """Have the look's next request bring the definitions that its first question about a table would read."""
         self.reader.expect(self.reader.showing("TABLE", name) for name in self._usual() if self._is_known(name))
+
+    def status(self, table: Relation) -> Status:
+        """Within a look, the first call reads that of all tables that the look has found."""
+        names = (each.full_name for each in self.read_so_far())
+        rows = self.reader.once("statuses", lambda: self.reader.by_table(queries.STATUS, names)).get(table.full_name)
+        return Status(*rows[0]) if rows else self.reader.status(table.full_name)
 
     def read_so_far(self) -> list[Relation]:
         """Return the tables that the present look has found."""

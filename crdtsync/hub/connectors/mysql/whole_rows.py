@@ -76,7 +76,7 @@ class MySQLRows(SqlRows[Relation]):
         return self._relations[address]
 
     def estimate(self, table: Relation) -> int | None:
-        return self._schema.reader.status(table.full_name).estimated_rows or None
+        return self._tables.status(table).estimated_rows or None
 
     def resources(self) -> dict[Address, str]:
         names = (flow.resource for flow in self._schema.flows if flow.options.mode == "table")

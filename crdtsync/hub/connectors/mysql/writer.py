@@ -199,8 +199,8 @@ class Writer:
         return {self.key.of_row(row) for row in self._select(self._key_format, wanted, self.db.for_update)}
 
     def _select(self, columns: RowFormat, wanted: Iterable[Key], locking: str = "") -> Iterator[dict[str, Any]]:
-        for select in self.key.selects(columns.sql, wanted, locking):
-            yield from map(columns.parse, [row[:-1] for row in self.db.raw_rows(select)])
+        found = self.db.raw_rows(*self.key.selects(columns.sql, wanted, locking))
+        yield from map(columns.parse, [row[:-1] for row in found])
 
     def _taken(self, new: list[int], strangers: set[Key]) -> Results:
         """The refusals of new keys that the table takes for those of other rows, as by case."""

@@ -55,17 +55,18 @@ class Listing:
         with self._reader.one_look():
             if reading.freshness.read_at < self._not_before or not reading.freshness.holds(self._reader):
                 self._reader.expect([queries.COUNTERS])
-                objects = self._read()
+                objects = self._read(reading.objects)
                 digest = sha256(repr([(each.id, each.definition) for each in objects]).encode()).hexdigest()
                 reading = last.reading = Reading(reading.freshness.renewed(self._reader), objects, digest)
         self._changes += reading.digest != self._reading.digest
         self._reading, self._not_before = reading, reading.freshness.read_at
         return self
 
-    def _read(self) -> list[MySQLObject]:
+    def _read(self, earlier: list[MySQLObject]) -> list[MySQLObject]:
         home = self._db.address.database
         self._tables.expect_usual()
-        expect_programs(self._reader)
+        self._reader.expect([queries.within(queries.KINDS, home)])
+        expect_programs(self._reader, earlier)
         kinds = {name: kind for name, kind in self._reader.kinds(home).items() if not name.startswith(OWN_PREFIXES)}
         tables = self._tables.listed(name for name in kinds if kinds[name] not in ("VIEW", "SEQUENCE"))
         programs, known = Programs(self._reader, tables, kinds), self._by_definition

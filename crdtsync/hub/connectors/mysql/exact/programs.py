@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import pymysql
 
@@ -19,13 +19,16 @@ from crdtsync.hub.kit.catalogue import OWN_PREFIXES, ObjectId
 
 NAME = r"""`(?:[^`]|``)*`|"(?:[^"]|"")*"|'(?:[^']|'')*'|[\w$.%-]+"""
 DEFINER = re.compile(rf"(CREATE (?:ALGORITHM=\w+ )?)DEFINER=(?:{NAME})(?:@(?:{NAME}))? ")
+SHOWN = ("sequence", "function", "procedure", "view", "trigger")
 GONE = (1146, 1305, 1356, 1360)  # errors: it has just been dropped, or uses what has been
 
 
-def expect_programs(reader: Reader) -> None:
-    """Have the look's next request list them."""
+def expect_programs(reader: Reader, earlier: Iterable[MySQLObject]) -> None:
+    """Have the look's next request list them, and show those that were there at the last reading."""
     home = reader.db.address.database
     reader.expect([queries.ROUTINES, queries.triggers(home), queries.within(queries.EVENTS, home)])
+    shown = (each.id for each in earlier if each.id.kind in SHOWN and each.statements)
+    reader.expect(reader.showing(id.kind, (home, id.name)) for id in shown)
 
 
 class Programs:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from crdtsync.hub.connectors.mysql import guards, values
-from crdtsync.hub.connectors.mysql.alterations import alter, define_program
+from crdtsync.hub.connectors.mysql.alterations import alter
 from crdtsync.hub.connectors.mysql.database import Database, quote, table_name, text_literal, unavailable_on_error
 from crdtsync.hub.connectors.mysql.details import CONSTRAINT
 from crdtsync.hub.connectors.mysql.exact import collations, products
@@ -60,7 +60,7 @@ def _replace_program(db: Database, wanted: MySQLObject, present: MySQLObject) ->
     kind = wanted.id.kind
     if is_mariadb or kind == "view":
         *settings, statement = _creation(db, wanted)
-        define_program(db, [*settings, statement.replace("CREATE ", "CREATE OR REPLACE ", 1)])
+        _run(db, wanted, [*settings, statement.replace("CREATE ", "CREATE OR REPLACE ", 1)])
     else:  # under the lock, no row is written while its trigger is missing
         locking = [f"LOCK TABLES {table_name(wanted.id.table)} WRITE"] if kind == "trigger" else []
         _replace(db, [*locking, f"DROP {kind.upper()} {quote(wanted.id.name)}"], wanted, present)
@@ -78,8 +78,7 @@ def _replace(db: Database, dropping: list[str], wanted: MySQLObject, present: My
 
 
 def _run(db: Database, created: MySQLObject, statements: Sequence[str]) -> None:
-    run = define_program if created.id.kind in PROGRAMS else alter
-    run(db, statements)
+    alter(db, statements, has_body=created.id.kind in PROGRAMS)
 
 
 def _creation(db: Database, wanted: MySQLObject) -> list[str]:
