@@ -97,6 +97,7 @@ class Watcher:
         self._retry_after = RETRY_SECONDS if is_cheap else QUOTA_RETRY_SECONDS
         self._changes, self._counted_at = pipeline.stats.sum_of(self._outcomes), pipeline.clock.time()
         self._busy = 0.0  # there were changes after this time, which no mark has followed yet
+        self._busy_since = 0.0  # the first of those changes, by the monotonic clock
         self._looked_at, self._marked_at = -self._look_every, -self._mark_every
         self._has_failed = False
         self._activity = context.activity(system)
@@ -146,7 +147,7 @@ class Watcher:
             if (self._busy or guard.is_mark_postponed) and not is_troubled:
                 self._look(guard, leaves_mark=True)
             return
-        wants_mark = bool(self._busy) and now >= self._marked_at + self._mark_pause()
+        wants_mark = bool(self._busy) and now >= self._mark_due()
         wants_mark |= guard.has_waiting_mark and now >= self._looked_at + self._retry_after
         is_due = now >= self._looked_at + (self._retry_after if is_troubled else self._look_every)
         if is_due and not (is_troubled or wants_mark or self._poll.take()):
@@ -155,15 +156,16 @@ class Watcher:
         if (is_due or (wants_mark and not is_troubled)) and not all(paused):
             self._look(guard, leaves_mark=wants_mark)
 
-    def _mark_pause(self) -> float:
-        """Deliveries alone call for fewer marks while the hub follows the log, which shows a restore too."""
+    def _mark_due(self) -> float:
+        """Deliveries alone share a later mark while the hub follows the log, which shows a restore too."""
         is_followed = bool(self._edits) and self._activity.is_watched
         has_no_edits = is_followed and self._pipeline.stats.sum_of(self._edits) == self._marked_edits
-        return max(self._mark_every, self._look_every) if has_no_edits else self._mark_every
+        return self._busy_since + self._look_every if has_no_edits else self._marked_at + self._mark_every
 
     def _count_changes(self) -> None:
         now, changes = self._pipeline.clock.time(), self._pipeline.stats.sum_of(self._outcomes)
         if changes != self._changes:
+            self._busy_since = self._busy_since if self._busy else self._pipeline.clock.monotonic()
             self._busy = self._counted_at
         self._changes, self._counted_at = changes, now
 

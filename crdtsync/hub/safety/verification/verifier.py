@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 from msgspec.structs import replace
 
 from crdtsync import errors
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
 from crdtsync.hub.runtime.tasks.activity import Poll
@@ -253,22 +254,32 @@ class Verifier:
         """In the middle of a pass, a failure is the pass's."""
         if self._clock.monotonic() < self._epochs_due:
             return
-        for schedule in self._schedules if self._epochs_poll.take() else ():
-            if not schedule.flow.inbound and self._is_running(schedule) and schedule.take_epoch_turn():
+        if self._epochs_poll.take():
+            targets = (each for each in self._schedules if not each.flow.inbound and self._is_running(each))
+            self._ask_for_epochs([each for each in targets if each.take_epoch_turn()], is_idle=is_idle)
+        self._epochs_due = self._clock.monotonic() + EPOCH_SECONDS
+
+    def _ask_for_epochs(self, schedules: list[Schedule], *, is_idle: bool) -> None:
+        with ExitStack() as look:  # in which a server answers for all its tables at once
+            connector = None
+            for schedule in schedules:
                 try:
-                    if self.worker.connector.can("data_epoch"):
-                        self._note_epoch(schedule, self.worker.connector.data_epoch(schedule.flow))
+                    if connector is None:
+                        connector = self.worker.connector
+                        look.enter_context(one_look(connector.catalogue() if connector.can("catalogue") else None))
+                    if connector.can("data_epoch"):
+                        self._note_epoch(schedule, connector.data_epoch(schedule.flow))
                 except NotImplementedError:
                     continue
                 except errors.Closed:
                     raise
                 except Exception:
                     self._epochs_poll.repeat()
-                    if not is_idle:
-                        continue
-                    self.worker.disconnect()
-                    schedule.advance()  # a pass reports the failure
-        self._epochs_due = self._clock.monotonic() + EPOCH_SECONDS
+                    look.close()
+                    connector = None
+                    if is_idle:
+                        self.worker.disconnect()
+                        schedule.advance()  # a pass reports the failure
 
     def _note_epoch(self, schedule: Schedule, epoch: str) -> None:
         flow, known = schedule.flow, schedule.report.epoch
