@@ -101,6 +101,16 @@ def test_a_connector_whose_session_is_lost_fails_until_it_is_closed(far):
     assert db.one("SELECT 1") == 1
 
 
+def test_a_session_that_only_the_hub_has_lost_is_ended_on_the_server(far, monkeypatch):
+    db = far.connect()
+    number, session = far.session_of(db), db.session
+    with closing(session), monkeypatch.context() as patch:
+        patch.setattr(session, "fileno", lambda: None)
+        patch.setattr(session, "close", lambda: None)  # the server does not hear of it
+        assert far.session_of(far.connect()) != number
+        until(lambda: not far.has_session(number))
+
+
 def test_a_session_is_fenced_for_the_role_that_it_works_for_now(far):
     """There are more roles than sessions, as with partitions."""
     roles = [far.connect(Term(f"role{number}", 10 - number)) for number in range(4)]

@@ -17,6 +17,7 @@ from msgspec.structs import astuple
 
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.sql.fences import Fence
+from crdtsync.hub.connectors.sql.hub_marks import REPLACED
 from crdtsync.hub.connectors.sql.pool import Exhausted, Loan, Pool, S, pool_for
 
 CONNECTIONS = 4  # the stream's, one for each of two duties, and one for a task that needs a second
@@ -30,7 +31,6 @@ WAIT_MIN = 60.0  # s for a free session
 # How each end finds that a line is dead: TCP probes it after so many seconds of rest, at this interval, so many times.
 KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_COUNT = 15, 5, 3
 DEAD_LINE_SECONDS = KEEPALIVE_IDLE + KEEPALIVE_COUNT * KEEPALIVE_INTERVAL
-REPLACED = "The database was restarted or replaced. The hub checks who it is before it goes on"
 
 
 def silence_seconds(timeout: float) -> float:

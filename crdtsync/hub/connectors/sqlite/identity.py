@@ -6,6 +6,7 @@ import os
 import sqlite3
 from collections.abc import Sequence
 
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
@@ -48,7 +49,7 @@ class FileIdentity:
     def _require_same(self, db: Transaction) -> None:
         counters = self._counters(_marks(db))
         if any(counters.get(hub, 0) < counter for hub, counter in self._seen.items()):
-            raise hub_marks.replaced()
+            raise Unavailable(hub_marks.REPLACED)
         self._seen = counters
 
     def leave_mark(self, mark: Mark) -> bool:
