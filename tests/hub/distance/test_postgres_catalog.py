@@ -8,6 +8,7 @@ import pytest
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors.postgres import watch
+from crdtsync.hub.connectors.postgres.database import Transaction
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.kit.catalogue import tables_named
 from tests.hub.helpers import until
@@ -105,6 +106,26 @@ def test_the_stream_needs_one_request_to_see_that_only_rows_have_changed(far_sou
     assert traffic.trips == 1 and traffic.bytes < 500
     sites.far.run(f"ALTER PUBLICATION {connector.publication.name} DROP TABLE t1")
     assert [gap.resource for gap in watcher.look()] == ["t1"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("event", ["UPDATE", "INSERT"])
+def test_only_a_trigger_on_inserts_keeps_a_first_copy_from_using_copy(two_sites, monkeypatch, event):
+    copied, copy = [], Transaction.copy
+    monkeypatch.setattr(Transaction, "copy", lambda *arguments: copied.append(arguments[1]) or copy(*arguments))
+    sites = two_sites("postgres")
+    sites.near.run(
+        f"""{TOUCH}; CREATE TABLE t (id serial PRIMARY KEY, at timestamptz);
+        INSERT INTO t SELECT generate_series(1, 500);
+        CREATE TRIGGER touch AFTER {event} ON t FOR EACH ROW EXECUTE FUNCTION touch()"""
+    )
+    sites.init()
+    sites.start()
+    sites.wait_for("t")
+    sites.far.run("UPDATE t SET at = '2020-01-01' WHERE id = 1")
+    sites.wait_for("t")
+    assert sites.near.rows("SELECT id FROM t WHERE at IS NOT NULL") == [(1,)]
+    assert bool(copied) == (event == "UPDATE")
 
 
 @pytest.mark.long

@@ -72,6 +72,7 @@ class Relation(Table):
     takes_copy: bool = False  # COPY does what INSERT would: there are no rules or policies
     rewrites_inserts: bool = True  # a trigger may change or divert a row before it is inserted
     primary_key: Sequence[str] = ()  # unless it is deferrable.  Unlike an index, it always compares as its columns do
+    has_insert_triggers: bool = True  # of any kind.  A partitioned table is taken to have them
     json_nulls: Mapping[str, bool] = field(default_factory=dict)  # as `columns_with_json_null` gives them
     as_text: Collection[str] = ()  # the intervals that become text in the record, which can then be exact
 

@@ -108,7 +108,8 @@ class Writer:
         if not (self.table.takes_copy and self.flow.creates) or self.history:
             return None
         refuses_similar_keys = not self.similar_keys.needs_lookup or set(self.table.primary_key) == set(self.keys)
-        needs_no_look = self.refuses_duplicates and refuses_similar_keys and (self.simple or not self.slot)
+        marks_keys = bool(self.slot) and self.table.has_insert_triggers
+        needs_no_look = self.refuses_duplicates and refuses_similar_keys and not marks_keys
         if first_of_new_rows(writes) and needs_no_look:
             return self._attempt_copy(self._copy_all)
         new = [index for index, write in enumerate(writes) if write.is_new and not write.deleted]
@@ -140,7 +141,7 @@ class Writer:
         if self.by_index:
             transaction.add(BY_INDEX)
         advance_sequences(self.db, self.flow, self.writes, is_two_way=self.reads_back)
-        with self._marked(transaction, []):  # which needs no keys of a simple table
+        with self._marked(transaction, [], sets_off_nothing=True):
             transaction.copy(*copy)
         return {}
 
@@ -301,9 +302,10 @@ class Writer:
         return with_stale(results | stale if stale else results, left_alone)
 
     @contextmanager
-    def _marked(self, transaction: Transaction, batch: list[int]) -> Iterator[None]:
+    def _marked(self, transaction: Transaction, batch: list[int], *, sets_off_nothing: bool = False) -> Iterator[None]:
         """Tell the stream that the hub writes these rows.  Where no others can change, their keys are not needed."""
-        are_alone = self.slot and self.simple and not any(self.writes[index].deleted for index in batch)
+        sets_off_nothing |= self.simple and not any(self.writes[index].deleted for index in batch)
+        are_alone = self.slot and sets_off_nothing
         if are_alone:
             self._mark_all_rows(transaction)
         elif self.slot:

@@ -57,7 +57,8 @@ RELATIONS = f"""
         relhasrules,
         NOT (relhasrules OR relrowsecurity),
         relkind = 'p' OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgtype & 7 = 7),
-        {column_names_sql("c.oid", PRIMARY_KEY)}
+        {column_names_sql("c.oid", PRIMARY_KEY)},
+        relkind = 'p' OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgtype & 4 = 4 AND NOT tgisinternal)
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 """
 RELATION = Aspect(f"{RELATIONS} WHERE c.oid = table_oid", "crdtsync_table", outlasts_writes=True)
