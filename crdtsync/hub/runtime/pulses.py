@@ -10,7 +10,7 @@ from contextlib import closing
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.sql.connector import SqlServer
-from crdtsync.hub.runtime.tasks.activity import Poll
+from crdtsync.hub.runtime.tasks.activity import Poll, rest_after
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.checks import known_connector
@@ -63,6 +63,7 @@ class PulseTaker:
             if not poll.take():
                 yield from worker.rest(activity.changed, seconds=LOOK_SECONDS)
                 continue
+            started = activity.clock.monotonic()
             if (pulse := server.pulse()) != seen:
                 activity.note_migration()
             seen, activity.has_pulse = pulse, True
@@ -70,4 +71,4 @@ class PulseTaker:
                 worker.failed(Unavailable(reason))
             else:
                 worker.succeeded()
-            yield LOOK_SECONDS
+            yield rest_after(activity.clock.monotonic() - started, LOOK_SECONDS)

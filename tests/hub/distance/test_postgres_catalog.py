@@ -11,6 +11,7 @@ from crdtsync.hub.connectors.postgres import watch
 from crdtsync.hub.connectors.postgres.database import Transaction
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.kit.catalogue import tables_named
+from crdtsync.hub.schema.migrations.reading import Reading
 from tests.hub.helpers import until
 from tests.hub.kinds.test_samples import load_pagila
 
@@ -91,6 +92,22 @@ def test_tables_are_created_at_once_or_not_at_all(two_sites):
             assert copy.catalogue().create_at_once(tables)
     assert traffic.trips <= 3
     assert sites.agree_on("SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1")
+
+
+def test_foreign_keys_that_keep_coming_do_not_fail_a_look(two_sites, monkeypatch):
+    sites, numbers = two_sites("postgres"), iter(range(9))
+    sites.near.run(f"CREATE TABLE t (id int PRIMARY KEY, {', '.join(f'c{n} int' for n in range(9))})")
+    sites.init()
+    with connector_of(sites) as source:
+        catalogue = source.catalogue()
+
+        def identities(*arguments):
+            sites.near.run(f"ALTER TABLE t ADD FOREIGN KEY (c{next(numbers)}) REFERENCES t")
+            return source.catalogue().identities(*arguments)
+
+        monkeypatch.setattr(catalogue, "identities", identities)
+        found = Reading(load(sites.file), source.system.name, catalogue, {}).models(None)
+        assert found.models["t"].table == catalogue.table("t")
 
 
 def test_the_stream_needs_one_request_to_see_that_only_rows_have_changed(far_source, monkeypatch):

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from operator import itemgetter
 from typing import NamedTuple
+from weakref import WeakKeyDictionary
 
 from psycopg2 import errors
 
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
+from crdtsync.hub.connectors.postgres.sessions import PostgresSession
 from crdtsync.hub.connectors.postgres.shapes import Attribute
 from crdtsync.hub.kit.migrations import TableIdentity
 
@@ -19,12 +21,21 @@ SPACE = """
     SELECT concat_ws('.', (SELECT oid FROM pg_database WHERE datname = current_database()), system_identifier)
     FROM pg_control_system()"""
 
+_spaces = WeakKeyDictionary[PostgresSession, str]()
+
+
+def _space(db: Database) -> str:
+    with db.held():
+        if db.session not in _spaces:
+            try:
+                _spaces[db.session] = db.one(SPACE)
+            except errors.InsufficientPrivilege:
+                _spaces[db.session] = db.server.database
+        return _spaces[db.session]
+
 
 def identities(db: Database, names: Sequence[str]) -> dict[str, TableIdentity]:
-    try:
-        space = db.one(SPACE)
-    except errors.InsufficientPrivilege:
-        space = db.server.database
+    space = _space(db)
     found = zip(names, db.catalog.about_each(list(map(table_name, names)), aspects.COLUMN_NUMBERS), strict=True)
     return {name: TableIdentity(space, f"{space}/{oid}", columns) for name, rows in found for oid, columns in rows}
 

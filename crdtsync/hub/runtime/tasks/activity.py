@@ -18,6 +18,13 @@ from crdtsync.support.clock import Clock
 
 ECHO_SECONDS = 5.0  # for which news may wait while the log brings only the hub's own writes
 PAUSE_MAX = 600.0  # s
+REST_FACTOR = 25  # times as long as a question has taken
+SLOWDOWN_MAX = 2.5
+
+
+def rest_after(spent: float, usual: float) -> float:
+    """Return the seconds until a task's next question.  A server that is far away or slow is asked less often."""
+    return min(max(usual, REST_FACTOR * spent), SLOWDOWN_MAX * usual)
 
 
 class Activity:

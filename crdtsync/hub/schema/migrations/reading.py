@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from crdtsync.hub.connector import Unavailable
@@ -20,6 +21,12 @@ class Present(NamedTuple):
     models: dict[str, TableModel]  # by name, without their history
     flows: dict[str, list[Flow]]  # that read, by the name that their table has or had
     mark: Any
+
+
+def _is_same(earlier: TableDefinition, later: TableDefinition) -> bool:
+    """A new foreign key changes no identity, and the hub adds one after another at the end of a first copy."""
+    kept = tuple(key for key in later.foreign_keys if key in earlier.foreign_keys)
+    return replace(later, foreign_keys=kept) == earlier
 
 
 class Reading:
@@ -43,7 +50,7 @@ class Reading:
             found = {name: (table, identities.tables.get(name)) for name, table in tables.items()}
             is_unchanged = all(stored.get(name) == pair for name, pair in found.items())
             earlier, tables = tables, tables if is_unchanged else self._tables()
-            if tables == earlier:
+            if tables.keys() == earlier.keys() and all(_is_same(earlier[name], tables[name]) for name in tables):
                 models = {name: model for name, model in self._before.items() if name in self._unreadable}
                 for name, table in tables.items():
                     models[name] = TableModel(table, identities.tables.get(name), rules.get(name, []))

@@ -19,7 +19,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.runtime.tasks.activity import Poll
+from crdtsync.hub.runtime.tasks.activity import Poll, rest_after
 from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.safety.identity.checks import known_connector
@@ -190,7 +190,7 @@ class SequenceKeeper:
             for count in itertools.count():
                 if worker.stopping or (worker.guard is not None and worker.guard.doubt):
                     return
-                is_troubled = bool(worker.details.get("warnings"))
+                started, is_troubled = self._store.clock.monotonic(), bool(worker.details.get("warnings"))
                 is_thorough = count % THOROUGH_EVERY == 0 and (thorough_poll.take() or is_troubled)
                 if (poll.take() or is_unseen or is_thorough) and not all(self._store.is_paused(f.name) for f in flows):
                     try:
@@ -198,7 +198,7 @@ class SequenceKeeper:
                     except Busy:
                         poll.repeat()
                 worker.succeeded()
-                yield LOOK_SECONDS
+                yield rest_after(self._store.clock.monotonic() - started, LOOK_SECONDS)
 
     def _keep(self, parts: list[Part], *, is_thorough: bool) -> None:
         self.worker.warn([text for part in parts for text in part.keep(is_thorough=is_thorough)][:WARNINGS_MAX])
