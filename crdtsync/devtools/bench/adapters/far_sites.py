@@ -104,3 +104,8 @@ class FarMariaDB(FarPostgres):
     title = "crdtsync hub, two-way, with a distant MariaDB"
     database = MariaDBShop
     dialect = MariaDBDialect()
+
+    def init(self) -> None:
+        for site in self.near, self.far:
+            site.query("SET GLOBAL log_bin_trust_function_creators = 1")  # or the hub may not create triggers
+        super().init()

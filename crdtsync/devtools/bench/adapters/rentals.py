@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from crdtsync.devtools.ports import LOOPBACK
+
 VIEWS, TRIGGERS = 7, 15
 # By table, its rows and the tables that it refers to.
 TABLES: dict[str, tuple[int, tuple[str, ...]]] = {
@@ -39,12 +41,14 @@ class Dialect:
         "CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.updated = now(); RETURN NEW; END'",
     )
     touch, numbers = "EXECUTE FUNCTION touch()", "generate_series(1, {}) seq"
+    owner = ""
 
 
 class MariaDBDialect(Dialect):
     id, moment, schema = "integer AUTO_INCREMENT", "datetime", "DATABASE()"
     prelude = ()
     touch, numbers = "SET NEW.updated = now()", "seq_1_to_{}"
+    owner = f"DEFINER = keeper@'{LOOPBACK}'"  # the user of `MariaDBShop.url`
 
 
 def plain_table(dialect: Dialect, name: str, rows: int, parents: dict[str, int]) -> Iterator[str]:
@@ -69,9 +73,9 @@ def statements(dialect: Dialect, percent: int) -> Iterator[str]:
             yield f"CREATE INDEX {name}_by_{parent} ON {name} ({parent}_id)"
             yield f"ALTER TABLE {name} ADD FOREIGN KEY ({parent}_id) REFERENCES {parent} (id) ON UPDATE CASCADE"
     for name in list(TABLES)[:TRIGGERS]:
-        yield f"CREATE TRIGGER touch_{name} BEFORE UPDATE ON {name} FOR EACH ROW {dialect.touch}"
+        yield f"CREATE {dialect.owner} TRIGGER touch_{name} BEFORE UPDATE ON {name} FOR EACH ROW {dialect.touch}"
     for name in list(TABLES)[:VIEWS]:
-        yield f"CREATE VIEW {name}_list AS SELECT id, title FROM {name}"
+        yield f"CREATE {dialect.owner} VIEW {name}_list AS SELECT id, title FROM {name}"
 
 
 def checkout(title: str) -> list[str]:
