@@ -77,6 +77,17 @@ def test_a_change_has_its_values_system_time_transaction_and_correlation(hub, sy
     assert versions == sorted(set(versions)) and versions[-1] == read_version(row_of(running.pipeline, "K"))
 
 
+def test_a_change_names_all_transactions_whose_edits_it_includes(hub, systems):
+    running = ready(hub(hub_file(direction="both")))
+    systems["erp"].emit(Event("", {"id": "K", "x": 1}, transaction="t1"))
+    settle(running, systems)
+    systems["erp"].emit(Event("", {"id": "K"}, deleted=True, transaction="t2"))
+    systems["erp"].emit(Event("", {"id": "K", "x": 2}, transaction="t3"))
+    settle(running, systems)
+    named = [(change.transaction, change.other_transactions) for change in logged(running.pipeline)]
+    assert named == [("t1", []), ("t3", [("erp", "t2")])]
+
+
 @pytest.mark.parametrize("kind", ["Log", "Shop"])
 def test_edits_by_services_are_logged_and_their_echoes_are_not(hub, systems, kind):
     running, started = ready(hub(hub_file(kind=kind, direction="both"))), clock.time()

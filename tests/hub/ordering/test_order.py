@@ -211,6 +211,7 @@ def test_a_locked_table_is_set_apart(source, database, hub, monkeypatch):
     for each in source, target:
         each.run(";".join(f"CREATE TABLE {table} (id integer PRIMARY KEY, name text)" for table in tables))
     running = hub(hub_file(source, target, tables, keys={"locked": "verify = false"}))
+    until(lambda: sum(bool(done) for _, done in running.pipeline.state.rows.items(first_copy.COPIED)) == 2)
     with closing(psycopg2.connect(target.dsn)) as holder:
         holder.cursor().execute("LOCK locked IN EXCLUSIVE MODE")
         source.run(";".join(f"INSERT INTO {table} VALUES (1, 'a')" for table in tables))
