@@ -1,6 +1,7 @@
 """Rows cross a line on which a full page, or even one row, takes longer than the system's `timeout`."""
 
 import os
+import time
 from contextlib import closing
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from crdtsync.hub import parse
 from crdtsync.hub.config.checks import new_connector
 from tests.hub.connectors.mysql.support import flow
+from tests.hub.helpers import until
 
 pytestmark = pytest.mark.long
 
@@ -58,3 +60,56 @@ def test_a_table_is_read_over_a_slow_line(two_sites, kind, notes, read, key):
     with far_connector(sites, kind) as connector:
         rows = [(event.data["id"], hash(event.data["body"])) for page in read(connector) for event in page.events]
     assert rows == [(id, hash(body)) for id, body in notes.items()]
+
+
+def start_with_short_timeout(sites, *, from_far):
+    sites.init(from_far=from_far)
+    far_url = f'{sites.line.through(sites.far.url)}"'
+    text = sites.file.read_text()
+    assert far_url in text
+    sites.file.write_text(text.replace(far_url, f"{far_url}\ntimeout = 2"))
+    sites.start()
+
+
+def wait_for_notes(sites):
+    until(lambda: time.sleep(0.3) or sites.agree_on("SELECT id, md5(body) FROM notes ORDER BY id"), 90)
+
+
+def test_a_first_copy_and_its_deletion_reach_a_target_behind_a_slow_line(two_sites, kind, notes):
+    sites = two_sites(kind, bits_per_second=BITS_PER_SECOND)
+    create(sites.near, kind)
+    fill(sites.near, notes)
+    start_with_short_timeout(sites, from_far=False)
+    wait_for_notes(sites)
+    sites.start()
+    sites.near.run("DELETE FROM notes WHERE id BETWEEN 2 AND 99")  # the hub reads the rows, to keep a copy
+    wait_for_notes(sites)
+
+
+@pytest.mark.parametrize("from_far", [False, True])
+def test_a_large_transaction_crosses_a_slow_line(two_sites, kind, notes, from_far):
+    sites = two_sites(kind, bits_per_second=BITS_PER_SECOND)
+    source = sites.far if from_far else sites.near
+    create(source, kind)
+    fill(source, {0: ""})
+    start_with_short_timeout(sites, from_far=from_far)
+    wait_for_notes(sites)
+    fill(source, notes)
+    wait_for_notes(sites)
+
+
+def test_postgres_hears_from_a_stream_that_is_busy_with_one_transaction(two_sites, notes):
+    """The server's request for a sign of life waits behind the rows."""
+    sites = two_sites("postgres", bits_per_second=BITS_PER_SECOND / 3)
+    create(sites.far, "postgres")
+    fill(sites.far, {0: ""})
+    ((name,),) = sites.far.run("SELECT current_database()")
+    sites.far.run(f"ALTER DATABASE {name} SET wal_sender_timeout = '6s'")
+    sites.init(from_far=True)
+    sites.start()
+    wait_for_notes(sites)
+    sender = f"SELECT active_pid FROM pg_replication_slots WHERE database = '{name}'"
+    before = sites.far.run(sender)
+    fill(sites.far, notes)
+    wait_for_notes(sites)
+    assert sites.far.run(sender) == before

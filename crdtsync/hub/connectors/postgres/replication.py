@@ -144,6 +144,8 @@ class Replication:
                 yield Page(backlog=backlog, unfinished=decoder.in_transaction)
             if confirms:
                 self._confirm(acknowledgements, stored)
+                if decoder.in_transaction:
+                    self._show_life()
                 confirm_at = now + CONFIRM_SECONDS
 
     def _confirm(self, acknowledgements: Acknowledgements[int], stored: int) -> None:
@@ -155,6 +157,11 @@ class Replication:
             if is_news or now >= self._feedback_due:
                 self.cursor.send_feedback(write_lsn=lsn, flush_lsn=lsn, force=True)
                 self.confirmed, self._feedback_due, self._has_only_echoes = lsn, now + FEEDBACK_SECONDS, None
+
+    def _show_life(self) -> None:
+        """Repeat the last confirmation.  On a slow line, the server's request for it waits behind the rows."""
+        with suppress(psycopg2.Error):  # the next read reports it, after the pages that have arrived
+            self.cursor.send_feedback(force=True)
 
     def _look(self) -> bool:
         """Collect the gaps that the catalog shows.  Returns whether the hub has anything else to store."""
@@ -274,6 +281,7 @@ class Replication:
             position.read_until = max(position.read_until, lsn_of(events[-1].version, position.offset) + 1)
         for piece in complete(self.db, decoder.sources, events, moved):
             yield Page(piece, backlog=self.progress.unfinished(position.server_lsn), unfinished=True)
+            self._show_life()
         position.lsn, position.last = decoder.lsn + position.offset, decoder.last_commit or position.last
         if gaps:
             position.read_until = max(position.read_until, self.progress.end)
