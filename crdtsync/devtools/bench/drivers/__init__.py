@@ -35,6 +35,7 @@ DRIVERS = {
     "large_store": "crdtsync.devtools.bench.drivers.large_store",
     "record_feed": "crdtsync.devtools.bench.drivers.record_feed",
     "record_mix": "crdtsync.devtools.bench.drivers.record_mix",
+    "expiring_keys": "crdtsync.devtools.bench.drivers.expiring_keys",
     "queries": "crdtsync.devtools.bench.drivers.queries",
     "indexed_writes": "crdtsync.devtools.bench.drivers.indexed_writes",
     "register_reads": "crdtsync.devtools.bench.drivers.register_reads",
