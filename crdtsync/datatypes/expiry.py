@@ -183,11 +183,12 @@ def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
     return result
 
 
-def settle(txn: Txn, place: Place, verb: Verb | None = None) -> None:
+def settle(txn: Txn, place: Place, verb: Verb | None = None, will_write: bool = False) -> None:
     """Prepare a write: remove expired scopes that enclose `place`, and deadlines that no longer apply.
 
     Setting a deadline is no such write: it must not destroy a key that another node has renewed. Raises Overloaded
-    for an expired key that is too large to remove inline, which is then removed in the background.
+    for an expired key that is too large to remove inline, which is then removed in the background. A caller that has
+    no `verb` says with `will_write` that it adds data next.
     """
     for scope in () if verb in (DELETE, DELETE_STEP, EXPIRE) else scopes_around(place.prefix):
         deadline = deadline_of(txn.get(HEAD + scope))
@@ -200,7 +201,7 @@ def settle(txn: Txn, place: Place, verb: Verb | None = None) -> None:
                 txn.remove_later(scope)
                 raise Overloaded(f"The key {place.name!r} has expired and is being removed.", hint="Try again.")
             _end_deadlines(txn, scope)
-            if deadline.at <= txn.now_us() and (verb is None or _needs_own_deadline(verb, place, scope)):
+            if deadline.at <= txn.now_us() and (will_write or (verb and _needs_own_deadline(verb, place, scope))):
                 put_deadline(txn, scope, NEVER)  # or an old deadline that is still on its way would hide the new write
 
 

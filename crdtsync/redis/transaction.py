@@ -92,7 +92,7 @@ class Transaction(Keyspace):
         if not scope.isascii():
             self._noted(scope, field)
         if head in self._timed:
-            expiry.settle(self.bounded, _everything_in(scope))
+            expiry.settle(self.bounded, _everything_in(scope), will_write=True)
         return scope
 
     def _noted(self, scope: bytes, original: bytes) -> bytes:
@@ -107,7 +107,7 @@ class Transaction(Keyspace):
             if head in self._long_names:
                 self._drop_unused_name(head)  # or the key would not count as empty
             for scope in (head, *(self._expired_in(head) if self._any_expired else ())):
-                expiry.settle(self.bounded, _everything_in(scope))
+                expiry.settle(self.bounded, _everything_in(scope), will_write=scope == head)
 
     def finish(self) -> None:
         """Write the name rows of the long names that were written, or remove them with their data. Call it last."""

@@ -28,6 +28,7 @@ UNITS = {
 }
 KEY_RANGE = 2_000_000_000  # so that hardly any key is drawn twice
 DISTINCT_SHARE = 0.99
+WAITS_MAX = 20  # for the node to become idle
 CPU_TICK = 0.01  # s: the resolution of a process's CPU time
 
 
@@ -63,11 +64,12 @@ def _cpu_per_key(system: Any, params: Params, prefix: str, ttl_ms: int) -> float
     before = cpu_seconds([system.data_pid])
     benchmark(system.port, *options, *command)
     time.sleep(ttl_ms / 1000)
-    while True:
+    for _ in range(WAITS_MAX):
         used = cpu_seconds([system.data_pid])
         time.sleep(params.quiet)
         if (latest := cpu_seconds([system.data_pid])) - used < 2.5 * CPU_TICK:
-            return max(latest - before, CPU_TICK) * 1e6 / params.keys
+            break
+    return max(latest - before, CPU_TICK) * 1e6 / params.keys
 
 
 def verify(task: Task, params: Params) -> list[Check]:
