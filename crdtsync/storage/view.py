@@ -14,15 +14,17 @@ from typing import TypeVar, cast
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.errors import RowDamaged
-from crdtsync.kernels import pairs_take, rows_newer
+from crdtsync.kernels import LOG_KEY, pairs_take, rows_newer, rows_size
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
-from crdtsync.storage.table.encoding import LOOKUP_BATCH, read_many, read_rows, rowkey_of
+from crdtsync.storage.table.encoding import LOG, LOOKUP_BATCH, read_many, read_rows, rowkey_of
 from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
 from crdtsync.storage.util.timeslice import sort_in_slices
 
 T = TypeVar("T")
 SLICE = 1000  # rows per slice
+ESTIMATED_FROM = 50_000  # rows in the table; any delta of a smaller one is read quickly
+PROBES, PROBE_EVENTS = 64, 16  # the places at which an estimate reads the event log, and the events at each
 
 
 def in_slices(items: Iterable[T]) -> Iterator[list[T]]:
@@ -46,6 +48,7 @@ class View:
         self._clock, self._table_clock = dict(bucket.clock), dict(bucket.table_clock)
         self._active = bucket.active.rows.copy()
         self._frozen = {} if bucket.frozen is None else bucket.frozen.rows
+        self._table_count = bucket.rows
         self.closed = False
 
     def close(self) -> None:
@@ -58,6 +61,31 @@ class View:
         yield from self._memtable_rows(clock)
         for rows in self._table_rows(clock):
             yield rows_newer(rows, clock) if clock else rows
+
+    def estimate_if_most(self, clock: Clock) -> int:
+        """Estimate the bytes of the table's rows beyond `clock` if they are most of a large table; else return 0.
+
+        The number of events says little, since a few rows may have them all. So this samples the event log.
+        """
+        spans = {actor: range(clock.get(actor, 0), last) for actor, last in self._table_clock.items()}
+        events = sum(map(len, spans.values()))
+        if self._table_count < ESTIMATED_FROM or 2 * events < self._table_count:
+            return 0
+        stride, keys = max(events // PROBES, PROBE_EVENTS), set[bytes]()
+        for actor, span in spans.items():
+            for after in span[stride // 2 :: stride]:
+                keys.update(self._probe(actor, after))
+        scale = stride / PROBE_EVENTS
+        if 2 * scale * len(keys) < self._table_count:
+            return 0
+        size = sum(map(rows_size, in_pages(self._look_up(sorted(keys)))))
+        return int(size * min(scale, self._table_count / len(keys)))
+
+    def _probe(self, actor: int, after: int) -> Iterator[bytes]:
+        """Yield the row keys of those of an actor's next `PROBE_EVENTS` events that have not been superseded."""
+        start, stop = (LOG_KEY.pack(self._bucket.number, actor, after + 1 + more) for more in (0, PROBE_EVENTS))
+        count = sum(1 for _ in self._snapshot.range(LOG, start, stop))
+        return filter(None, islice(self._bucket.table_beyond(self._snapshot, actor, after), count))
 
     def sorted_rows(self) -> Iterator[list[Row]]:
         """Yield all rows in key order, in slices that may be empty. Raises RowDamaged."""
@@ -102,12 +130,12 @@ class View:
     def _table_rows(self, clock: Clock) -> Iterator[list[Row]]:
         """Yield the table rows that the event log refers to and that no memtable shadows.
 
-        Scans the entire table instead if every row is needed, or if the event log is corrupt or refers to a missing row
-        (whose key is corrupt). The scan is slower, but gives the same result and detects the corruption.
+        Scans the entire table instead if most rows are needed, or if the event log is corrupt or refers to a missing
+        row (whose key is corrupt). The scan gives the same result, and detects the corruption.
         """
         number, snapshot, seen = self._bucket.number, self._snapshot, set[bytes]()
         active, frozen = self._active, self._frozen
-        full_scan = not any(clock.get(actor) for actor in self._table_clock)
+        full_scan = not any(clock.get(actor) for actor in self._table_clock) or self.estimate_if_most(clock) > 0
         if not full_scan:
             for keys in in_slices(self._logged(clock)):
                 fresh = {key for key in keys if key is not None and key not in seen and not self._in_memtables(key)}

@@ -66,12 +66,15 @@ class DeltaReader:
                 rows = self._small_delta(held, clock, bytes_max, FEW_EVENTS)
                 if rows and not held.damaged and self._packer.fit_one_chunk(rows, min(part_bytes, bytes_max)):
                     return Delta([self._packer.pack(sorted(rows))], *self._versions(held))
-        return run_to_end(self.read_sliced(bucket, clock, part_bytes, bytes_max))
+        return run_to_end(self.read_sliced(bucket, clock, part_bytes, bytes_max, may_estimate=False))
 
-    def read_sliced(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Sliced[Delta | None]:
+    def read_sliced(
+        self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int, may_estimate: bool = True
+    ) -> Sliced[Delta | None]:
         """Like `read`, as a generator that yields between time slices. A small delta takes a single slice.
 
         It reads the state as of the first slice. Exhaust or close it: until then it holds a snapshot of the table.
+        With `may_estimate`, it returns None at once for most of a large bucket if a sample shows that to be too much.
         """
         core, catalog = self._core, self._catalog
         core.wal.check_usable()
@@ -95,6 +98,9 @@ class DeltaReader:
                 rows = few if size_of(few or []) <= bytes_max else None
             else:
                 with closing(view):
+                    # The table reuses no page while the view is open, so a read that is thrown away costs much disk.
+                    if may_estimate and view.estimate_if_most(known) > bytes_max:
+                        return None
                     rows = yield from _collect_up_to(view.rows_beyond(known), bytes_max)
             refuse_damaged(held)
             if rows is None:
