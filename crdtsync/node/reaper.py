@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import deque
 from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import expiry
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from crdtsync.storage.txn import Txn
 
 STEPS_MAX = 8  # per call of `run`
+UNSYNCED_MAX = 64  # steps whose tombstones wait for the disk; older ones are left to the periodic collection
 PAUSE_US = 50_000  # after a sweep, so that keys which expire one by one share transactions
 
 
@@ -25,6 +27,8 @@ class Reaper:
         self._local, self._store, self._alarm = local, local.store, alarm
         self._sweepers: dict[str, Sweeper] = {}
         self._planned: dict[str, int] = {}  # by bucket, the deadline that its next sweep waits for
+        # By bucket without another holder, the latest steps: the dot of each one's last event, and its row keys.
+        self._removals: dict[str, deque[tuple[int, int, list[bytes]]]] = {}
 
     def note(self, bucket: Bucket, rowkey: bytes, image: bytes | None) -> None:
         """Wake the thread if a deadline comes before the next sweep."""
@@ -43,6 +47,7 @@ class Reaper:
         if not self.needed(bucket) or not self._local.holdings.writable(name):
             self._sweepers.pop(name, None)
             self._planned.pop(name, None)
+            self._removals.pop(name, None)
             return math.inf
         if self._local.start_gate.is_closed:  # renewals are on their way
             return PAUSE_US / 1e6
@@ -50,6 +55,7 @@ class Reaper:
             self._sweepers[name] = Sweeper(self._store.core, bucket)
         self._planned[name] = 0
         for _ in range(STEPS_MAX):
+            self._collect_removals(bucket)
             if not self._step(self._sweepers[name]):
                 break
             self._store.core.let_others_in()
@@ -60,14 +66,28 @@ class Reaper:
             self._planned[name] = due if due > now + PAUSE_US else 0
         return max(due - now, PAUSE_US) / 1e6
 
+    def _collect_removals(self, bucket: Bucket) -> None:
+        """Collect the tombstones of the steps that are on disk, before a checkpoint writes them to the table."""
+        engine, store, steps = self._local.engine, self._store, self._removals.get(bucket.name)
+        while engine is not None and steps and steps[0][1] <= bucket.synced.get(steps[0][0], 0):
+            with store.lock:
+                self._local.check_membership()
+                stable, now = engine.ctx.replica.stable(bucket.name), store.core.hybrid.now()
+                store.gc.collect_among(bucket, steps.popleft()[2], stable, now)
+            store.core.let_others_in()
+
     def _step(self, sweeper: Sweeper) -> bool:
         engine, name = self._local.engine, sweeper.bucket.name
         assert engine is not None, "jobs run only on a member"
 
         def run(txn: Txn) -> bool:
             self._local.check_membership()
-            is_current = self._store.core.named.get(name) is sweeper.bucket
-            return is_current and sweeper.step(txn, engine.gc.holders_of(name))
+            if self._store.core.named.get(name) is not sweeper.bucket:
+                return False
+            has_more = sweeper.step(txn, holders := engine.gc.holders_of(name))
+            if holders.is_alone and txn.keys:
+                self._removals.setdefault(name, deque(maxlen=UNSYNCED_MAX)).append((txn.actor, txn.next - 1, txn.keys))
+            return has_more
 
         try:
             has_more = self._local.change(name, run)

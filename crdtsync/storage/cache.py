@@ -6,6 +6,10 @@ share of the limit and grows to at most half of it.
 
 from __future__ import annotations
 
+from collections import deque
+from itertools import compress, repeat
+from operator import not_
+
 from crdtsync.kernels import CacheState, ObjectCache, SetSize
 from crdtsync.rows.keys import MAP
 from crdtsync.storage.table.cursors import TableError, open_cursor
@@ -104,12 +108,13 @@ class Cache(CacheState):
         if not self._fits(size):
             self._clear_rows()
             return
+        if not all(rows.values()):  # collected rows are rarely read again
+            collected = list(compress(rows, map(not_, rows.values())))
+            for generation in filter(None, self.generations):
+                deque(map(generation.pop, collected, repeat(None)), maxlen=0)
+            rows = dict(compress(rows.items(), rows.values()))
         self._make_room(size)
         self._young.update(rows)
-        if not all(rows.values()):
-            for key in [key for key, image in rows.items() if image is None]:  # collected, and rarely read again
-                self._old.pop(key, None)
-                del self._young[key]
 
     def clear(self) -> None:
         """Empty both caches."""

@@ -60,14 +60,30 @@ class GarbageCollector:
             core.deletions.expire(bucket, core.now_ms())
             return done
 
+    def collect_among(self, bucket: Bucket, rowkeys: list[bytes], stable: Clock, now_stamp: int) -> int:
+        """Like `collect`, for only those of some rows that are in the active memtable. Return how many it deleted.
+
+        A tombstone that is collected there never enters the table and its indexes.
+        """
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
+            if core.named.get(bucket.name) is not bucket or bucket.damaged:
+                return 0
+            present = dict(zip(rowkeys, map(bucket.active.loose.get, rowkeys), strict=True))
+            rows, _, _ = self._sort(present, core.actors.to_indexes(stable), now_stamp)
+            self._spare_marks(rows)
+            if rows:
+                self._delete(bucket, rows, {})
+            return len(rows)
+
     def _collect(self, bucket: Bucket, stable: Clock, now_stamp: int) -> GcResult:
         done = GcResult()
         rows, done.waiting, future = self._sort(self._rows_in_memory(bucket), stable, now_stamp)
         done.future = len(future)
         if bucket.table_dirty:
             rows |= self._stable_in_table(bucket, stable, now_stamp, done)
-        for key in filter(self._is_needed, _keys_under(rows, MARK)):
-            del rows[key]
+        self._spare_marks(rows)
         unstored = {actor: seq for actor, seq in bucket.unstored_removals.items() if seq <= stable.get(actor, 0)}
         if rows or unstored:
             self._delete(bucket, rows, unstored)
@@ -86,6 +102,10 @@ class GarbageCollector:
         RULE: a register's tombstone is kept until its timestamp is in this node's past.
         """
         return tombstones_stable(rows, stable, now_stamp, self._core.config.is_edge)
+
+    def _spare_marks(self, rows: dict[bytes, bytes]) -> None:
+        for key in filter(self._is_needed, _keys_under(rows, MARK)):
+            del rows[key]
 
     def _is_needed(self, key: bytes) -> bool:
         """Return whether a row marks the replay of an existing rescue file, which could otherwise count twice."""

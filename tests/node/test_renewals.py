@@ -179,3 +179,17 @@ def test_a_write_that_gets_a_new_timestamp_keeps_its_deadline(pair):
     until(lambda: b.state == "member" and b.rescue.names(), 30)
     b.rescue.replay(*b.rescue.names())
     assert b.ttl("k") > 900
+
+
+def test_a_lone_node_collects_its_removals_before_they_reach_the_table(crdtsync_cluster):
+    (node,) = crdtsync_cluster(1, collect_interval=1000, checkpoint_interval=1000)
+    node.lwwregister("later").set(1, ttl=9000)
+    node.update_many({f"k{number}": {"a": 1} for number in range(600)})
+    with node.consumer("c", records=True, snapshot=False) as consumer:
+        for number in range(600):
+            node.expire(f"k{number}", 0)
+        until(lambda: not rows_of(node).scan(b"k"), 30)
+        deleted = set()
+        while len(deleted) < 600:
+            deleted.update(change.key for change in consumer.next(30) if change.deleted)
+    assert list(node.keys()) == ["later"]

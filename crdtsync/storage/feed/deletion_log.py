@@ -16,6 +16,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 from crdtsync.clocks.vector import Clock, covers, join
@@ -24,7 +25,7 @@ from crdtsync.errors import StoreDamaged
 from crdtsync.kernels import tombstones_logged
 from crdtsync.rows.packed import Row
 from crdtsync.storage.actors import PRIVATE
-from crdtsync.storage.table.encoding import DELETIONS, META, decode_meta, encode_meta, flat, unflat
+from crdtsync.storage.table.encoding import DELETIONS, META, decode_meta, encode_meta, encode_metas, flat, unflat
 from crdtsync.storage.table.kv import Changes, Snapshot
 
 MARK = b"deletions"  # meta key: how many buckets have a state; absent before format 1.5
@@ -33,6 +34,7 @@ DOT = struct.Struct(">IQ")
 PERIODS = 64  # retention is enforced in steps of this fraction of its time and bytes
 ENTRY_BYTES = 40  # what an entry takes in the table besides its bucket name and object prefix
 SWEEP_MAX = 100_000  # expired entries that one checkpoint deletes per bucket
+_HEAD, _WITHOUT_SEQ = itemgetter(1), itemgetter(slice(1, None))  # of a `Deletion`
 
 
 class Deletion(NamedTuple):
@@ -85,15 +87,12 @@ class UnsavedDeletions(NamedTuple):
     def write(self, snapshot: Snapshot, changes: Changes) -> list[tuple[str, int]]:
         """Add this to a commit. Return the name and version of each bucket that has nothing left to sweep."""
         horizons = {name: horizon for name, _, horizon, _ in self.states}
-        pairs = {}
         for name, by_actor in self.added:
             for actor, entries in by_actor.items():
-                expired, start = horizons[name].get(actor, 0), entry_key(name, actor, 0)[:-8]
-                for entry in entries:
-                    if entry.seq > expired:
-                        key = start + entry.seq.to_bytes(8)
-                        pairs[key] = encode_meta(key, entry[1:])
-        changes.put(DELETIONS, list(pairs.items()))
+                kept = entries[bisect_left(entries, (horizons[name].get(actor, 0) + 1,)) :]
+                start = entry_key(name, actor, 0)[:-8]
+                keys = [start + entry.seq.to_bytes(8) for entry in kept]
+                changes.put(DELETIONS, encode_metas(keys, map(_WITHOUT_SEQ, kept)))
         changes.put(META, [(MARK, encode_meta(MARK, self.buckets))])
         changes.delete(META, self.corrupt)
         finished = []
@@ -131,7 +130,7 @@ class DeletionLog:
         if not entries or (self._added and self._added[-1][1] is entries):
             return
         periods = self._changing(name).periods
-        size = sum(ENTRY_BYTES + len(name) + len(entry.head) for some in entries.values() for entry in some)
+        size = sum((ENTRY_BYTES + len(name)) * len(some) + sum(map(len, map(_HEAD, some))) for some in entries.values())
         new = Period(now_ms, now_ms, size, {actor: some[-1].seq for actor, some in entries.items()})
         if periods and self._is_open(last := periods[-1], now_ms):
             clock = join(last.clock, new.clock)
