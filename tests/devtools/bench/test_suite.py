@@ -80,9 +80,9 @@ def test_suite_has_every_target_with_its_goal() -> None:
         "R1": ["≥ 0.9 of the peer"] * 5, "R2": ["≥ 0.7 of the peer"] * 5,
         "H11": ["≥ 1.8 of the peer", "≥ 1.8 of the peer"],
         "Q2": ["≥ 0.8 of the peer", "≥ 0.5 of the peer"], "Q5": ["≥ 0.8 of the peer", "≥ 0.5 of the peer"],
-        "H4": ["≤ 1.25", "≤ 1.25", "≤ 400 MB"], "S1": ["≤ 15 s"], "S3": ["≤ 300 MB"],
+        "H4": ["≤ 1.25", "≤ 1.25", "≤ 400 MB"], "S1": ["≤ 15 s"], "S3": ["≤ 300 MB"], "S13": ["≤ 2"],
     }  # fmt: skip
-    assert [id for id in goals if id.startswith("S")][-4:] == ["S9", "S10", "S11", "S12"]
+    assert [id for id in goals if id.startswith("S")][-4:] == ["S10", "S11", "S12", "S13"]
     assert all(bool(each.targets) == bool(each.suite) for each in map(workload.find, workload.names()))
     assert sum(each.suite.seconds for each in workload.suite() if each.suite) <= 25 * 60
 
