@@ -212,15 +212,18 @@ def _needs_own_deadline(verb: Verb, place: Place, scope: bytes) -> bool:
 
 def _end_deadlines(txn: Txn, prefix: bytes) -> None:
     """Remove the deadlines under a prefix whose data goes too. Rows that expire elsewhere must not return."""
-    now = txn.now_us()
+    now, restarts = txn.now_us(), set()
     for rowkey, image in rows_below(txn, HEAD + prefix):
         if (deadline := deadline_of(image)) is None:
             continue
         remove_if_live(txn, rowkey)
-        if deadline.at <= now:
-            put_restart(txn, Restart(rowkey[len(HEAD) :], 0, now))
+        scope = rowkey[len(HEAD) :]
+        if deadline.at <= now:  # one restart serves for all the fields of a scope
+            restarts.add(Restart(prefix if prefix.endswith(b"\0") else scope, 0, now))
         elif deadline.at != NEVER and deadline.checksum == -1:  # an unseen write of a register has its own deadline
-            put_restart(txn, Restart(rowkey[len(HEAD) :], deadline.at, deadline.at))
+            restarts.add(Restart(scope, deadline.at, deadline.at))
+    for restart in sorted(restarts):
+        put_restart(txn, restart)
 
 
 def put_tombstone(txn: Txn, rowkey: bytes) -> tuple[int, int]:

@@ -188,7 +188,10 @@ class Deadlines:
 
     def scopes_within(self, prefix: bytes) -> list[bytes]:
         """Return the scopes with a deadline that are a given key or field, or lie within it."""
-        return [scope for scope, _ in self._within(prefix)]
+        scopes = self.by_name.get(_name(prefix), {})
+        if prefix in scopes and scopes[prefix].checksum != -1 and prefix.count(0) > 1:
+            return [prefix]  # a field with a register has no fields, and its map may have very many
+        return [scope for scope in scopes if scope.startswith(prefix)]
 
     def first_of(self, scopes: list[bytes]) -> int:
         """Return the earliest deadline in force among `scopes`, or NEVER."""

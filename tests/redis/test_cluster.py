@@ -119,6 +119,23 @@ def test_a_window_of_a_rate_limit_ends_on_both_sides_of_a_partition(crdtsync_clu
     assert other("TTL hits") > 900
 
 
+@pytest.mark.parametrize(("command", "left"), [("SET hits 0 EX 1000", b"0"), ("DEL hits", NULL)])
+def test_replacing_an_expired_string_ends_its_unseen_increments(crdtsync_cluster, wire_to, command, left):
+    cluster = crdtsync_cluster(2, heartbeat_interval=0.05)
+    one, other = (wire_to(node) for node in cluster)
+    one("SET hits 0 EX 1000")
+    cluster.wait_converged(60)
+    cluster.partition(0)
+    assert other("INCRBY hits 5") == 5
+    for node in cluster:
+        node.expire("hits", 0)
+    until(lambda: one("GET hits") == other("GET hits") == NULL, 60)
+    one(command)
+    cluster.heal()
+    cluster.wait_converged(60)
+    assert one("GET hits") == other("GET hits") == left
+
+
 @pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 400))])
 def test_random_commands_converge_and_no_increment_is_lost_or_doubled(crdtsync_cluster, wire_to, seed):
     """Each increment is another power of two, so a counter's value says which ones it has."""
