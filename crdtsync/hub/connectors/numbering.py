@@ -15,16 +15,11 @@ LISTED_MAX = 900  # values.  MariaDB makes a join of a list of 1,000, which may 
 ROW_EXISTS = "The table has a row with this key, which the hub has not read yet."  # see `Write.only_new`
 ROW_MISSING = "The table no longer has a row with this key."  # see `Write.only_existing`
 
+Span = tuple[int, int]  # includes both ends
+
 
 def pair_table_name(system: str) -> str:
     return f"crdtsync_{system}_ids"
-
-
-def look_up_statement(select: str, column: str, values: Sequence[str], spans: Sequence[tuple[int, int]]) -> str:
-    """For `Numbering.look_up`.  With OR in place of UNION, SQLite may use only the first column of an index."""
-    conditions = [f"IN ({', '.join(some)})" for some in chunks(values, LISTED_MAX)]
-    conditions += [f"BETWEEN {first} AND {last}" for first, last in spans]
-    return " UNION ALL ".join(f"{select} {column} {condition}" for condition in conditions)
 
 
 class Drawn(NamedTuple):
@@ -58,13 +53,22 @@ class Numbering(ABC):
         """Return the rows of several queries.  No query waits for a lock while it holds those of an earlier one."""
         return list(map(self.query, statements))
 
-    def look_up(self, select: str, column: str, values: Sequence[str], spans: Sequence[tuple[int, int]]) -> list[Any]:
-        """In one statement and by an index, the rows whose column has one of some constants or is within a span.
+    def look_up_sql(self, select: str, column: str, values: Sequence[str], spans: Sequence[Span] = ()) -> str:
+        """Return a query that finds, by an index, the rows whose column has one of some values or is within a span.
 
-        `select` lacks only its last condition.  A span includes both ends.  A row may be returned twice, and its
-        values may be the bytes of their texts.
+        `select` lacks only its last condition.  A row may be found twice.  With OR in place of UNION, SQLite may use
+        only the first column of an index.
         """
-        return self.query(look_up_statement(select, column, values, spans))
+        conditions = [f"IN ({', '.join(some)})" for some in chunks(values, LISTED_MAX)]
+        conditions += [f"BETWEEN {first} AND {last}" for first, last in spans]
+        return " UNION ALL ".join(f"{select} {column} {condition}" for condition in conditions)
+
+    def look_up(self, queries: Sequence[str]) -> list[list[Any]]:
+        """Return the rows of queries that have the same columns.  A server gets them together.
+
+        The values may be the bytes of their texts.
+        """
+        return list(map(self.query, queries))
 
     @abstractmethod
     def has_table(self, resource: str) -> bool: ...

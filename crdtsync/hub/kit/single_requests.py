@@ -24,6 +24,17 @@ class DeferredLook(NamedTuple):
     look: Callable[[], None]
 
 
+class Preamble(NamedTuple):
+    """Holds SQL about the hub's own tables, which runs in this order after a request's locks and before its calls."""
+
+    locks: Sequence[str] = ()
+    conditions: Sequence[str] = ()  # the request fails unless all are true
+    writes: Sequence[str] = ()
+
+    def statements(self, requiring: Callable[[str], str]) -> list[str]:
+        return [*self.locks, *map(requiring, self.conditions), *self.writes]
+
+
 class SingleRequest(NamedTuple):
     """The server queues for the `awaited` rows, locks the `wanted` ones, and makes the `calls`.
 
@@ -35,6 +46,7 @@ class SingleRequest(NamedTuple):
     wanted: Sequence[RowLocks] = ()
     insists: bool = False
     triggers: Any = None  # a result of `Triggers.version` that must still hold, if any
+    preamble: Preamble = Preamble()  # only for a connector that `DrawsAhead`
 
     @property
     def resources(self) -> list[str]:

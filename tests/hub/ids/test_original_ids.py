@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.schema.ids.at_once.translation import Translation
 from crdtsync.hub.schema.ids.writing import Writer
 from tests.hub.helpers import until
 from tests.hub.ids.databases import Database, MariaDB, hub_file, letters, until_all, until_names
@@ -72,6 +73,7 @@ def test_a_transaction_that_is_repeated_after_a_restart_of_the_hub_keeps_the_ids
 
     with monkeypatch.context() as patch:
         patch.setattr(Writer, "_pair", fail)
+        patch.setattr(Translation, "known_keys", fail)  # the same moment before a single request
         insert(both[0], 2, 3, 5)
         until(lambda: failures)
         running.stop()

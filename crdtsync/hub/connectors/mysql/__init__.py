@@ -57,6 +57,7 @@ from crdtsync.hub.capabilities import (
 )
 from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors.mysql import capacity, horizon, identity, lineage, locks, marks, removal, replicas
+from crdtsync.hub.connectors.mysql.at_once.drawing import draw_ahead
 from crdtsync.hub.connectors.mysql.at_once.requests import SingleRequests
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
@@ -82,6 +83,7 @@ from crdtsync.hub.connectors.mysql.user_triggers import MySQLTriggers
 from crdtsync.hub.connectors.mysql.whole_rows import MySQLRows
 from crdtsync.hub.connectors.mysql.writer import Writer
 from crdtsync.hub.connectors.sql.connector import SqlServer
+from crdtsync.hub.connectors.sql.drawing_ahead import Answers, Demand
 from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sql.own_tables import needed_tables
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
@@ -194,6 +196,10 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         with self._writer(HistoryWriter if flow.options.mode == "history" else kind, flow) as writer:
             self._deferred.note(flow, writes)
             return writer.write(writes)
+
+    def draw_ahead(self, queries: Sequence[str], demands: Sequence[Demand]) -> Answers | None:
+        with unavailable_on_error():
+            return draw_ahead(self._db, self._requests.known, queries, demands)
 
     def write_at_once(self, request: SingleRequest) -> list[list[Result]] | None:
         """A subclass that has its own `write` has to see every write."""

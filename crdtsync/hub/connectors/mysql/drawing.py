@@ -6,7 +6,6 @@ moment before, its own insert fails.  So the hub inserts a row and rolls it back
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
@@ -14,11 +13,11 @@ from typing import Any
 import pymysql
 
 from crdtsync.hub.connectors.mysql import queries, refusals, values
-from crdtsync.hub.connectors.mysql.database import error_number, quote
-from crdtsync.hub.connectors.mysql.tables import last_id
+from crdtsync.hub.connectors.mysql.database import Database, error_number, quote
+from crdtsync.hub.connectors.mysql.tables import Relation, last_id
 from crdtsync.hub.connectors.mysql.writer import Writer
+from crdtsync.hub.connectors.sql.drawing_ahead import COUNTED_MAX
 
-COUNTED_MAX = 2000  # ids that are drawn by their number.  The application cannot reach a higher one in a moment
 FAILING_VALUE = "(SELECT 1 UNION ALL SELECT 2)"
 FAILURE = 1242  # its error number
 
@@ -38,8 +37,9 @@ class Drawer:
         given = last = last_id(self._db, self._table)
         if given >= highest:
             return _none_after(given)
-        ((step, lock_mode),) = self._db.query("SELECT @@auto_increment_increment, @@innodb_autoinc_lock_mode")
-        if not lock_mode or self._has_harmful_trigger():  # in the mode 0, a statement draws its ids one by one
+        allows_trial = queries.allows_trial(self._table.full_name, self._id)
+        ((step, is_allowed),) = self._db.query(f"SELECT @@auto_increment_increment, {allows_trial} allowed")
+        if not is_allowed:
             return _none_after(given)
         count = (highest - given + step - 1) // step
         is_far = count > COUNTED_MAX
@@ -49,7 +49,7 @@ class Drawer:
                 break
         has_all = last >= highest and (is_far or last - given < (count + 1) * step)
         ids = range(given + 1, (highest if is_far else last) + 1)
-        return ids if has_all and not self._has_row_in(ids) else _none_after(last)
+        return ids if has_all and not has_row_in(self._db, self._table, self._id, ids) else _none_after(last)
 
     def _try(self, row: Mapping[str, Any], id: str, count: int) -> None:
         """A statement draws the ids of all its rows when it inserts the first.  The second one ends it."""
@@ -67,19 +67,11 @@ class Drawer:
                 if error_number(error) != FAILURE and not refusals.blames_the_row(error):
                     raise
 
-    def _has_harmful_trigger(self) -> bool:
-        """Whether one may choose the id itself, or do something that a rollback leaves."""
-        reader, (database, table) = self._writer.schema.reader, self._table.full_name
-        triggers = [each for each in reader.triggers(database, table) if each.event == "INSERT"]
-        sets_id = re.compile(rf"\bnew`?\s*\.\s*[`\"]?{re.escape(self._id)}\b", re.IGNORECASE)
-        if any(each.timing == "BEFORE" and sets_id.search(each.body or "") for each in triggers):
-            return True
-        return bool(triggers and reader.rows(queries.within(queries.WITHOUT_TRANSACTIONS, database)))
 
-    def _has_row_in(self, ids: range) -> bool:
-        """The lock also finds one that is not committed yet."""
-        where = f"{quote(self._id)} BETWEEN {ids.start} AND {ids.stop - 1}"
-        return bool(self._db.query(f"SELECT 1 FROM {self._table.sql} WHERE {where} LIMIT 1 FOR UPDATE"))
+def has_row_in(db: Database, table: Relation, column: str, ids: range) -> bool:
+    """The lock also finds one that is not committed yet."""
+    where = f"{quote(column)} BETWEEN {ids.start} AND {ids.stop - 1}"
+    return bool(db.query(f"SELECT 1 FROM {table.sql} WHERE {where} LIMIT 1 FOR UPDATE"))
 
 
 def _none_after(last: int) -> range:

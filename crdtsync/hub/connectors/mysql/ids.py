@@ -9,13 +9,14 @@ from typing import Any
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.mysql import horizon
+from crdtsync.hub.connectors.mysql.batches import raw_results
 from crdtsync.hub.connectors.mysql.database import quote, table_name, text_literal, unavailable_on_error
 from crdtsync.hub.connectors.mysql.drawing import Drawer
 from crdtsync.hub.connectors.mysql.inserter import Inserter
 from crdtsync.hub.connectors.mysql.rows import version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import last_id
-from crdtsync.hub.connectors.numbering import Drawn, Numbering, look_up_statement
+from crdtsync.hub.connectors.numbering import Drawn, Numbering
 from crdtsync.hub.spec import Flow
 
 CALLED_SEQUENCE = re.compile(r"\bnextval\(((?:`(?:[^`]|``)+`\.?)+)\)")
@@ -45,9 +46,10 @@ class MySQLNumbering(Numbering):
         with unavailable_on_error():
             return self._tables.reader.fresh_rows(statements)
 
-    def look_up(self, select: str, column: str, values: Sequence[str], spans: Sequence[tuple[int, int]]) -> list[Any]:
+    def look_up(self, queries: Sequence[str]) -> list[list[Any]]:
+        """The rows of a single query have a faster reader."""
         with unavailable_on_error():
-            return list(self._db.raw_rows(look_up_statement(select, column, values, spans)))
+            return [list(self._db.raw_rows(queries[0]))] if len(queries) == 1 else raw_results(self._db, queries)
 
     def has_table(self, resource: str) -> bool:
         with unavailable_on_error():

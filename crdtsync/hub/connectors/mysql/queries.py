@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 
 from crdtsync.hub.connectors.mysql.database import quote, text_literal
@@ -105,6 +106,28 @@ def tablespaces(names: Iterable[Name], *, is_mariadb: bool) -> str:
     view, table = "innodb_sys_tables" if is_mariadb else "innodb_tables", "substring_index(name, '#', 1)"
     listed = ",".join(text_literal("/".join(name)) for name in names)
     return f"SELECT {table}, table_id, space FROM information_schema.{view} WHERE {table} IN ({listed}) ORDER BY 2"
+
+
+def counter(name: Name) -> str:
+    """Return an expression for `Status.last_id`.  It is null unless the counter keeps all ids that an insert draws."""
+    table = f"table_schema = {text_literal(name[0])} AND table_name = {text_literal(name[1])}"
+    keeps_ids = "engine = 'InnoDB' AND create_options NOT LIKE '%partitioned%'"
+    last = "CAST(greatest(coalesce(auto_increment, 1), 1) AS DECIMAL(20)) - 1"
+    return f"(SELECT {last} FROM information_schema.tables WHERE {table} AND {keeps_ids})"
+
+
+def allows_trial(name: Name, column: str) -> str:
+    """Return the condition under which an insert that is rolled back draws ids for a column, and does nothing else.
+
+    In the lock mode 0, a statement draws its ids one by one.  A trigger may choose the id itself, or write to a table
+    without transactions.
+    """
+    table = f"event_object_schema = {text_literal(name[0])} AND event_object_table = {text_literal(name[1])}"
+    pattern = text_literal(rf"(?i)\bnew`?\s*\.\s*[`\"]?{re.escape(column)}\b")
+    sets_id = f"(action_timing = 'BEFORE' AND action_statement RLIKE {pattern}) IS TRUE"
+    found = f"SELECT max({sets_id}) FROM information_schema.triggers WHERE {table} AND event_manipulation = 'INSERT'"
+    is_undone = f"NOT EXISTS ({within(WITHOUT_TRANSACTIONS, name[0])})"
+    return f"(@@innodb_autoinc_lock_mode > 0 AND CASE ({found}) WHEN 1 THEN 0 WHEN 0 THEN {is_undone} ELSE 1 END)"
 
 
 def stamp(name: Name) -> str:

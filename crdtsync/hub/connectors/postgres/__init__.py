@@ -77,6 +77,7 @@ from crdtsync.hub.capabilities import (
 from crdtsync.hub.connector import BrokenReference, Event, Page, Problem, Range, Result, TransactionRefused, Write
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.postgres import capacity, checks, fence, identity, locks, removal
+from crdtsync.hub.connectors.postgres.at_once.drawing import draw_ahead
 from crdtsync.hub.connectors.postgres.at_once.requests import SingleRequests
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.completion import await_visibility
@@ -99,6 +100,7 @@ from crdtsync.hub.connectors.postgres.whole_rows import PostgresRows
 from crdtsync.hub.connectors.postgres.writer import Writer
 from crdtsync.hub.connectors.sequences import WritesBesideSequences
 from crdtsync.hub.connectors.sql.connector import SqlServer
+from crdtsync.hub.connectors.sql.drawing_ahead import Answers, Demand
 from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sql.own_tables import needed_tables
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
@@ -220,6 +222,10 @@ class Postgres(
             writer = self._writer(kind, flow, self.db.table(flow.resource))
             results = writer.write(writes)
             return self._held.hold(writer, results) if self._held and kind is Writer else results
+
+    def draw_ahead(self, queries: Sequence[str], demands: Sequence[Demand]) -> Answers | None:
+        with unavailable_on_error():
+            return draw_ahead(self.db, self._requests.known, queries, demands)
 
     def write_at_once(self, request: SingleRequest) -> list[list[Result]] | None:
         """A subclass that has its own `write` has to see every write."""

@@ -19,7 +19,7 @@ from psycopg2 import errors
 
 from crdtsync.hub.connector import Problem, Unavailable, Write
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.numbering import Drawn, Numbering
+from crdtsync.hub.connectors.numbering import Drawn, Numbering, Span
 from crdtsync.hub.connectors.postgres.advice import Advisor
 from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Transaction, unavailable_on_error
 from crdtsync.hub.connectors.postgres.reader import aspects
@@ -173,6 +173,15 @@ def sequence_problems(db: Database, flow: Flow) -> Iterator[Problem]:
             yield Problem(f"{danger} {sequence.advice}", flow, "resource", warning=True)
 
 
+def rows_of_each(db: Database, queries: abc.Sequence[str], setting: str = "") -> list[list[Any]]:
+    """Ask queries with the same columns in one statement, which follows the statement `setting`."""
+    union = " UNION ALL ".join(f"SELECT {place}, q.* FROM ({query}) q" for place, query in enumerate(queries))
+    answers: list[list[Any]] = [[] for _ in queries]
+    for row in db.query(f"{setting}; {union}" if setting else union):
+        answers[row[0]].append(row[1:])
+    return answers
+
+
 class PostgresNumbering(Numbering):
     takes_ids = True
     table = staticmethod(table_name)
@@ -185,9 +194,7 @@ class PostgresNumbering(Numbering):
         with unavailable_on_error():
             return self._db.query(statement)
 
-    def look_up(
-        self, select: str, column: str, values: abc.Sequence[str], spans: abc.Sequence[tuple[int, int]]
-    ) -> list[Any]:
+    def look_up_sql(self, select: str, column: str, values: abc.Sequence[str], spans: abc.Sequence[Span] = ()) -> str:
         """For a list of constants, the planner reads all of a table that was small when it was last analysed.
 
         So each gets a subquery, in which the order leaves only the index of that column.
@@ -198,9 +205,11 @@ class PostgresNumbering(Numbering):
             lasts = ", ".join([*values, *(str(last) for _, last in spans)])
             wanted = f"unnest(ARRAY[{firsts}], ARRAY[{lasts}]) wanted (crdtsync_first, crdtsync_last)"
         between = f"BETWEEN crdtsync_first AND {'crdtsync_last' if spans else 'crdtsync_first'}"
-        return self.query(
-            f"SELECT found.* FROM {wanted}, LATERAL ({select} {column} {between} ORDER BY {column}) found"
-        )
+        return f"SELECT found.* FROM {wanted}, LATERAL ({select} {column} {between} ORDER BY {column}) found"
+
+    def look_up(self, queries: abc.Sequence[str]) -> list[list[Any]]:
+        with unavailable_on_error():
+            return [self._db.query(queries[0])] if len(queries) == 1 else rows_of_each(self._db, queries)
 
     def has_table(self, resource: str) -> bool:
         with unavailable_on_error():

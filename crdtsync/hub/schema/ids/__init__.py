@@ -23,6 +23,8 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `columns`    | reads and replaces single columns of packed events                   |
 | `restores`   | tells a new row from a lost one that had its id                      |
 | `writing`    | translates writes, and gives ids to new rows                         |
+| `locating`   | translates only the keys of writes, for locks and look-ups           |
+| `at_once`    | translates a whole delivery ahead, so that it is a single request    |
 | `original_ids` | chooses for them the ids that they have where they were made       |
 | `equal_ids`  | does that job beside databases with ranges, which agree on every id  |
 | `connecting` | makes a system's connector, with the wrapper where it needs one      |

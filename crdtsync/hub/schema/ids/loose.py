@@ -29,6 +29,7 @@ log = logging.getLogger("crdtsync.hub")
 NONE = "0"  # the key that stands for no row
 
 Send = Callable[[IdColumns, list[Write]], list[Result]]
+Group = tuple[IdColumns, dict[int, Write]]  # a table without type columns, and its writes by place
 
 
 class LooseReferences:
@@ -52,7 +53,14 @@ class LooseReferences:
         """`send` writes rows of one table that has no type columns."""
         if writes[0].previous is not None:
             return self._rename(table, writes, send)
-        results, groups = {}, defaultdict(list)
+        groups, results = self.by_type(table, writes)
+        for plain, some in groups:
+            results.update(zip(some, send(plain, list(some.values())), strict=True))
+        return [results[place] for place in range(len(writes))]
+
+    def by_type(self, table: IdColumns, writes: Sequence[Write]) -> tuple[list[Group], dict[int, Result]]:
+        """Divide writes into groups with ordinary references.  Also returns, by place, the refusals of the others."""
+        found, results, groups = [], {}, defaultdict(list)
         for place, parents in enumerate(self._parents(table, [each.data | each.key_data for each in writes])):
             if parents.problem and not writes[place].deleted:
                 results[place] = Result("rejected", parents.problem, curable=True)
@@ -60,8 +68,8 @@ class LooseReferences:
                 groups[parents.entities].append(place)
         for entities, places in groups.items():
             plain = dataclasses.replace(table, references=table.references | dict(entities), typed={})
-            results.update(zip(places, send(plain, [_with_ids(table, writes[at]) for at in places]), strict=True))
-        return [results[place] for place in range(len(writes))]
+            found.append((plain, {at: _with_ids(table, writes[at]) for at in places}))
+        return found, results
 
     def _rename(self, table: IdColumns, writes: Sequence[Write], send: Send) -> list[Result]:
         """The old key and the new one can have different types."""
@@ -140,14 +148,14 @@ class LooseReferences:
     def _kept(self, pairs: Pairs, keys: set[str]) -> dict[str, int]:
         """Pair those keys with their own numbers, which the database will give to no row."""
         if pairs.table is not None and (equal := self._tables.equal_ids(pairs)) is not None:
-            pairs.table.lock()
+            pairs.lock()
             pairs.add_first(ids := equal.spelled_ids(keys))
             return ids
         kept = self._tables.kept(pairs.flow.entity)
         wanted = {id for key in keys if (id := as_id(key)) is not None and (id in kept or -ID_MAX <= id <= 0)}
         if not wanted or pairs.table is None:
             return {}
-        pairs.table.lock()
+        pairs.lock()
         free = wanted - pairs.with_rows(wanted) - pairs.keys(wanted).paired.keys()
         pairs.add([Pair(id, 0, str(id)) for id in sorted(free)])
         return {str(id): id for id in free}

@@ -15,7 +15,7 @@ until somebody else draws an id.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from crdtsync.hub.config.ids import is_database
@@ -35,23 +35,29 @@ RowOf = Callable[[str], Mapping[str, Any]]  # the values of a key's new row
 
 
 class OriginalIds:
-    """Of one table.  Use it within the transaction that inserts the rows, under the lock of the pair table."""
+    """Serves one table.  Use it under the lock of the pair table, or with an `Excerpt` that is checked under that."""
 
     def __init__(self, config: HubConfig, store: State, pairs: Pairs, column: Column, first_system: str) -> None:
         """`column` holds the ids.  `first_system` is the one whose ids are the plain keys."""
         self._config, self._store, self._pairs, self._column = config, store, pairs, column
         self._flow, self._first_system = pairs.flow, first_system
 
-    def free_ids(self, keys: Collection[str], reserved: range, row_of: RowOf) -> dict[str, int]:
-        """By key, the original ids that this table can take.  `reserved` are those of its first copy."""
+    def wanted(self, keys: Collection[str], reserved: range) -> dict[int, str]:
+        """Return the keys by their original ids, but for the `reserved` ids of the table's first copy."""
         wanted = {id: key for key, id in self._original_ids(keys) if id > 0 and id not in reserved}
-        if not wanted or own_ids(self._config, self._store, self._flow, self._column.name) is not None:
+        return wanted if wanted and own_ids(self._config, self._store, self._flow, self._column.name) is None else {}
+
+    def free_ids(self, keys: Collection[str], reserved: range, row_of: RowOf, drawn: range | None) -> dict[str, int]:
+        """By key, the original ids that this table can take.  It draws them, unless some were `drawn` ahead."""
+        if not (wanted := self.wanted(keys, reserved)):
             return {}
         pairs, highest = self._pairs, self._highest_allowed()
         ids = {id for id in wanted if id <= highest}
         ids -= pairs.with_rows(ids) | pairs.keys(ids).paired.keys()
         if ids and self._column.generated:
-            drawn = self._drawn_up_to(max(ids), [row_of(wanted[id]) for id in sorted(ids)[:SAMPLES]])
+            if drawn is None:
+                rows = [row_of(wanted[id]) for id in sorted(ids)[:SAMPLES]]
+                drawn = self.add_drawn(pairs.db.draw_up_to(self._flow, max(ids), rows))
             freed = pairs.db.highest_freed(self._flow)
             ids = {id for id in ids if id in drawn and id > freed}
         return {wanted[id]: id for id in sorted(ids)}
@@ -65,13 +71,19 @@ class OriginalIds:
 
     def _highest_allowed(self) -> int:
         """One row with a very high id must not leave the application without ids: it may use up half of them."""
-        size, present = self._column.size, max(self._pairs.highest_row() or 0, 0)
-        last = min(2 ** (8 * size - (not self._column.unsigned)) - 1, ID_MAX) if size else ID_MAX
-        return (present + last + 1) // 2
+        return (max(self._pairs.highest_row() or 0, 0) + self.id_max + 1) // 2
 
-    def _drawn_up_to(self, highest: int, rows: Sequence[Mapping[str, Any]]) -> range:
-        """Return the ids that only the hub has got: now, and earlier if nobody else has drawn one since."""
-        drawn = self._pairs.db.draw_up_to(self._flow, highest, rows)
+    @property
+    def id_max(self) -> int:
+        size = self._column.size
+        return min(int(2 ** (8 * size - (not self._column.unsigned))) - 1, ID_MAX) if size else ID_MAX
+
+    def last_noted(self, counter: str) -> range:
+        """Return the range in the note about a server's counter, whether or not that still holds."""
+        return range(*self._store.rows.get(self._note_key(counter), ("", 0, 0))[1:])
+
+    def add_drawn(self, drawn: Drawn) -> range:
+        """Note and return the ids that only the hub has got: now, and earlier if nobody else has drawn one since."""
         ids, earlier = drawn.ids, self._noted(drawn)
         if earlier and earlier.stop == ids.start:
             ids = range(earlier.start, max(earlier.stop, ids.stop))
@@ -81,7 +93,7 @@ class OriginalIds:
 
     def _noted(self, drawn: Drawn) -> range:
         if drawn.server_start:
-            server_start, start, stop = self._store.rows.get(self._note_key(drawn), ("", 0, 0))
+            server_start, start, stop = self._store.rows.get(self._note_key(drawn.counter), ("", 0, 0))
             return range(start, stop) if server_start == drawn.server_start else range(0)
         assert self._pairs.table is not None
         start, stop = (self._pairs.table.mark(self._flow.first_resource, DRAWN) or "0 0").split()
@@ -89,10 +101,10 @@ class OriginalIds:
 
     def _note(self, drawn: Drawn, ids: range) -> None:
         if drawn.server_start:
-            self._store.rows.put(self._note_key(drawn), [drawn.server_start, ids.start, ids.stop])
+            self._store.rows.put(self._note_key(drawn.counter), [drawn.server_start, ids.start, ids.stop])
         else:
             assert self._pairs.table is not None
             self._pairs.table.replace_mark(self._flow.first_resource, DRAWN, f"{ids.start} {ids.stop}")
 
-    def _note_key(self, drawn: Drawn) -> str:
-        return NOTES + state.digest(self._flow.system, drawn.counter)
+    def _note_key(self, counter: str) -> str:
+        return NOTES + state.digest(self._flow.system, counter)

@@ -14,10 +14,10 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.numbering import LISTED_MAX, Numbering, pair_table_name
+from crdtsync.hub.connectors.numbering import LISTED_MAX, Numbering, Span, pair_table_name
 from crdtsync.hub.schema.ids import blocks
 from crdtsync.hub.schema.ids.blocks import Block, Row
 from crdtsync.hub.schema.ids.keys import Spelling, as_value
@@ -55,6 +55,10 @@ def lost(system: str, resource: str) -> Unavailable:
 
 def _text(value: str | bytes) -> str:
     return value if isinstance(value, str) else bytes(value).decode()
+
+
+def parsed(rows: Iterable[Any]) -> list[Row]:
+    return [(int(id), int(since), _text(key)) for id, since, key in rows]
 
 
 class PairTable:
@@ -97,7 +101,11 @@ class PairTable:
 
     def lock(self) -> None:
         """Wait for every other transaction that adds pairs, as of a hub that has just lost its role."""
-        self.db.query(f"SELECT id FROM {self.sql} WHERE resource = '' AND id = 0{self.db.for_update}")
+        self.db.query(self.lock_sql)
+
+    @property
+    def lock_sql(self) -> str:
+        return f"SELECT id FROM {self.sql} WHERE resource = '' AND id = 0{self.db.for_update}"
 
     def mark(self, resource: str, kind: int) -> str | None:
         if resource in self._marks:
@@ -114,31 +122,40 @@ class PairTable:
 
     def set_marks(self, kind: int, texts: Mapping[str, str]) -> None:
         """Set a mark of each of some tables.  `texts` are by resource."""
-        self._insert([f"({self.db.text(name)}, 0, {kind}, {self.db.text(text)})" for name, text in texts.items()])
+        tuples = [f"({self.db.text(name)}, 0, {kind}, {self.db.text(text)})" for name, text in texts.items()]
+        self.run(self._insertions(tuples))
 
     def replace_mark(self, resource: str, kind: int, text: str) -> None:
         """Call it within a transaction."""
         self.delete(resource, [(0, kind, "")])
         self.set_mark(resource, kind, text)
 
-    def select(
-        self, resource: str, column: str, values: Sequence[str], spans: Sequence[tuple[int, int]] = ()
-    ) -> list[Row]:
-        """See `Numbering.look_up`."""
+    def select(self, resource: str, column: str, values: Sequence[str]) -> list[Row]:
+        return parsed(self.db.look_up([self.select_sql(resource, column, values)])[0])
+
+    def select_sql(self, resource: str, column: str, values: Sequence[str], spans: Sequence[Span] = ()) -> str:
+        """See `Numbering.look_up_sql`."""
         select = f"SELECT id, since, hub_key FROM {self.sql} WHERE resource = {self.db.text(resource)} AND"
-        return [(int(id), int(since), _text(key)) for id, since, key in self.db.look_up(select, column, values, spans)]
+        return self.db.look_up_sql(select, column, values, spans)
 
     def texts(self, keys: Collection[str]) -> list[str]:
         """As constants."""
         return [f"'{key}'" for key in keys] if HARMLESS.fullmatch("".join(keys)) else list(map(self.db.text, keys))
 
-    def insert(self, resource: str, rows: Iterable[Row]) -> None:
-        name, text = self.db.text(resource), self.db.text
-        self._insert(f"({name}, {id}, {since}, {text(key)})" for id, since, key in rows)
+    def run(self, statements: Iterable[str]) -> None:
+        for statement in statements:
+            self.db.query(statement)
 
-    def _insert(self, tuples: Iterable[str]) -> None:
+    def insert(self, resource: str, rows: Iterable[Row]) -> None:
+        self.run(self.insert_sql(resource, rows))
+
+    def insert_sql(self, resource: str, rows: Iterable[Row]) -> Iterator[str]:
+        name, text = self.db.text(resource), self.db.text
+        return self._insertions(f"({name}, {id}, {since}, {text(key)})" for id, since, key in rows)
+
+    def _insertions(self, tuples: Iterable[str]) -> Iterator[str]:
         for some in chunks(tuples, ROWS_AT_ONCE):
-            self.db.query(f"INSERT INTO {self.sql} (resource, id, since, hub_key) VALUES {', '.join(some)}")
+            yield f"INSERT INTO {self.sql} (resource, id, since, hub_key) VALUES {', '.join(some)}"
 
     def delete(self, resource: str, rows: Iterable[Row]) -> None:
         by_since = defaultdict(list)
@@ -149,10 +166,10 @@ class PairTable:
                 where = f"resource = {self.db.text(resource)} AND since = {since} AND id IN ({_listed(some)})"
                 self.db.query(f"DELETE FROM {self.sql} WHERE {where}")
 
-    def note_blocks(self, resource: str, sample: str) -> None:
+    def note_blocks_sql(self, resource: str, sample: str) -> str:
         where = f"resource = {self.db.text(resource)} AND hub_key = {self.db.text(sample)} AND id = 0"
         marked = self.db.text(sample + HAS_BLOCKS)
-        self.db.query(f"UPDATE {self.sql} SET hub_key = {marked} WHERE {where} AND since = {SET_UP}")
+        return f"UPDATE {self.sql} SET hub_key = {marked} WHERE {where} AND since = {SET_UP}"
 
 
 class Keys:
@@ -205,9 +222,25 @@ class Pairs:
         self._rows, self._id = db.table(flow.resource), db.quote(column)
 
     def keys(self, ids: Collection[int]) -> Keys:
-        keys, by_block = Keys(self.spelling, ids), blocks.ids_by_block(ids)
-        pairs = []
-        for row in self._stored(by_block):
+        by_block = blocks.ids_by_block(ids)
+        return self._keys_in(self._stored(by_block), ids, by_block)
+
+    @staticmethod
+    def keys_together(wanted: Mapping[Pairs, Collection[int]]) -> dict[Pairs, Keys]:
+        """Do the work of `keys` for several tables of one database, in one request."""
+        by_block = {pairs: blocks.ids_by_block(ids) for pairs, ids in wanted.items() if pairs.table is not None}
+        queries = {pairs: pairs._stored_sql(some) for pairs, some in by_block.items()}
+        asked = [query for some in queries.values() for query in some]
+        answers = iter(next(iter(queries)).db.look_up(asked) if asked else ())
+        found = {pairs: pairs.keys(ids) for pairs, ids in wanted.items() if pairs.table is None}
+        for pairs, some in queries.items():
+            stored = pairs._without_marks([parsed(next(answers)) for _ in some])
+            found[pairs] = pairs._keys_in(stored, wanted[pairs], by_block[pairs])
+        return found
+
+    def _keys_in(self, stored: set[Row], ids: Collection[int], by_block: Mapping[int, list[int]]) -> Keys:
+        keys, pairs = Keys(self.spelling, ids), []
+        for row in stored:
             if row[1] <= blocks.SINCE_MAX:
                 keys.add_block(Block.of(row), by_block.get(row[0], ()))
             elif row[0] in keys.ids:
@@ -219,11 +252,23 @@ class Pairs:
         return keys
 
     def _stored(self, by_block: Mapping[int, list[int]]) -> set[Row]:
-        """The rows that may pair some ids, and perhaps others.  Each statement also looks for the table's mark."""
+        """The rows that may pair some ids, and perhaps others."""
+        queries = self._stored_sql(by_block)
+        return self._without_marks(map(parsed, self.db.look_up(queries))) if queries else set()
+
+    def _stored_sql(self, by_block: Mapping[int, list[int]]) -> list[str]:
+        """Each query also looks for the table's mark."""
+        if self.table is None:
+            return []
+        return [
+            self.table.select_sql(self.flow.first_resource, "id", list(map(str, {0, *values})), spans)
+            for values, spans in _look_ups(by_block)
+        ]
+
+    def _without_marks(self, answers: Iterable[Collection[Row]]) -> set[Row]:
+        """Raises Unavailable if an answer lacks the table's mark."""
         found: set[Row] = set()
-        for values, spans in _look_ups(by_block) if self.table else ():
-            assert self.table is not None
-            rows = self.table.select(self.flow.first_resource, "id", list(map(str, {0, *values})), spans)
+        for rows in answers:
             if SET_UP not in [since for id, since, _ in rows if id == 0]:
                 raise lost(self.spelling.system, self.flow.resource)
             found.update([row for row in rows if not blocks.SINCE_MAX < row[1] < 0])
@@ -247,12 +292,21 @@ class Pairs:
         longest = max(map(len, possible), default=0)
         for some in chunks(possible, min(KEY_CHARACTERS_AT_ONCE // (longest + 1) + 1, VALUES_AT_ONCE // 2)):
             wanted, by_block = set(some), blocks.keys_by_block(some)
-            for row in self.table.select(self.flow.first_resource, "hub_key", self.table.texts(wanted.union(by_block))):
+            for row in self._named(wanted.union(by_block)):
                 if row[1] <= blocks.SINCE_MAX:
                     found += Block.of(row).claims(by_block.get(row[2], ()))
                 elif row[1] >= 0 and row[2] in wanted:
                     found.append((row[2], row[0]))
         return found
+
+    def _named(self, names: set[str]) -> Collection[Row]:
+        """Return the rows that have these texts in `hub_key`, and perhaps others."""
+        assert self.table is not None
+        return self.table.select(self.flow.first_resource, "hub_key", self.table.texts(names))
+
+    def lock(self) -> None:
+        assert self.table is not None
+        self.table.lock()
 
     def add(self, pairs: Collection[Pair]) -> None:
         assert self.table is not None
@@ -265,13 +319,17 @@ class Pairs:
     def add_first(self, ids: Mapping[str, int]) -> None:
         """Pairs that hold from the start, by key.  Call it within a transaction."""
         assert self.table is not None
+        self.table.run(self._add_first_sql(ids))
+
+    def _add_first_sql(self, ids: Mapping[str, int]) -> Iterator[str]:
+        assert self.table is not None
         if len(ids) >= blocks.PAIRS_MIN and self.table.takes_blocks():
             rows = blocks.packed(ids)
             if any(since for _, since, _ in rows):
-                self.table.note_blocks(self.flow.first_resource, self.spelling.key(1))
+                yield self.table.note_blocks_sql(self.flow.first_resource, self.spelling.key(1))
         else:
             rows = [(id, 0, key) for key, id in ids.items()]
-        self.table.insert(self.flow.first_resource, rows)
+        yield from self.table.insert_sql(self.flow.first_resource, rows)
 
     def replace(self, pairs: Collection[Pair]) -> None:
         """Like `add`, where a row may have a pair from the same version on."""
@@ -302,7 +360,10 @@ class Pairs:
         assert self.table is not None
         where = f"resource = {self.db.text(self.flow.first_resource)}"
         rows = self.db.query(f"SELECT id FROM {self.table.sql} WHERE {where} ORDER BY id DESC LIMIT 1")
-        highest = int(rows[0][0]) if rows else 0
+        return self._highest_paired_from(int(rows[0][0]) if rows else 0)
+
+    def _highest_paired_from(self, highest: int) -> int:
+        """`highest` is the highest `id` in the pair table, which may be the start of a block."""
         last = self._stored({highest - highest % blocks.SIZE: []})
         return max([highest, *(id for row in last if row[1] <= blocks.SINCE_MAX for id in Block.of(row).ids())])
 
@@ -320,7 +381,8 @@ class Pairs:
     def with_rows(self, ids: Collection[int]) -> set[int]:
         found: set[int] = set()
         for values, spans in _look_ups(blocks.ids_by_block(ids), with_starts=False):
-            rows = self.db.look_up(f"SELECT {self._id} FROM {self._rows} WHERE", self._id, [*map(str, values)], spans)
+            select = f"SELECT {self._id} FROM {self._rows} WHERE"
+            (rows,) = self.db.look_up([self.db.look_up_sql(select, self._id, [*map(str, values)], spans)])
             found.update([int(id) for (id,) in rows])
         return found.intersection(ids)
 

@@ -124,13 +124,13 @@ class Reader:
         ids: dict[str, set[int]] = defaultdict(set)
         for column in (column for group in groups for column in group.columns.values() if column.distinct):
             ids[column.entity] |= column.distinct
-        keys = {}
+        keys, unknown = {}, {}
         for entity, wanted in ids.items():
             if entity in known and wanted <= known[entity].ids:
                 keys[entity] = known[entity]
             elif (pairs := self._tables.logged_pairs(entity)) is not None:
-                keys[entity] = pairs.keys(wanted)
-        return keys
+                unknown[pairs] = wanted
+        return keys | {pairs.flow.entity: found for pairs, found in Pairs.keys_together(unknown).items()}
 
 
 def _column(rows: list[Event], name: str, entity: str) -> Column:

@@ -11,11 +11,14 @@ from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns, holds_rows
 from crdtsync.hub.connector import Connector, Event, Gap, Page, Range, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.connectors.sql.drawing_ahead import DrawsAhead
 from crdtsync.hub.extension import RowMatcher, extension_of
-from crdtsync.hub.kit.row_locks import Holders, RowLocks
+from crdtsync.hub.kit.row_locks import Holders, Locked, RowLocks
 from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.schema.ids import origins, restores
+from crdtsync.hub.schema.ids.at_once.translation import DrawnIds, Translation
+from crdtsync.hub.schema.ids.locating import locate
 from crdtsync.hub.schema.ids.loose import LooseReferences
 from crdtsync.hub.schema.ids.pairs import Keys, Pairs
 from crdtsync.hub.schema.ids.reading import Reader
@@ -49,6 +52,7 @@ class Translator(Connector):
         self._matchers = extension_of(config).row_matchers(config, store) if matches_rows else {}
         self._in_transaction = self._is_locked = self._defers = False
         self._unusable: dict[str, Unavailable] = {}  # by entity, why its table is not ready for this transaction
+        self._unused_ids: DrawnIds = {}  # of the last request that met a lock, so that its next attempt draws no more
         vars(self).update({name: getattr(inner, name) for name in UNTRANSLATED})
 
     def _translates(self, flow: Flow) -> bool:
@@ -154,25 +158,11 @@ class Translator(Connector):
                 yield dataclasses.replace(page, records={resource: next(events).data for resource in page.records})
 
     def _located(self, flow: Flow, writes: Sequence[Write]) -> dict[int, Write]:
-        """By place, the writes whose keys have ids, with those in `key_data`."""
-        table = self._tables.columns[flow.resource]
-        entities = table.references | ({table.id: flow.entity} if table.id else {})
-        typed = self._loose.located(table, [write.key_data for write in writes])
-        keys = {place: dict(key) for place, key in enumerate(typed) if key is not None}
-        for column, entity in entities.items():
-            if not any(column in key for key in keys.values()):
-                continue
-            if (pairs := self._pairs(entity)) is not None:
-                ids = pairs.ids({str(key[column]) for key in keys.values() if key[column] is not None})[0]
-                known = ((place, key, ids.get(str(key[column]))) for place, key in keys.items())
-                nulls = {place: key for place, key in keys.items() if key[column] is None}
-                keys = nulls | {place: key | {column: str(id)} for place, key, id in known if id is not None}
-        return {place: dataclasses.replace(writes[place], key_data=key) for place, key in keys.items()}
+        return locate(self._tables.columns[flow.resource], flow, writes, self._loose, self._pairs)
 
     # -- writing
 
-    @contextmanager
-    def transaction(self) -> Iterator[None]:
+    def _open_tables(self) -> None:
         self._unusable = {}
         self._tables.open_together(self._tables.local)
         for entity, table in self._tables.local.items():
@@ -182,6 +172,10 @@ class Translator(Connector):
                     self._tables.reserve(entity)
             except Unavailable as error:
                 self._unusable[entity] = error
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        self._open_tables()
         try:
             with self._inner.transaction():
                 self._in_transaction = True
@@ -222,6 +216,9 @@ class Translator(Connector):
         known: dict[str, Keys] = {}
         send = partial(self._write_rows, flow, known)
         results = self._loose.write(table, writes, send) if table.typed else send(table, writes)
+        return self._with_keys(results, known)
+
+    def _with_keys(self, results: list[Result], known: dict[str, Keys]) -> list[Result]:
         stored = {place: result.event for place, result in enumerate(results) if result.event is not None}
         for place, event in zip(stored, self._reader.present(list(stored.values()), known), strict=True):
             if event is not stored[place]:
@@ -230,9 +227,37 @@ class Translator(Connector):
         return results
 
     def write_at_once(self, request: SingleRequest) -> list[list[Result]] | None:
-        if any(resource in self._tables.columns for resource in request.resources):
+        if self._tables.columns.keys().isdisjoint(request.resources):
+            return self._inner.write_at_once(request)
+        if not isinstance(self._inner, DrawsAhead):
             return None
-        return self._inner.write_at_once(request)
+        self._open_tables()
+        translation = Translation(
+            self._config, self._store, self._inner, self._tables, unusable=self._unusable, matched=self._matchers
+        )
+        if (translated := translation.of(request, self._unused_ids)) is None:
+            return None
+        drawn, known = translation.drawn_ids(), translation.known_keys()
+        if any(self._unused_ids.get(entity, {}).keys() & ids.keys() for entity, ids in drawn.items()):
+            self._unused_ids = {}
+        try:
+            answers = self._inner.write_at_once(translated)
+        except Locked:
+            self._unused_ids = drawn or self._unused_ids
+            raise
+        return answers and self._answers_with_keys(request, answers, known)
+
+    def _answers_with_keys(
+        self, request: SingleRequest, answers: list[list[Result]], known: dict[str, Keys]
+    ) -> list[list[Result]]:
+        """A reference that the application has changed needs a look-up, which comes after the commit."""
+        try:
+            return [
+                self._with_keys(results, known) if self._translates(call.flow) else results
+                for call, results in zip(request.calls, answers, strict=True)
+            ]
+        except Unavailable as error:
+            raise Unavailable(str(error)) from None  # after `Locked`, the hub would repeat the writes
 
     def _write_rows(
         self, flow: Flow, known: dict[str, Keys], table: IdColumns, writes: Sequence[Write]

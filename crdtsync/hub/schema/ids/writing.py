@@ -51,7 +51,7 @@ class Writer:
         self._matchers = matchers
         self._connector, self._tables, self._flow, self._matcher = connector, tables, flow, matcher
         self._table, self._loose = table, loose
-        self._own = tables.pairs(flow.entity) if self._table.id else None
+        self._own = self._pairs_of(flow.entity) if self._table.id else None
         self._equal_ids = tables.equal_ids(self._own) if self._own else None
         self._references = {
             column: entity for column, entity in self._table.references.items() if tables.pairs(entity) is not None
@@ -70,6 +70,9 @@ class Writer:
         self._values: dict[str, list[Any]] = {}
         self._parents: dict[str, list[str | None]] = {}
         self._results: dict[int, Result] = {}
+
+    def _pairs_of(self, entity: str) -> Pairs | None:
+        return self._tables.pairs(entity)
 
     def write(self, writes: Sequence[Write], *, defers: bool = False) -> list[Result]:
         """`defers`: it is within `CanTransact.deferring`, so a parent needs an id, but no row yet."""
@@ -113,6 +116,11 @@ class Writer:
             self._parents[column] = [None if value is None else str(value) for value in values]
 
     def _look_up(self) -> None:
+        for entity, wanted in self.wanted_keys().items():
+            self._look_up_entity(entity, wanted)
+
+    def wanted_keys(self) -> dict[str, set[str]]:
+        """Return, by entity, the keys whose ids the writes need."""
         keys: dict[str, set[Any]] = defaultdict(set)
         olds = [write.previous for write in self._writes if write.previous]
         expected = [write.expected for write in self._writes if write.expected] if self._references else []
@@ -124,12 +132,10 @@ class Writer:
             keys[entity].discard(None)
         if self._own is not None:
             keys[self._flow.entity].update(self._own_keys, [str(old[self._table.id]) for old in olds])
-        for entity, wanted in keys.items():
-            if wanted:
-                self._look_up_entity(entity, wanted)
+        return {entity: wanted for entity, wanted in keys.items() if wanted}
 
     def _look_up_entity(self, entity: str, wanted: set[str]) -> None:
-        pairs = self._tables.pairs(entity)
+        pairs = self._pairs_of(entity)
         assert pairs is not None
         ids, known = pairs.ids(wanted)
         self._ids[entity], self.keys[entity] = ids, known
@@ -372,7 +378,7 @@ class Writer:
         pairs.remove(ids.values())  # of a table that was emptied, and counts from 1 again
         return ids
 
-    def _kept_ids(self, pairs: Pairs, places: Places) -> Ids:
+    def _kept_ids(self, pairs: Pairs, places: Places, drawn: range | None = None) -> Ids:
         """The ids that these rows have in another database, as far as this one can take them."""
         ids = self._reserved_ids(pairs, places) if self._equal_ids is None else {}
         by_key = {self._own_keys[place]: place for place in self._in_order_of_keys(places) if place not in ids}
@@ -381,8 +387,8 @@ class Writer:
         if self._equal_ids is not None:
             found = self._equal_ids.free_ids(list(by_key))
         else:
-            reserved = self._tables.kept(self._flow.entity)
-            found = self._tables.original_ids(pairs).free_ids(by_key, reserved, lambda key: self._sample(by_key[key]))
+            originals, reserved = self._tables.original_ids(pairs), self._tables.kept(self._flow.entity)
+            found = originals.free_ids(by_key, reserved, lambda key: self._sample(by_key[key]), drawn)
         return ids | {by_key[key]: id for key, id in found.items()}
 
     def _sample(self, place: int) -> dict[str, Any]:

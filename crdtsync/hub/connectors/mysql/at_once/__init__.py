@@ -4,5 +4,6 @@
 |------------|------------------------------------------------------------------|
 | `script`   | collects statements, sends them with the commit, and has answers |
 | `tables`   | the statements and the results for one table                     |
+| `drawing`  | with local ids, draws those of the new rows in a request before  |
 | `requests` | puts the checks, the locks and the tables together               |
 """

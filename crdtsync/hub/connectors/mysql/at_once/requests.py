@@ -27,7 +27,7 @@ MakeWriter = Callable[[type[TableScript], Flow, Source], TableScript]
 class SingleRequests:
     def __init__(self, schema: Schema, marks: Marks, make_writer: MakeWriter) -> None:
         self._schema, self._db, self._marks, self._make_writer = schema, schema.db, marks, make_writer
-        self._known = KnownTables(self._read_stamps, self._describe)
+        self.known = KnownTables(self._read_stamps, self._describe)
 
     def _stamp(self, resource: str) -> str:
         return queries.stamp(self._schema.tables.name_of(resource))
@@ -42,14 +42,15 @@ class SingleRequests:
         script = Script(self._db, sender)
         try:
             self._marks.prepare()
-            self._known.learn(request.resources)
+            self.known.learn(request.resources)
             self._add_checks(script, request)
             lockers = self._add_locks(script, request)
+            script.statements += request.preamble.statements(requirement)
             writers = self._add_writes(script, request)
         except (*UNWRITABLE, pymysql.MySQLError) as error:
             if isinstance(error, pymysql.MySQLError) and error_number(error) not in (*DENIED, *LOCKED):
                 raise
-            self._known.forget(request.resources)
+            self.known.forget(request.resources)
             return None
         try:
             is_committed = script.commit()
@@ -60,7 +61,7 @@ class SingleRequests:
                 raise lockers[script.failed_at].blame(error) from None
             raise
         if not is_committed:
-            self._known.forget(request.resources)
+            self.known.forget(request.resources)
             return None
         return [writer.results() for writer in writers]
 
@@ -68,7 +69,7 @@ class SingleRequests:
         """Opening a table keeps migrations away from it.  Any wait for that comes before the first row's lock."""
         script.checks.append("SET lock_wait_timeout = 1")
         for resource in dict.fromkeys(call.flow.resource for call in request.calls):
-            table, stamp = self._known.tables[resource], text_literal(self._known.stamps[resource])
+            table, stamp = self.known.tables[resource], text_literal(self.known.stamps[resource])
             script.checks.append(f"SELECT count(*) INTO @crdtsync_unused FROM {table.sql} WHERE false FOR UPDATE")
             script.checks.append(requirement(f"{self._stamp(resource)} = {stamp}"))
         if request.triggers is not None:
@@ -78,7 +79,7 @@ class SingleRequests:
         """Returns, by the place of each statement, what it locks."""
         lockers = {}
         for wanted, queues in (request.awaited, True), (request.wanted, False):
-            for locker in locks.lockers_of(self._schema, wanted, self._known.tables.get, queues=queues):
+            for locker in locks.lockers_of(self._schema, wanted, self.known.tables.get, queues=queues):
                 for statement in locker.statements():
                     lockers[len(script.statements)] = locker
                     script.statements.append(statement)
@@ -90,7 +91,7 @@ class SingleRequests:
         for call in request.calls:
             kind, resource = MultisetScript if call.flow.is_keyless else TableScript, call.flow.resource
             writers.append(
-                self._make_writer(kind, call.flow, self._schema.source(resource, self._known.tables[resource]))
+                self._make_writer(kind, call.flow, self._schema.source(resource, self.known.tables[resource]))
             )
             script.statements += self._marks.statements(resource)
             writers[-1].add_to(script, call)

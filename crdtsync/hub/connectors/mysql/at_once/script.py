@@ -5,7 +5,7 @@ The server skips all statements after one that fails, so the number of its answe
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import pymysql
@@ -52,7 +52,7 @@ class Script:
         with db.held() as connection:
             try:
                 with self._sender.committing() as numbers:
-                    self._send(connection, ";".join([body, *storing_statements(numbers), "COMMIT"]))
+                    self._answered.extend(each_raw_result(db, ";".join([body, *storing_statements(numbers), "COMMIT"])))
             except pymysql.MySQLError as error:
                 if not connection.open:
                     raise
@@ -66,13 +66,15 @@ class Script:
             answer += self._answered[len(self.checks) + place]
         return True
 
-    def _send(self, connection: Any, text: str) -> None:
+
+def each_raw_result(db: Database, text: str) -> Iterator[Rows]:
+    """Make one request, and yield the rows of its statements until one fails."""
+    with db.held() as connection, connection.cursor() as cursor:
         decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
         try:
-            with connection.cursor() as cursor:
-                cursor.execute(text)
-                self._answered.append(cursor.fetchall())
-                while cursor.nextset():
-                    self._answered.append(cursor.fetchall())
+            cursor.execute(text)
+            yield list(cursor.fetchall())
+            while cursor.nextset():
+                yield list(cursor.fetchall())
         finally:
             connection.decoders, connection.use_unicode = decoders, True

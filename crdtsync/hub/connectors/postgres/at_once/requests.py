@@ -23,7 +23,7 @@ from crdtsync.hub.spec import Flow
 MakeWriter = Callable[[type[TableScript], Flow, Relation], TableScript]
 
 
-class _Table(NamedTuple):
+class KnownTable(NamedTuple):
     relation: Relation
     sequences: dict[str, Sequence]
 
@@ -31,24 +31,24 @@ class _Table(NamedTuple):
 class SingleRequests:
     def __init__(self, db: Database, make_writer: MakeWriter) -> None:
         self._db, self._make_writer = db, make_writer
-        self._known = KnownTables(lambda resources: db.one(f"SELECT {self._stamps(resources)}"), self._describe)
+        self.known = KnownTables(lambda resources: db.one(f"SELECT {self._stamps(resources)}"), self._describe)
 
     def _stamps(self, resources: list[str]) -> str:
         return STAMPS.format(names=self._db.literal(list(map(table_name, resources))))
 
-    def _describe(self, resources: list[str]) -> list[_Table]:
+    def _describe(self, resources: list[str]) -> list[KnownTable]:
         with self._db.catalog.one_look() if len(resources) > 1 else nullcontext():
-            return [_Table(self._db.table(resource), sequences_of(self._db, resource)) for resource in resources]
+            return [KnownTable(self._db.table(resource), sequences_of(self._db, resource)) for resource in resources]
 
     def _relation(self, resource: str) -> Relation:
-        return self._db.with_forms(self._known.tables[resource].relation, resource)
+        return self._db.with_forms(self.known.tables[resource].relation, resource)
 
     def write(self, request: SingleRequest) -> list[list[Result]] | None:
         try:
-            self._known.learn(request.resources)
+            self.known.learn(request.resources)
             script, writers = self._script_for(request)
         except (*UNWRITABLE, *WITHHELD):
-            self._known.forget(request.resources)
+            self.known.forget(request.resources)
             return None
         sent_at = time.monotonic()
         try:
@@ -58,16 +58,17 @@ class SingleRequests:
         except LOCKED as error:
             raise locks.blame(self._db, error, _suspects(request, time.monotonic() - sent_at), self._relation) from None
         if not is_committed:
-            self._known.forget(request.resources)
+            self.known.forget(request.resources)
             return None
         return [writer.results() for writer in writers]
 
     def _script_for(self, request: SingleRequest) -> tuple[Script, list[TableScript]]:
-        db, known, script, writers = self._db, self._known, Script(self._db), []
+        db, known, script, writers = self._db, self.known, Script(self._db), []
         script.statements += locks.statements(db, request.awaited, self._relation, queues=True, insists=request.insists)
         script.statements += locks.statements(db, request.wanted, self._relation, queues=False, insists=request.insists)
         script.checks.append(limit := locks.limit_for_writes(insists=request.insists))
         script.statements.append(limit)
+        script.statements += request.preamble.statements(lambda condition: f"SELECT {requirement(condition)}")
         for call in request.calls:
             kind, resource = MultisetScript if call.flow.is_keyless else TableScript, call.flow.resource
             writers.append(self._make_writer(kind, call.flow, self._relation(resource)))
