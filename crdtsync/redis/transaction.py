@@ -23,7 +23,7 @@ from crdtsync.redis.limits import REMOVED_AT_ONCE, REQUEST_BYTES_MAX, SCRIPT_MEM
 from crdtsync.redis.text import untyped
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, Place, name_of, place_of
-from crdtsync.rows.txn import BoundedTxn, Verb, first_live, remove_if_live
+from crdtsync.rows.txn import BoundedTxn, Verb, first_live, remove_below, remove_if_live
 
 if TYPE_CHECKING:
     from crdtsync.storage.bucket import Bucket
@@ -245,9 +245,15 @@ class Transaction(Keyspace):
         """Run one step of removing a key, or with an empty prefix all keys. Returns the next cursor, or None."""
         written = len(self._txn.keys)
         cursor = remove_some(self.bounded, prefix, cursor if prefix else cursor or AFTER_SYSTEM)
+        if prefix:
+            if cursor is None:
+                remove_below(self.bounded, expiry.HEAD + prefix)
+            return cursor
         for name in {name_of(rowkey) for rowkey in self._txn.keys[written:]}:
             head = name + b"\0"
-            if (head in self._timed or name.decode() in self._expiring) and first_live(self._txn, head) is None:
+            is_timed = head in self._timed or name.decode() in self._expiring
+            # Looking after the cursor first saves reading the tombstones of a large key again in each step.
+            if is_timed and not (first_live(self._txn, head, cursor or b"") or first_live(self._txn, head)):
                 self._settle_key(head)  # which removes its deadline
         return cursor
 

@@ -3,9 +3,11 @@
 import msgspec
 import pytest
 
+from crdtsync.devtools.ports import free_port
 from crdtsync.redis import connection
 from crdtsync.redis.channels import broker, relay
-from tests.redis.wire import encode, refused
+from tests.cli.running import started
+from tests.redis.wire import Wire, encode, refused
 from tests.system.integration.waiting import until
 
 CONVERSATION = """
@@ -91,3 +93,16 @@ def test_subscriptions_are_limited_and_end_with_their_connection(wire, connect, 
     first.close()
     until(lambda: wire("PUBSUB NUMPAT") == 0, 30)
     assert wire("SUBSCRIBE b") == [b"subscribe", b"b", 1]
+
+
+@pytest.mark.long
+def test_the_largest_message_crosses_between_processes(stack, tmp_path):
+    peer, message = f"127.0.0.1:{free_port()}", b"x" * (8 << 20)
+    east = stack.enter_context(started(tmp_path / "east", "--listen", peer, "--redis", "127.0.0.1:0"))
+    west = stack.enter_context(started(tmp_path / "west", "--join", peer, "--redis", "127.0.0.1:0"))
+    publisher, subscriber = (stack.enter_context(Wire(each.addresses["redis"])) for each in (east, west))
+    subscriber("SUBSCRIBE news")
+    until(lambda: publisher("PUBSUB NUMSUB news")[1], 60)
+    publisher.pipeline(["PUBLISH", "news", message], "PUBLISH news last")
+    assert [subscriber.read()[2], subscriber.read()[2]] == [message, b"last"]
+    assert west.end() == 0 and publisher("PUBSUB NUMSUB news") == [b"news", 0]

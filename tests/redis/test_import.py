@@ -4,7 +4,7 @@ import pytest
 
 import crdtsync
 from crdtsync.redis import serve_redis
-from tests.cli.running import call
+from tests.cli.running import call, started
 from tests.redis.test_like_redis import Comparison
 
 pytestmark = pytest.mark.slow
@@ -58,3 +58,27 @@ def test_mistakes_get_advice_and_show_no_password(run, stack, node, redis_server
         (run("--bucket", "other"), "--bucket"),
     ]:
         assert done.code != 0 and advice in done.err and "hunter2" not in done.err, done.err
+
+
+def test_an_export_has_the_sums_of_fields_with_fractions(stack, node, wire, tmp_path):
+    where = "--node", stack.enter_context(crdtsync.serve(node)).address
+    wire.pipeline("HSET h a 1.5", "HINCRBY h b 100", *(f"HINCRBYFLOAT h {field} 0.25" for field in "abc"))
+    wire.pipeline("SET n 10", "INCRBYFLOAT n 0.5")
+    assert call("export", "--to", str(file := tmp_path / "all.ndjson"), *where).code == 0
+    assert call("import", str(file), "--bucket", "redis-1", *where).code == 0
+    assert wire.pipeline("SELECT 1", "HVALS h", "GET n")[1:] == [[b"1.75", b"100.25", b"0.25"], b"10.5"]
+
+
+@pytest.mark.long
+def test_a_node_with_tls_and_roles_takes_an_import(tmp_path, monkeypatch, redis, redis_server):
+    monkeypatch.chdir(tmp_path)
+    for command in "tls ca pki", "tls node east --ca pki --host 127.0.0.1":
+        assert call(*command.split()).code == 0
+    tls = ["--tls-ca", "pki/ca.crt", "--tls-cert", "pki/east.crt", "--tls-key", "pki/east.key"]
+    redis("SET greeting hello")
+    with started(tmp_path / "east", "--redis", "127.0.0.1:0", *tls):
+        for command in "user add shop --role writer", "enable":
+            assert call("access", *command.split(), "--node", "east").code == 0
+        assert "--tls-ca" in call("import", redis_server.url, "--node", "east").err
+        done = call("import", redis_server.url, "--node", "east", *tls)
+        assert "hello" in call("get", "greeting", "--node", "east").out, done.err

@@ -87,3 +87,10 @@ def test_info_counts_the_keys_of_each_database(filled, monkeypatch):
     lines = [b"# Keyspace", b"db0:keys=4,expires=1,avg_ttl=0", b"db2:keys=2999,expires=0,avg_ttl=0"]
     assert filled.pipeline("MULTI", "INFO keyspace", "EXEC")[-1][0].splitlines() == lines
     assert b"db0:keys=3,expires=0" in filled.pipeline("DEL a", "INFO")[1]
+
+
+@pytest.mark.parametrize("command", ["DEL h", "FLUSHDB"])
+def test_a_removal_in_steps_takes_the_deadline_too(node, filled, monkeypatch, command):
+    monkeypatch.setattr(transaction, "REMOVED_AT_ONCE", 100)
+    filled.pipeline("EXPIRE h 1000", command)
+    assert "h" not in node and "h" not in node.local.store.buckets.get("default").expiring

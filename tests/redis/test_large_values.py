@@ -50,3 +50,15 @@ def test_it_survives_a_restart_a_join_and_a_backup(tmp_path, wire_to, largest):
     assert done.code == 0, done.err
     with crdtsync.open(tmp_path / "c") as restored:
         assert restored.get("d") == largest
+
+
+@pytest.mark.long
+def test_it_reaches_an_edge_node_and_comes_from_one(stack, tmp_path, wire_to, largest):
+    server = stack.enter_context(crdtsync.open(tmp_path / "server", listen="127.0.0.1:0"))
+    assert wire_to(server)("SET", "down", largest) == OK
+    settings = {"role": "edge", "join": [server.address], "buckets": ["default"]}
+    edge = stack.enter_context(crdtsync.open(tmp_path / "edge", **settings))
+    until(lambda: edge.get("down") == largest, 60)
+    stored, published = wire_to(edge).pipeline(["SET", "up", largest], "PUBLISH news x")
+    assert stored == OK and refused(published, "edge node")
+    until(lambda: server.get("up") == largest, 60)

@@ -57,9 +57,10 @@ def _remove_in_steps(database: Database, step: Callable[..., bytes | None]) -> G
 
 
 def _delete_some(key: bytes, space: Transaction, cursor: bytes | None) -> bytes | None:
-    if (cursor := space.remove_some(space.key(key), cursor)) is None:
+    following = space.remove_some(space.key(key), cursor)
+    if cursor is None and following is None:  # a small key may be a string. A large one would be read whole again
         delete_key(space, key)
-    return cursor
+    return following
 
 
 def _delete_in_steps(session: Session, request: Request) -> Steps:

@@ -190,8 +190,11 @@ def _range_of(request: Request) -> Span:
 
 def _remove_range_in_steps(session: Session, request: Request) -> Steps:
     def select(space: Keyspace) -> list[Entry]:
-        space.session = session
-        ranked = ranking(space, space.key(request[1]))
+        space.session, session.may_wait = session, False  # the attempt in one batch has just used the index
+        try:
+            ranked = ranking(space, space.key(request[1]))
+        finally:
+            session.may_wait = True
         return entries_at(ranked, _range_of(request)(ranked))
 
     def remove_unchanged(some: list[Entry], space: Transaction) -> int:

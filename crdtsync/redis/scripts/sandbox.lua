@@ -6,7 +6,8 @@
 local resp, patterns, cjson, run_command, digest_of, SECONDS, BYTES_MAX, COMMAND_BYTES_MAX = ...
 
 local OUT_OF_TIME, OUT_OF_MEMORY = 1, 2
-local HOOK_INSTRUCTIONS = 100 -- few, since one of them can copy many megabytes
+local HOOK_INSTRUCTIONS = 100
+local LARGE_BYTES, LARGE_HOOK_INSTRUCTIONS = 2 ^ 24, 20 -- with so much memory, one instruction can take long
 local ITEMS_MAX = BYTES_MAX / 16 -- no array can have more
 local SOURCE = "@user_script"
 local select, type, unpack = select, type, unpack
@@ -24,7 +25,9 @@ local function stop(reason)
 end
 
 local function check_limits()
-  if deadline == nil then
+  local is_large = gcinfo() * 1024 > LARGE_BYTES
+  if is_large then sethook(check_limits, "", LARGE_HOOK_INSTRUCTIONS) end
+  if deadline == nil and not is_large then
     deadline = false -- the clock is a system call, which the usual script of a few commands does without
   elseif not deadline then
     deadline = clock() + SECONDS
