@@ -77,7 +77,7 @@ def test_suite_has_every_target_with_its_goal() -> None:
         "W1": ["≤ 1 trips"] * 2, "W2": ["≤ 30 trips"] * 2, "W3": ["≤ 40 trips"] * 2, "W4": ["≤ 400 trips"] * 2,
         "W5": ["≤ 5 MB"] * 2, "W6": ["≤ 3 connections"] * 2,
         "S11": ["≥ 1.2 of the peer", "≤ 1.5 of the peer"],
-        "R1": ["≥ 0.9 of the peer"] * 5, "R2": ["≥ 0.7 of the peer"] * 5,
+        "R1": ["≥ 1 of the peer"] * 5, "R2": ["≥ 0.8 of the peer"] * 5, "R3": ["≥ 0.7 of the peer"] * 2,
         "H11": ["≥ 1.8 of the peer", "≥ 1.8 of the peer"],
         "Q2": ["≥ 0.8 of the peer", "≥ 0.5 of the peer"], "Q5": ["≥ 0.8 of the peer", "≥ 0.5 of the peer"],
         "H4": ["≤ 1.25", "≤ 1.25", "≤ 400 MB"], "S1": ["≤ 15 s"], "S3": ["≤ 300 MB"], "S13": ["≤ 2"],

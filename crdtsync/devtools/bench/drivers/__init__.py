@@ -42,6 +42,7 @@ DRIVERS = {
     "register_writes": "crdtsync.devtools.bench.drivers.register_writes",
     "counter_calls": "crdtsync.devtools.bench.drivers.counter_calls",
     "redis_commands": "crdtsync.devtools.bench.drivers.redis_commands",
+    "redis_scripts": "crdtsync.devtools.bench.drivers.redis_scripts",
     "hub_changes": "crdtsync.devtools.bench.drivers.hub_changes",
     "hub_tables": "crdtsync.devtools.bench.drivers.hub_tables",
     "hub_derived": "crdtsync.devtools.bench.drivers.hub_derived",

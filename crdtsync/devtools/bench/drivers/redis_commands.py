@@ -30,14 +30,17 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
     connections: int
     pipeline: int
 
+    def options(self) -> tuple[object, ...]:
+        """Return the options of redis-benchmark."""
+        return "-c", self.connections, "-P", self.pipeline, "-n", self.requests, "-r", self.keys
+
 
 def measure(task: Task, params: Params) -> Sample:
     """Take one sample."""
     system = open_adapter(task.system, task.place)
-    options = ("-c", params.connections, "-P", params.pipeline, "-n", params.requests, "-r", params.keys)
     try:
         before = cpu_seconds([system.data_pid])
-        figures = {f"{name}_rate": benchmark(system.port, *options, "-t", name) for name in COMMANDS}
+        figures = {f"{name}_rate": benchmark(system.port, *params.options(), "-t", name) for name in COMMANDS}
         figures["server_cpu"] = (cpu_seconds([system.data_pid]) - before) * 1e6 / (len(COMMANDS) * params.requests)
         return Sample(figures, _checks(system.client, params))
     finally:
@@ -45,22 +48,31 @@ def measure(task: Task, params: Params) -> Sample:
 
 
 def _checks(client: Any, params: Params) -> list[Check]:
-    def stored(prefix: str) -> list[bytes]:
-        keys = [f"{prefix}:{number:012}" for number in range(params.keys)]
-        pages = (client.mget(keys[at : at + AT_ONCE]) for at in range(0, len(keys), AT_ONCE))
-        return [value for page in pages for value in page if value is not None]
-
-    values, total = stored("key"), sum(map(int, stored("counter")))
-    expected = params.keys * (1 - (1 - 1 / params.keys) ** params.requests)
+    values = _stored(client, "key", params)
     sizes = {"keys": len(values), "fields": client.hlen("myhash"), "members": client.scard("myset")}
     return [
-        Check("every increment was applied once", total == params.requests, f"{total} of {params.requests}"),
+        counted(client, params),
         Check("every key has its value", len(set(values)) == 1 and len(values[0]) == VALUE_BYTES),
-        *(
-            Check(f"the {what} are there", abs(size / expected - 1) < DISTINCT_TOLERANCE, f"{size} of {expected:.0f}")
-            for what, size in sizes.items()
-        ),
+        *(drawn(what, size, params) for what, size in sizes.items()),
     ]
+
+
+def _stored(client: Any, prefix: str, params: Params) -> list[bytes]:
+    keys = [f"{prefix}:{number:012}" for number in range(params.keys)]
+    pages = (client.mget(keys[at : at + AT_ONCE]) for at in range(0, len(keys), AT_ONCE))
+    return [value for page in pages for value in page if value is not None]
+
+
+def counted(client: Any, params: Params) -> Check:
+    """Check that the counters add up to the requests."""
+    total = sum(map(int, _stored(client, "counter", params)))
+    return Check("every increment was applied once", total == params.requests, f"{total} of {params.requests}")
+
+
+def drawn(what: str, size: int, params: Params) -> Check:
+    """Check that there are about as many distinct names as the requests should have drawn."""
+    expected = params.keys * (1 - (1 - 1 / params.keys) ** params.requests)
+    return Check(f"the {what} are there", abs(size / expected - 1) < DISTINCT_TOLERANCE, f"{size} of {expected:.0f}")
 
 
 def verify(task: Task, params: Params) -> list[Check]:
