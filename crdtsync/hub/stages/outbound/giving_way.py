@@ -82,6 +82,8 @@ class GivingWay:
         if now > self._began_at + getattr(self._system.settings, "timeout", TIMEOUT):
             raise Unavailable(f"{held.describe()} It has given way for longer than `timeout`. End what holds the lock.")
         self.insists = self._failures >= INSISTS_AFTER and self._may_insist(held)
+        if not held.lock.writes and held.seconds >= LASTING_SECONDS and held.holders().sessions:
+            return LASTING_SECONDS  # it cannot queue for this lock, and each attempt holds the other rows for a moment
         return PAUSE_STEP if self.is_lasting else min(self._failures * PAUSE_STEP, PAUSE_MAX)
 
     def close(self) -> None:
