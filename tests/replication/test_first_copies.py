@@ -11,7 +11,6 @@ from crdtsync.config import Config
 from crdtsync.errors import BadTransfer
 from crdtsync.replication import messages as m
 from crdtsync.replication import validate
-from crdtsync.replication.cluster import bootstrap
 from crdtsync.replication.sync import transfers
 from tests.replication.cluster import BUCKET, Cluster, Node
 from tests.replication.test_gossip import mesh
@@ -66,11 +65,6 @@ def test_a_cut_copy_resumes_packed(cluster: Cluster) -> None:
     parts = join(cluster)
     assert 2 * RECORDS < sum(part.rows.record_rows for part in parts) < 3 * RECORDS
     assert sum(part.rows.count for part in parts) == 1
-
-
-def test_a_join_waits_for_no_timer(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bootstrap, "STEP", 3600.0)
-    assert join(cluster)
 
 
 def test_a_delta_with_packed_records_is_refused() -> None:

@@ -166,10 +166,6 @@ class Bootstrap:
         elif hello.cluster == self.ctx.store.identity.cluster() and hello.cluster:
             self.lists[hello.node] = hello.members
 
-    def on_first_heartbeat(self) -> None:
-        """Take the next step now, since the peer that has sent it may be able to sponsor this node."""
-        self.step_at = self.ctx.now
-
     # -- finding a sponsor
     def _request_sponsor(self) -> None:
         ctx = self.ctx

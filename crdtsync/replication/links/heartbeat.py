@@ -240,8 +240,6 @@ class Heartbeats:
 
     def _note_during_bootstrap(self, peer: Peer, announce: Announce) -> None:
         """Record a heartbeat's vectors and member list during bootstrap, without counting them for GC."""
-        if not peer.announced:
-            self.bootstrap.on_first_heartbeat()
         peer.announced = True
         if _listed(announce):
             peer.last_announce = announce
