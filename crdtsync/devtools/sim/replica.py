@@ -5,27 +5,27 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 from crdtsync.clocks.vector import covers, join
-from crdtsync.datatypes import bounded, gcounter, pncounter
+from crdtsync.datatypes import gcounter, pncounter
 from crdtsync.devtools.sim.decode import actor_bytes, row_name
 from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.history import Clock
 from crdtsync.devtools.sim.plan import EVERYTHING, Patterns, names
 from crdtsync.devtools.sim.settings import BASE
-from crdtsync.kernels import records_rows, row_context, rows_unpack
+from crdtsync.kernels import CELL, records_rows, row_context, rows_unpack
 from crdtsync.membership.placement import ABSENT, DROPPING, LOADING
 from crdtsync.replication import peers as states
 from crdtsync.replication.edge.engine import EdgeEngine
 from crdtsync.replication.engine import Engine
 from crdtsync.replication.sync.gossip import SMALL, TINY_WINDOW
 from crdtsync.replication.sync.reorder_buffer import PARKED_MAX
-from crdtsync.rows.keys import parse
+from crdtsync.rows.keys import is_extension, parse
 from crdtsync.rows.packed import Row
 from crdtsync.storage.store import Store
 from crdtsync.storage.sync.rescue_file import decode_rescue
 from crdtsync.storage.sync.resync import is_replaying
 from crdtsync.storage.table.encoding import ROWS, physical
 
-CELLS = (gcounter.CODE, pncounter.CODE, bounded.CODE)  # types with one row per actor
+COUNTERS = (gcounter.CODE, pncounter.CODE)  # the core types whose rows are cells
 
 
 class SimReplica:
@@ -352,7 +352,8 @@ class SimReplica:
 
     def _row_name(self, key: bytes) -> bytes:
         """Return the name of an unreadable row from its key alone."""
-        if parse(key).code in CELLS:
+        parsed = parse(key)
+        if parsed.code in COUNTERS or (is_extension(parsed.code) and parsed.tail[0] == CELL):
             return key[:-4] + actor_bytes(self.actor_id(int.from_bytes(key[-4:], "big")))
         return key
 
