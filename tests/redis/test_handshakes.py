@@ -21,7 +21,7 @@ HANDSHAKES = {
     "StackExchange.Redis": """
         AUTH TOKEN; CLIENT SETNAME WEB1(SE.Redis-v2.8.0); CONFIG GET timeout; CONFIG GET replica-read-only
         CONFIG GET databases; ? SENTINEL MASTERS; INFO replication; INFO server; ? CLUSTER NODES
-        GET __Booksleeve_TieBreak; ECHO id; ? SUBSCRIBE __Booksleeve_MasterChanged; PING
+        GET __Booksleeve_TieBreak; ECHO id; SUBSCRIBE __Booksleeve_MasterChanged; PING
     """,
     "phpredis": "AUTH TOKEN; SELECT 1; AUTH TOKEN; ECHO phpredis:0:0",
 }

@@ -244,13 +244,15 @@ ONLY_IN_DICTS: list[tuple[str, bytes]] = [
     ("int dict keys", b"\x81\x01\x01"),
     ("list dict keys", b"\x81\x90\x01"),
     ("a value over 1 MiB", encode("x" * (MIB - 5)) + b"x"),
-    ("1 MiB and a byte of text", b"\xdb" + struct.pack(">I", MIB) + b"x" * MIB),
+    ("a list with 1 MiB of text", b"\x91\xdb" + struct.pack(">I", MIB) + b"x" * MIB),
 ]
 
 VALUES: list[tuple[str, Lie]] = [
     *((f"element: {what}", element(data)) for what, data in [*ODD_BYTES, *NOT_FOR_SETS] if data),
     *((f"register: {what}", register(data)) for what, data in [*ODD_BYTES, *ONLY_IN_DICTS]),
     *((f"values: {what}", multi(data)) for what, data in [*ODD_BYTES, *ONLY_IN_DICTS]),
+    ("values: 1 MiB and a byte of text", multi(b"\xdb" + struct.pack(">I", MIB) + b"x" * MIB)),
+    ("register: 8 MiB and a byte of text", register(b"\xdb" + struct.pack(">I", 8 * MIB + 1) + b"x" * (8 * MIB + 1))),
 ]
 
 HEADERS: list[tuple[str, Lie]] = [
