@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol, runtime_checkable
 
 from crdtsync.hub.connector import Result, Write
@@ -48,6 +48,11 @@ class Numbering(ABC):
     @abstractmethod
     def query(self, statement: str) -> list[Any]:
         """The rows of a statement, if it has any.  Texts are str."""
+
+    def run(self, statements: Iterable[str]) -> None:
+        """Execute statements that have no rows."""
+        for statement in statements:
+            self.query(statement)
 
     def queries(self, statements: Sequence[str]) -> list[list[Any]]:
         """Return the rows of several queries.  No query waits for a lock while it holds those of an earlier one."""

@@ -157,10 +157,14 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         with unavailable_on_error():
+            reader, name = self._schema.reader, self._schema.tables.name_of(flow.resource)
             with self._schema.tables.look_at_one():
-                self._schema.reader.expect_status(name := self._schema.tables.name_of(flow.resource))
-                snapshot, total = self._snapshot(flow), self._schema.reader.status(name).estimated_rows
-            yield from self._scanned(flow, partial(snapshot.scan, total=total or None), position)
+                reader.expect_status(name)
+                if is_read := self._is_read(flow):
+                    horizon.expect_visible(reader)
+                snapshot, total = self._snapshot(flow), reader.status(name).estimated_rows or None
+                visible = horizon.visible_in_look(reader) if is_read else None
+            yield from self._scanned(flow, partial(snapshot.scan, total=total, visible=visible), position)
 
     def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
         with unavailable_on_error():
@@ -233,7 +237,10 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
 
     def _snapshot(self, flow: Flow) -> Snapshot:
         pager = self._pagers.setdefault(flow.resource, Pager(self._db))
-        return Snapshot(self._db, flow, self._schema.source(flow.resource), self._offset_for(flow), pager)
+        with self._schema.tables.look_at_one():
+            if self._is_read(flow):
+                horizon.expect_applied(self._schema.reader)
+            return Snapshot(self._db, flow, self._schema.source(flow.resource), self._offset_for(flow), pager)
 
     @contextmanager
     def _writer(self, kind: type[AnyWriter], flow: Flow) -> Iterator[AnyWriter]:
@@ -273,5 +280,8 @@ class MySQL(SqlServer, CanStream, CanScan, CanWrite, CanIdentify, CanTransact, C
         if not (stored := self.stream_position()):
             return 0
         position = Position.load(stored)
-        is_same = position.server == self._db.server.identity
-        return position.offset if is_same and horizon.has_applied(self._db, lineage.transactions_of(position)) else None
+        if position.server != self._db.server.identity:
+            return None
+        done = lineage.transactions_of(position)  # the stream may be ahead of a look
+        is_applied = horizon.lists_as_applied(self._schema.reader, done) or horizon.has_applied(self._db, done)
+        return position.offset if is_applied else None

@@ -305,7 +305,10 @@ class Database(Borrower[MySQLSession]):
                 self._roll_back(f"ROLLBACK TO {savepoint}" if savepoint else "ROLLBACK")
                 raise
             else:
-                self.run([f"RELEASE {savepoint}" if savepoint else "COMMIT"])
+                if not savepoint:
+                    self.run(["COMMIT"])
+                elif not self.session.in_transaction:  # otherwise the next savepoint of its name replaces it
+                    self.run([f"RELEASE {savepoint}"])  # which fails, since the server has rolled everything back
             finally:
                 self._depth -= 1
                 if not self._depth:

@@ -17,6 +17,8 @@ from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.kit.waiting import looks
 
 LOGGED_IN_MARIADB = "SELECT @@global.gtid_binlog_pos"
+APPLIED_IN_MARIADB = "SELECT @@global.gtid_binlog_state"
+EXECUTED = "SELECT @@global.gtid_executed"
 COMMITTED = "SHOW SESSION STATUS LIKE 'binlog_snapshot_%'"
 
 
@@ -39,20 +41,29 @@ def log_status(reader: Reader) -> LogStatus:
     return LogStatus(*rows[0][:4])
 
 
-def _gtids(db: Database, variable: str) -> GtidSet:
-    return gtids.parse(db.one(f"SELECT @@global.{variable}"), is_mariadb=db.server.is_mariadb)
+def _gtids(reader: Reader, query: str) -> GtidSet:
+    return gtids.parse(reader.one(query), is_mariadb=reader.db.server.is_mariadb)
 
 
 def logged(db: Database) -> GtidSet:
     """The transactions up to now.  MySQL lists one once it is visible, and MariaDB once it is logged."""
-    return _gtids(db, "gtid_binlog_pos" if db.server.is_mariadb else "gtid_executed")
+    return _gtids(Reader(db), LOGGED_IN_MARIADB if db.server.is_mariadb else EXECUTED)
+
+
+def expect_applied(reader: Reader) -> None:
+    """Have the look's next request answer `lists_as_applied`."""
+    reader.expect([APPLIED_IN_MARIADB if reader.db.server.is_mariadb else EXECUTED])
+
+
+def lists_as_applied(reader: Reader, transactions: GtidSet) -> bool:
+    return _gtids(reader, APPLIED_IN_MARIADB if reader.db.server.is_mariadb else EXECUTED).includes(transactions)
 
 
 def has_applied(db: Database, transactions: GtidSet) -> bool:
     """Also as a replica of MariaDB that does not log what it applies."""
-    if _gtids(db, "gtid_binlog_state" if db.server.is_mariadb else "gtid_executed").includes(transactions):
+    if lists_as_applied(reader := Reader(db), transactions):
         return True
-    return db.server.is_mariadb and _gtids(db, "gtid_slave_pos").includes(transactions)
+    return db.server.is_mariadb and _gtids(reader, "SELECT @@global.gtid_slave_pos").includes(transactions)
 
 
 def visible_count(db: Database, at_least: int = 0, *, known: int | None = None) -> int:
@@ -60,18 +71,26 @@ def visible_count(db: Database, at_least: int = 0, *, known: int | None = None) 
 
     `known` is an earlier result on the same connection.
     """
-    if not db.server.is_mariadb:
-        if at_least:
-            _await(db, lambda: logged(db).count >= at_least)
-        return logged(db).count
+    if at_least and not db.server.is_mariadb:
+        _await(db, lambda: logged(db).count >= at_least)
     with (reader := Reader(db)).one_look():
-        reader.expect([LOGGED_IN_MARIADB, showing_status(db), COMMITTED])
-        if (count := gtids.parse(reader.one(LOGGED_IN_MARIADB), is_mariadb=True).count) == known:
-            return count
-        end = log_status(reader)
-        if _has_committed(reader, end):
-            return count
-    _await(db, lambda: _has_committed(reader, end))
+        expect_visible(reader)
+        return visible_in_look(reader, known)
+
+
+def expect_visible(reader: Reader) -> None:
+    """Have the look's next request answer `visible_in_look`.  The order of the statements matters."""
+    db = reader.db
+    reader.ask_again([LOGGED_IN_MARIADB, showing_status(db), COMMITTED] if db.server.is_mariadb else [EXECUTED])
+
+
+def visible_in_look(reader: Reader, known: int | None = None) -> int:
+    """Return `visible_count` as of the request that followed `expect_visible`."""
+    if not reader.db.server.is_mariadb:
+        return _gtids(reader, EXECUTED).count
+    count = _gtids(reader, LOGGED_IN_MARIADB).count
+    if count != known and not _has_committed(reader, end := log_status(reader)):
+        _await(reader.db, lambda: _has_committed(Reader(reader.db), end))
     return count
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
@@ -13,9 +13,9 @@ from crdtsync.hub.connectors.mysql.batches import raw_results
 from crdtsync.hub.connectors.mysql.database import quote, table_name, text_literal, unavailable_on_error
 from crdtsync.hub.connectors.mysql.drawing import Drawer
 from crdtsync.hub.connectors.mysql.inserter import Inserter
+from crdtsync.hub.connectors.mysql.queries import STATUS, about
 from crdtsync.hub.connectors.mysql.rows import version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
-from crdtsync.hub.connectors.mysql.tables import last_id
 from crdtsync.hub.connectors.numbering import Drawn, Numbering
 from crdtsync.hub.spec import Flow
 
@@ -41,6 +41,10 @@ class MySQLNumbering(Numbering):
     def query(self, statement: str) -> list[Any]:
         with unavailable_on_error():
             return self._db.texts(statement)
+
+    def run(self, statements: Iterable[str]) -> None:
+        with unavailable_on_error():
+            self._db.run(statements)
 
     def queries(self, statements: Sequence[str]) -> list[list[Any]]:
         with unavailable_on_error():
@@ -68,11 +72,12 @@ class MySQLNumbering(Numbering):
                 table = self._tables.require(flow.resource)
                 if (given := int(self._tables.reader.status(table.full_name).last_id or 0)) >= highest:
                     return given
+            # MariaDB alters a locked table only if the sequences of its defaults are locked too.
+            locked = dict.fromkeys([table.sql, *CALLED_SEQUENCE.findall(table.definition)])
+            locking = f"LOCK TABLES {', '.join(f'{name} WRITE' for name in locked)}"
             with self._db.apart() as db:
-                # MariaDB alters a locked table only if the sequences of its defaults are locked too.
-                sequences = CALLED_SEQUENCE.findall(table.definition)
-                db.run([f"LOCK TABLES {', '.join(f'{name} WRITE' for name in dict.fromkeys([table.sql, *sequences]))}"])
-                if (given := last_id(db, table)) < highest:
+                _, ((*_, last),) = raw_results(db, [locking, *about(STATUS, [table.full_name])])
+                if (given := int(last or 0)) < highest:
                     db.run([f"ALTER TABLE {table.sql} AUTO_INCREMENT = {highest + 1}"])
             return given
 

@@ -73,14 +73,15 @@ class Snapshot:
         digest = f"SHA2(CONCAT_WS(',', {', '.join(map(_hashed, columns.values()))}), 256)"
         self._hash = f"CAST(CONV(LEFT({digest}, 15), 16, 10) AS UNSIGNED)"
 
-    def scan(self, position: Any, total: int | None) -> Iterator[Page]:
+    def scan(self, position: Any, total: int | None, visible: int | None) -> Iterator[Page]:
+        """`visible` is a `horizon.visible_count` of just now, which serves for the first page."""
         if not self._is_resumable:  # an interrupted scan starts again
             yield from (Page(events, total=total) for events in self._read_at_once())
             return
         last = tuple(position[1]) if position and position[0] == self._layout(self._order.names) else None
         is_full = True
         while is_full:
-            version = self._version()
+            version, visible = self._version(visible), None
             rows, is_full = self._page(self._source.format.sql, last, None, PAGE_ROWS)
             events = self._events(rows, version)
             last = self._key_of(rows[-1]) if rows else last
@@ -151,10 +152,10 @@ class Snapshot:
             raise NotImplementedError  # the table has got another key.  The hub forgets its ranges, and scans once
         return tuple(position[1]) if position else None
 
-    def _version(self) -> int:
+    def _version(self, visible: int | None = None) -> int:
         if self._offset is None:
             return 0
-        self._visible = horizon.visible_count(self._db, known=self._visible)
+        self._visible = horizon.visible_count(self._db, known=self._visible) if visible is None else visible
         return version_at(self._visible, self._offset)
 
     def _events(self, rows: list[RawRow], version: int) -> list[Event]:

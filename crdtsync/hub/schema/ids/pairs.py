@@ -143,8 +143,7 @@ class PairTable:
         return [f"'{key}'" for key in keys] if HARMLESS.fullmatch("".join(keys)) else list(map(self.db.text, keys))
 
     def run(self, statements: Iterable[str]) -> None:
-        for statement in statements:
-            self.db.query(statement)
+        self.db.run(statements)
 
     def insert(self, resource: str, rows: Iterable[Row]) -> None:
         self.run(self.insert_sql(resource, rows))
@@ -276,28 +275,33 @@ class Pairs:
 
     def ids(self, keys: Collection[str]) -> tuple[dict[str, int], Keys]:
         """The ids of those keys that have one now, whether or not there is a row; and the keys of those ids."""
-        claims = [(key, id) for key, id in self.spelling.ids_in(keys) if abs(id) <= ID_MAX]
-        claims += self._claims(keys)
-        known = self.keys({id for _, id in claims})
-        if known.later or len(claims) > len(dict(claims)):
-            claims.sort(key=lambda claim: (claim[1] in known.paired, known.since(claim[1])))  # so that the latest wins
-        return {key: id for key, id in claims if known.at(id) == key}, known
+        claims = self._spelled(keys) + self._claims(keys)
+        return _confirmed(claims, self.keys({id for _, id in claims}))
+
+    @classmethod
+    def ids_together(cls, wanted: Mapping[Pairs, Collection[str]]) -> dict[Pairs, tuple[dict[str, int], Keys]]:
+        """Do the work of `ids` for several tables of one database, in two requests."""
+        claims, searches, queries = {}, [], []
+        for pairs, keys in wanted.items():
+            claims[pairs] = pairs._spelled(keys)
+            if (table := pairs.table) is not None:
+                for search in _searches(keys):
+                    searches.append((pairs, search))
+                    queries.append(table.select_sql(pairs.flow.first_resource, "hub_key", table.texts(search.names)))
+        answers = next(iter(wanted)).db.look_up(queries) if queries else []
+        for (pairs, search), rows in zip(searches, answers, strict=True):
+            claims[pairs] += search.claims_in(parsed(rows))
+        known = cls.keys_together({pairs: {id for _, id in found} for pairs, found in claims.items()})
+        return {pairs: _confirmed(found, known[pairs]) for pairs, found in claims.items()}
+
+    def _spelled(self, keys: Collection[str]) -> list[tuple[str, int]]:
+        """Return (key, id) of the keys that name an id of this table by their spelling."""
+        return [(key, id) for key, id in self.spelling.ids_in(keys) if abs(id) <= ID_MAX]
 
     def _claims(self, keys: Collection[str]) -> list[tuple[str, int]]:
         """(key, id) of the stored pairs that have these keys."""
-        if self.table is None:
-            return []
-        found = []
-        possible = keys if _can_be_key("".join(keys)) else list(filter(_can_be_key, keys))
-        longest = max(map(len, possible), default=0)
-        for some in chunks(possible, min(KEY_CHARACTERS_AT_ONCE // (longest + 1) + 1, VALUES_AT_ONCE // 2)):
-            wanted, by_block = set(some), blocks.keys_by_block(some)
-            for row in self._named(wanted.union(by_block)):
-                if row[1] <= blocks.SINCE_MAX:
-                    found += Block.of(row).claims(by_block.get(row[2], ()))
-                elif row[1] >= 0 and row[2] in wanted:
-                    found.append((row[2], row[0]))
-        return found
+        searches = () if self.table is None else _searches(keys)
+        return [claim for search in searches for claim in search.claims_in(self._named(search.names))]
 
     def _named(self, names: set[str]) -> Collection[Row]:
         """Return the rows that have these texts in `hub_key`, and perhaps others."""
@@ -379,12 +383,51 @@ class Pairs:
         return None if highest is None else int(highest)
 
     def with_rows(self, ids: Collection[int]) -> set[int]:
-        found: set[int] = set()
-        for values, spans in _look_ups(blocks.ids_by_block(ids), with_starts=False):
-            select = f"SELECT {self._id} FROM {self._rows} WHERE"
-            (rows,) = self.db.look_up([self.db.look_up_sql(select, self._id, [*map(str, values)], spans)])
-            found.update([int(id) for (id,) in rows])
-        return found.intersection(ids)
+        queries = self._rows_sql(blocks.ids_by_block(ids), self._id)
+        return {int(id) for rows in self.db.look_up(queries) for (id,) in rows}.intersection(ids) if queries else set()
+
+    def taken(self, ids: Collection[int]) -> set[int]:
+        """Return those of some ids that have a row or a pair."""
+        by_block = blocks.ids_by_block(ids)
+        for_rows = self._rows_sql(by_block, f"{self._id}, 0, ''")  # in the form of a pair
+        answers = self.db.look_up([*for_rows, *self._stored_sql(by_block)])
+        with_rows = {int(id) for rows in answers[: len(for_rows)] for id, _, _ in rows}.intersection(ids)
+        stored = self._without_marks(map(parsed, answers[len(for_rows) :]))
+        return with_rows.union(self._keys_in(stored, ids, by_block).paired)
+
+    def _rows_sql(self, by_block: Mapping[int, list[int]], columns: str) -> list[str]:
+        select, look_ups = f"SELECT {columns} FROM {self._rows} WHERE", _look_ups(by_block, with_starts=False)
+        return [self.db.look_up_sql(select, self._id, [*map(str, values)], spans) for values, spans in look_ups]
+
+
+class _Search:
+    """Holds the keys of one look-up.  Their pairs are in the rows that have one of the `names` in `hub_key`."""
+
+    def __init__(self, keys: list[str]) -> None:
+        self._keys, self._by_block = set(keys), blocks.keys_by_block(keys)
+        self.names = self._keys.union(self._by_block)
+
+    def claims_in(self, rows: Iterable[Row]) -> list[tuple[str, int]]:
+        found: list[tuple[str, int]] = []
+        for row in rows:
+            if row[1] <= blocks.SINCE_MAX:
+                found += Block.of(row).claims(self._by_block.get(row[2], ()))
+            elif row[1] >= 0 and row[2] in self._keys:
+                found.append((row[2], row[0]))
+        return found
+
+
+def _searches(keys: Collection[str]) -> Iterator[_Search]:
+    possible = keys if _can_be_key("".join(keys)) else list(filter(_can_be_key, keys))
+    longest = max(map(len, possible), default=0)
+    return map(_Search, chunks(possible, min(KEY_CHARACTERS_AT_ONCE // (longest + 1) + 1, VALUES_AT_ONCE // 2)))
+
+
+def _confirmed(claims: list[tuple[str, int]], known: Keys) -> tuple[dict[str, int], Keys]:
+    """Return the result of `Pairs.ids`: a claim holds if its id still has that key."""
+    if known.later or len(claims) > len(dict(claims)):
+        claims.sort(key=lambda claim: (claim[1] in known.paired, known.since(claim[1])))  # so that the latest wins
+    return {key: id for key, id in claims if known.at(id) == key}, known
 
 
 def _look_ups(

@@ -116,8 +116,9 @@ class Writer:
             self._parents[column] = [None if value is None else str(value) for value in values]
 
     def _look_up(self) -> None:
-        for entity, wanted in self.wanted_keys().items():
-            self._look_up_entity(entity, wanted)
+        wanted = {pairs: keys for entity, keys in self.wanted_keys().items() if (pairs := self._pairs_of(entity))}
+        for pairs, (ids, known) in next(iter(wanted)).ids_together(wanted).items() if wanted else ():
+            self._take_ids(pairs, wanted[pairs], ids, known)
 
     def wanted_keys(self) -> dict[str, set[str]]:
         """Return, by entity, the keys whose ids the writes need."""
@@ -134,10 +135,8 @@ class Writer:
             keys[self._flow.entity].update(self._own_keys, [str(old[self._table.id]) for old in olds])
         return {entity: wanted for entity, wanted in keys.items() if wanted}
 
-    def _look_up_entity(self, entity: str, wanted: set[str]) -> None:
-        pairs = self._pairs_of(entity)
-        assert pairs is not None
-        ids, known = pairs.ids(wanted)
+    def _take_ids(self, pairs: Pairs, wanted: set[str], ids: dict[str, int], known: Keys) -> None:
+        entity = pairs.flow.entity
         self._ids[entity], self.keys[entity] = ids, known
         if entity not in self._references.values():
             return
@@ -410,7 +409,7 @@ class Writer:
         if not wanted:
             return {}
         freed, ids = pairs.db.highest_freed(self._flow), set(wanted.values())
-        taken = pairs.with_rows(ids) | pairs.keys(ids).paired.keys()
+        taken = pairs.taken(ids)
         return {place: id for place, id in wanted.items() if not 0 < id <= freed and id not in taken}
 
     def _takes_ids(self, pairs: Pairs) -> bool:

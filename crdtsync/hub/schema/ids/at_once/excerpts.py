@@ -85,6 +85,13 @@ class Excerpt(Pairs):
 
     # -- the reads of `Pairs`
 
+    @classmethod
+    def ids_together(cls, wanted: Mapping[Pairs, Collection[str]]) -> dict[Pairs, tuple[dict[str, int], Keys]]:
+        return {pairs: pairs.ids(keys) for pairs, keys in wanted.items()}
+
+    def taken(self, ids: Collection[int]) -> set[int]:
+        return self.with_rows(ids).union(self.keys(ids).paired)
+
     def _claims(self, keys: Collection[str]) -> list[tuple[str, int]]:
         claims = super()._claims(keys)
         renamed = {id for id, since, _ in self._read if since > 0}
