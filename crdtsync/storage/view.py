@@ -24,6 +24,7 @@ from crdtsync.storage.util.timeslice import sort_in_slices
 T = TypeVar("T")
 SLICE = 1000  # rows per slice
 ESTIMATED_FROM = 50_000  # rows in the table; any delta of a smaller one is read quickly
+LOOKUP_COST = 4  # looking up a row costs at least as much as scanning this many
 PROBES, PROBE_EVENTS = 64, 16  # the places at which an estimate reads the event log, and the events at each
 
 
@@ -62,21 +63,21 @@ class View:
         for rows in self._table_rows(clock):
             yield rows_newer(rows, clock) if clock else rows
 
-    def estimate_if_most(self, clock: Clock) -> int:
-        """Estimate the bytes of the table's rows beyond `clock` if they are most of a large table; else return 0.
+    def estimate_if_many(self, clock: Clock) -> int:
+        """Estimate the bytes of the table's rows beyond `clock` if they are much of a large table; else return 0.
 
         The number of events says little, since a few rows may have them all. So this samples the event log.
         """
         spans = {actor: range(clock.get(actor, 0), last) for actor, last in self._table_clock.items()}
         events = sum(map(len, spans.values()))
-        if self._table_count < ESTIMATED_FROM or 2 * events < self._table_count:
+        if self._table_count < ESTIMATED_FROM or LOOKUP_COST * events < self._table_count:
             return 0
         stride, keys = max(events // PROBES, PROBE_EVENTS), set[bytes]()
         for actor, span in spans.items():
             for after in span[stride // 2 :: stride]:
                 keys.update(self._probe(actor, after))
         scale = stride / PROBE_EVENTS
-        if 2 * scale * len(keys) < self._table_count:
+        if LOOKUP_COST * scale * len(keys) < self._table_count:
             return 0
         size = sum(map(rows_size, in_pages(self._look_up(sorted(keys)))))
         return int(size * min(scale, self._table_count / len(keys)))
@@ -130,12 +131,12 @@ class View:
     def _table_rows(self, clock: Clock) -> Iterator[list[Row]]:
         """Yield the table rows that the event log refers to and that no memtable shadows.
 
-        Scans the entire table instead if most rows are needed, or if the event log is corrupt or refers to a missing
+        Scans the entire table instead if many rows are needed, or if the event log is corrupt or refers to a missing
         row (whose key is corrupt). The scan gives the same result, and detects the corruption.
         """
         number, snapshot, seen = self._bucket.number, self._snapshot, set[bytes]()
         active, frozen = self._active, self._frozen
-        full_scan = not any(clock.get(actor) for actor in self._table_clock) or self.estimate_if_most(clock) > 0
+        full_scan = not any(clock.get(actor) for actor in self._table_clock) or self.estimate_if_many(clock) > 0
         if not full_scan:
             for keys in in_slices(self._logged(clock)):
                 fresh = {key for key in keys if key is not None and key not in seen and not self._in_memtables(key)}

@@ -193,3 +193,18 @@ def test_a_lone_node_collects_its_removals_before_they_reach_the_table(crdtsync_
         while len(deleted) < 600:
             deleted.update(change.key for change in consumer.next(30) if change.deleted)
     assert list(node.keys()) == ["later"]
+
+
+def test_a_node_that_only_missed_writes_joins_just_its_own_rows_into_a_snapshot(crdtsync_cluster, monkeypatch):
+    a, b = cluster = crdtsync_cluster(2, **QUICK, transfer_bytes_max=1)
+    b.update_many({name: {"a": 1} for name in ("kept", "changed", "deleted")})
+    cluster.wait_converged()
+    cluster.partition(0)
+    a.delete("deleted")
+    a.update_many({name: {"a": "x" * 500} for name in ("changed", *map(str, range(3000)))})
+    installer, joined = b.local.store.installer, []
+    merge = installer._merge
+    monkeypatch.setattr(installer, "_merge", lambda hidden, rows: joined.extend(rows) or merge(hidden, rows))
+    cluster.heal()
+    cluster.wait_converged(30)
+    assert list(b.items()) == list(a.items()) and len(joined) == 2

@@ -74,7 +74,7 @@ class DeltaReader:
         """Like `read`, as a generator that yields between time slices. A small delta takes a single slice.
 
         It reads the state as of the first slice. Exhaust or close it: until then it holds a snapshot of the table.
-        With `may_estimate`, it returns None at once for most of a large bucket if a sample shows that to be too much.
+        With `may_estimate`, it returns None at once for much of a large bucket if a sample shows that to be too much.
         """
         core, catalog = self._core, self._catalog
         core.wal.check_usable()
@@ -99,7 +99,7 @@ class DeltaReader:
             else:
                 with closing(view):
                     # The table reuses no page while the view is open, so a read that is thrown away costs much disk.
-                    if may_estimate and view.estimate_if_most(known) > bytes_max:
+                    if may_estimate and view.estimate_if_many(known) > bytes_max:
                         return None
                     rows = yield from _collect_up_to(view.rows_beyond(known), bytes_max)
             refuse_damaged(held)

@@ -129,7 +129,9 @@ class SnapshotInstaller:
             return self._install_replacing(hidden, live, unflat(hidden.staged["covered"]))
         with self._tracking_writes(hidden.name) as touched:
             applied = ApplyResult(rows=hidden.count())
-            if not self._is_empty(hidden.name):
+            if self._is_ahead(hidden):
+                applied = self._merge_live_keys(hidden)
+            elif not self._is_empty(hidden.name):
                 applied = self._merge_staged_keys(hidden)
                 self._copy_other_keys(hidden)
             with self._caught_up(hidden.name, touched, lambda keys: self._merge_keys(hidden, keys)):
@@ -276,6 +278,30 @@ class SnapshotInstaller:
         finally:
             with core.lock:
                 core.on_change.remove(track)
+
+    def _is_ahead(self, hidden: Bucket) -> bool:
+        """Return whether a snapshot has every event of a bucket that is not empty, as after a plain outage."""
+        with self._core.lock:
+            return not self._is_empty(hidden.name) and covers(hidden.clock, self._core.named[hidden.name].clock)
+
+    def _merge_live_keys(self, hidden: Bucket) -> ApplyResult:
+        """Join each live row into a snapshot that `_is_ahead`.
+
+        Its other rows need no join: it has every removal that is known here, so at most a tombstone is collected again.
+        """
+        core = self._core
+        total = ApplyResult(rows=hidden.count())
+        start: bytes | None = b""
+        while start is not None:
+            with core.lock, core.errors:
+                rows, start = core.named[hidden.name].scan_page(b"", start, core.config.slice_rows)
+                staged = {key: hidden.get(key) for key, _ in rows}
+                applied = self._merge(hidden, {key: staged[key] for key, image in rows if staged[key] != image})
+            total.rows += applied.rows - sum(map(bool, staged.values()))
+            total.conflicts += applied.conflicts
+            self._checkpointer.checkpoint_if_large()
+            core.let_others_in()
+        return total
 
     def _merge_staged_keys(self, hidden: Bucket) -> ApplyResult:
         """Join each staged row with the live row of the same key."""
