@@ -46,6 +46,20 @@ def test_reported_durable_vector_never_exceeds_the_reported_vector(read: str, mo
     check(announcements[0], node.config)
 
 
+def test_a_change_of_a_durable_vector_names_the_authors_own_writes() -> None:
+    """Without them, a peer that has missed the earlier heartbeats would take its fence for stable too early."""
+    cluster, (author, other, _) = mesh(3)
+    author.add("k", "renewal")
+    cluster.run(10.0)
+    cluster.sent.clear()
+    other.add("k", "fence")
+    cluster.run(10.0)
+    heartbeats = [each for _, _, each in sent(cluster, m.Announce) if isinstance(each, m.Announce)]
+    vectors = [clocks for each in heartbeats if each.node == author.store.node for clocks in each.buckets]
+    changes = [clocks.synced for clocks in vectors if clocks.synced and not clocks.whole]
+    assert changes and all(author.store.identity.actor() in synced for synced in changes)
+
+
 @pytest.mark.long
 def test_vectors_too_large_for_one_frame_are_split() -> None:
     """An oversized frame would never be sent. This covers new links, full heartbeats and relayed ones."""

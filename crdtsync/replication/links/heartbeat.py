@@ -4,8 +4,8 @@ Failure detection, clock skew, lag, anti-entropy and garbage collection all depe
 
 - The member list is replaced by its digest if the peer has reported the same list.
 - A peer gets the vectors of the buckets that it holds.
-- Only changed vector entries are sent. Each entry is absolute, so a lost heartbeat makes the receiver underestimate,
-  never overestimate. One heartbeat in `FULL_EVERY` is complete.
+- Only changed vector entries are sent, and the author's own. Each is absolute, so a lost heartbeat makes the receiver
+  underestimate, never overestimate. One heartbeat in `FULL_EVERY` is complete.
 - A heartbeat too large for a frame is split into several messages. A bucket that a message omits is unchanged.
 - Other nodes' heartbeats are relayed with their author's member list, so that GC also works in a partial mesh.
 """
@@ -142,7 +142,18 @@ class Heartbeats:
         # A retirement can shorten the vectors without adding to them. Peers would read an empty change as corrupt rows.
         if not new and not new_synced:
             return BucketClocks(bucket, clock, synced, whole=True)
+        if new_synced:
+            new_synced = self._written_by(self.ctx.store.node, synced) | new_synced
         return BucketClocks(bucket, new, new_synced, whole=False)
+
+    def _written_by(self, node: str, synced: Clock) -> Clock:
+        """Return the entries of a node's durable vector that may be its own writes.
+
+        RULE: they go with every change of that vector. A peer that has missed a heartbeat would otherwise count the
+        change as stable while earlier writes of that node, such as a renewal, are still on their way.
+        """
+        node_of = self.ctx.store.identity.node_of
+        return {actor: seq for actor, seq in synced.items() if node_of(actor) in (node, None)}
 
     def _send_advertisements(self) -> None:
         """Send the vectors that `Gossip` wants peers to learn before the next regular heartbeat."""
@@ -407,6 +418,7 @@ class Heartbeats:
         if holds is not None:
             counting = {bucket: vector for bucket, vector in counting.items() if holds(bucket)}
         news = {b: new for b, vector in counting.items() if (new := missing(sent.get(b, {}), vector))}
+        news = {b: self._written_by(author.node, author.synced.get(b, {})) | new for b, new in news.items()}
         news |= {bucket: author.synced.get(bucket, {}) for bucket in news if bucket in author.leased}
         changes = [BucketClocks(b, new, new, whole=False, leased=author.leased.get(b)) for b, new in news.items()]
         last = author.last_announce
