@@ -131,9 +131,9 @@ def test_reader_is_notified_when_its_transfer_fails() -> None:
     answering = writer.store.deltas.read_sliced
     failed: list[str] = []
 
-    def once(bucket: str, clock: dict[int, int], *more: int) -> Generator[None, None, Delta | None]:
+    def once(bucket: str, clock: dict[int, int], *more: int, **options: bool) -> Generator[None, None, Delta | None]:
         if bucket != "big" or failed or more[-1] != writer.engine.ctx.settings.transfer_bytes_max:
-            return (yield from answering(bucket, clock, *more))
+            return (yield from answering(bucket, clock, *more, **options))
         failed.append(bucket)
         raise Overloaded("The disk fails once.")
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from hashlib import blake2b
 from itertools import chain, groupby
-from operator import concat
+from operator import add
 from typing import Any, cast
 
 import msgspec
@@ -114,7 +114,7 @@ def encode_metas(keys: list[bytes], values: Iterable[Any]) -> list[tuple[bytes, 
     """Return each key with the result of `encode_meta` for its value."""
     bodies = list(map(pack, values))
     checksums = map(LENGTH.pack, map(zlib.crc32, bodies, map(zlib.crc32, keys)))
-    return list(zip(keys, map(concat, checksums, bodies), strict=True))
+    return list(zip(keys, map(add, checksums, bodies), strict=True))
 
 
 def decode_meta(key: bytes, value: bytes, what: str) -> Any:
