@@ -171,6 +171,21 @@ class Deadlines:
                     self.changed.setdefault(rowkey, {})[entry] = None
         self._unread.clear()
 
+    def skip_reported(self, old: Deadlines) -> None:
+        """Forget the revivals that have been written for `old`, the index of the bucket that a snapshot replaces.
+
+        Otherwise each snapshot would cause them again, and they could be large enough to cause the next snapshot.
+        """
+        old._read_notices()
+        if not old.notices:
+            return
+        self._read_notices()
+        unreported = {_name(scope) for scopes in (old.listed, *old.changed.values()) for scope in scopes}
+        for rowkey in self.changed.keys() & old.notices.keys():
+            self.changed[rowkey] = {it: clock for it, clock in self.changed[rowkey].items() if _name(it) in unreported}
+            if not self.changed[rowkey]:
+                del self.changed[rowkey]
+
     def _within(self, entry: bytes) -> list[tuple[bytes, Deadline]]:
         scopes = self.by_name.get(entry[: entry.index(0)].decode(), {})
         if entry in scopes and (len(scopes) == 1 or entry.count(0) > 1):

@@ -208,3 +208,21 @@ def test_a_node_that_only_missed_writes_joins_just_its_own_rows_into_a_snapshot(
     cluster.heal()
     cluster.wait_converged(30)
     assert list(b.items()) == list(a.items()) and len(joined) == 2
+
+
+def test_a_snapshot_does_not_repeat_a_revival(crdtsync_cluster, monkeypatch):
+    a, b = cluster = crdtsync_cluster(2, **QUICK, transfer_bytes_max=1)
+    a.lwwregister("k").set(1, ttl=100)
+    cluster.wait_converged()
+    set_ahead(a, monkeypatch, 200)  # its notice stays until the other clock has passed the deadline
+    until(lambda: listed(b), 30)
+    b.expire("k", 9000)
+    until(lambda: not rows_of(b).deadlines.changed, 30)
+    b._maintenance.stop()
+    cluster.partition(0)
+    before = rows_of(b)
+    a.update_many({str(number): {"a": "x" * 500} for number in range(3000)})
+    cluster.heal()
+    cluster.wait_converged(30)
+    deadlines = rows_of(b).deadlines
+    assert rows_of(b) is not before and not deadlines.has_notices() and deadlines.notices and not deadlines.changed

@@ -382,6 +382,7 @@ class SnapshotInstaller:
         if live is not None:
             before, synced = dict(live.clock), dict(live.synced)
             self._applier.join(hidden, [], before, dict(live.floor) if keeps_floor else {}, live.stamp_floor)
+            hidden.deadlines.skip_reported(live.deadlines)
         _mark_unsynced(hidden, synced)
         hidden.table_clock = join(hidden.table_clock, hidden.clock)  # the merged rows preceded their version vector
         self._swap(hidden, 0 if live is None else live.number)
