@@ -225,6 +225,37 @@ def test_a_trial_leaves_nothing_behind(far):
     assert far.deliver(customers=[insert(2, name="Ben")]) is None
 
 
+def test_a_counter_may_count_in_tens(far, kind):
+    tens = "ALTER SEQUENCE orders_id_seq INCREMENT 10" if kind == "postgres" else "SET auto_increment_increment = 10"
+    far.connector._tables.db.query(tens)
+    for keys in [12], [22, 42], [32], ["shop-1", "shop-2"]:
+        assert far.check_out(*keys) and far.trips == 2
+    assert list(map(far.paid_orders().get, ["o12", "o22", "o32", "o42"])) == [12, 22, 32, 42]
+    assert far.paid_orders()["oshop-1"] % 10 == far.paid_orders()["oshop-2"] % 10 == 1
+
+
+def rows_read(far, kind):
+    query = far.connector._tables.db.query
+    if kind != "postgres":
+        return sum(int(count) for _, count in query("SHOW GLOBAL STATUS LIKE 'Handler_read%'"))
+    query("SELECT pg_stat_force_next_flush()")
+    return query(
+        "SELECT sum(seq_tup_read) + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes) FROM pg_stat_user_tables"
+    )[0][0]
+
+
+@pytest.mark.long
+def test_neither_request_scans_the_pairs(far, kind):
+    ids = range(2, 10_000)
+    far.db.run(
+        "INSERT INTO orders (name) VALUES " + ", ".join(f"('o{id}')" for id in ids),
+        f"INSERT INTO {PAIRS} VALUES " + ", ".join(f"('orders', {id}, 0, '{id}')" for id in ids),
+    )
+    before = rows_read(far, kind)
+    assert far.deliver(orders=[update(77, name="new", customer=1), insert(10_000, name="last", customer=1)])
+    assert 0 < rows_read(far, kind) - before < len(ids) / 2
+
+
 def check_out_often(db, name, is_enough):
     count = 0
     with db.cursor() as cursor:

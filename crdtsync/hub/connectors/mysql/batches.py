@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import pymysql
@@ -61,14 +61,18 @@ def _answers(db: Database, script: list[str]) -> list[Answer]:
 
 def raw_results(db: Database, statements: Iterable[str]) -> list[list[Any]]:
     """Return the rows of each query, as `Database.raw_rows` has them.  Raises the first error."""
-    results = []
+    scripts = within_size(statements, len, SCRIPT_CHARACTERS)
+    with db.held():
+        return [rows for script in scripts for rows in each_raw_result(db, ";".join(script))]
+
+
+def each_raw_result(db: Database, text: str) -> Iterator[list[Any]]:
+    """Make one request, and yield the rows of its statements until one fails."""
     with db.held() as connection, connection.cursor() as cursor, undecoded(connection):
-        for script in within_size(statements, len, SCRIPT_CHARACTERS):
-            cursor.execute(";".join(script))
-            results.append(list(cursor.fetchall()))
-            while cursor.nextset():
-                results.append(list(cursor.fetchall()))
-    return results
+        cursor.execute(text)
+        yield list(cursor.fetchall())
+        while cursor.nextset():
+            yield list(cursor.fetchall())
 
 
 def _as_text(value: bytes) -> str:

@@ -12,7 +12,7 @@ from typing import Any
 import pymysql
 
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.mysql.at_once.script import each_raw_result
+from crdtsync.hub.connectors.mysql.batches import each_raw_result
 from crdtsync.hub.connectors.mysql.database import LOCKED, Database, error_number, quote, text_literal
 from crdtsync.hub.connectors.mysql.drawing import has_row_in
 from crdtsync.hub.connectors.mysql.literals import literals_of

@@ -5,11 +5,12 @@ The server skips all statements after one that fails, so the number of its answe
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Any
 
 import pymysql
 
+from crdtsync.hub.connectors.mysql.batches import each_raw_result
 from crdtsync.hub.connectors.mysql.database import LOCKED, Database, error_number
 from crdtsync.hub.connectors.mysql.delivery_numbers import storing_statements
 from crdtsync.hub.connectors.mysql.refusals import PACKET_MARGIN
@@ -65,16 +66,3 @@ class Script:
         for place, answer in self._answers.items():
             answer += self._answered[len(self.checks) + place]
         return True
-
-
-def each_raw_result(db: Database, text: str) -> Iterator[Rows]:
-    """Make one request, and yield the rows of its statements until one fails."""
-    with db.held() as connection, connection.cursor() as cursor:
-        decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
-        try:
-            cursor.execute(text)
-            yield list(cursor.fetchall())
-            while cursor.nextset():
-                yield list(cursor.fetchall())
-        finally:
-            connection.decoders, connection.use_unicode = decoders, True
