@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from crdtsync.hub._native import MySQLColumns
 
 SCRIPT_CHARACTERS = 200_000  # of the statements in one round trip; four bytes each fit the smallest usual packet limit
+WRITTEN_CHARACTERS_MAX = 1_000_000  # the same for `run`, where the server's limit allows it
 LOCK_TIMEOUT = 1205  # an error number
 LOCKED = (LOCK_TIMEOUT, 1213, 3572)  # error numbers: that, a deadlock, and NOWAIT
 
@@ -88,6 +89,7 @@ class Database(Borrower[MySQLSession]):
         self.settings, self._folder = settings, folder
         self.address = Address.parse(settings.url)
         self._depth = 0  # of `transaction`
+        self._opening: list[str] = []  # its first statement, which waits to share the request of a `run`
         self._row_seconds: int | None = None  # of `wait_for_rows`
         self.warnings = 0  # that the statements of `run` have caused
 
@@ -114,6 +116,16 @@ class Database(Borrower[MySQLSession]):
 
     def _outage(self, message: str) -> Exception:
         return pymysql.OperationalError(CR.CR_SERVER_LOST, message)
+
+    @contextmanager
+    def held(self) -> Iterator[Any]:
+        with super().held() as connection:
+            self._send_opening()
+            yield connection
+
+    def _send_opening(self) -> None:
+        while self._opening:
+            self.session.connection.query(self._opening.pop())
 
     def another(self) -> Database:
         """Return one whose statements are outside this one's transaction.  The caller closes it."""
@@ -236,10 +248,16 @@ class Database(Borrower[MySQLSession]):
     def run(self, statements: Iterable[str]) -> list[int]:
         """Execute statements in order, several in each round trip.  Returns the id that each has generated, or 0."""
         ids = []
-        with self.held() as connection, connection.cursor() as cursor:
-            for script in within_size(statements, len, SCRIPT_CHARACTERS):
-                cursor.execute(";".join(script))
-                more = True
+        with super().held() as connection, connection.cursor() as cursor:
+            size_max = min(max(self.server.packet_max // 5, SCRIPT_CHARACTERS), WRITTEN_CHARACTERS_MAX)
+            for script in within_size(statements, len, size_max):
+                if len(script[0]) > size_max:  # it may leave no room in its packet
+                    self._send_opening()
+                opening = self._opening
+                request = ";".join([*opening, *script]).encode()  # if this fails, the opening is still to be sent
+                self._opening = []
+                cursor.execute(request)
+                more = not opening or cursor.nextset()
                 while more:
                     ids.append(cursor.lastrowid)
                     self.warnings += cursor.warning_count
@@ -293,7 +311,7 @@ class Database(Borrower[MySQLSession]):
         """Commits at its end, by `commit` if that is given, or rolls back.  Within another it is a savepoint."""
         savepoint = f"SAVEPOINT crdtsync{self._depth}" if self._depth else ""
         with self.held():
-            self.run([savepoint or "START TRANSACTION"])
+            self._opening = [savepoint or "START TRANSACTION"]
             self._depth += 1
             try:
                 yield
@@ -310,7 +328,7 @@ class Database(Borrower[MySQLSession]):
                 elif not self.session.in_transaction:  # otherwise the next savepoint of its name replaces it
                     self.run([f"RELEASE {savepoint}"])  # which fails, since the server has rolled everything back
             finally:
-                self._depth -= 1
+                self._depth, self._opening = self._depth - 1, []
                 if not self._depth:
                     self._wait_as_usual()
 

@@ -47,7 +47,15 @@ def _gtids(reader: Reader, query: str) -> GtidSet:
 
 def logged(db: Database) -> GtidSet:
     """The transactions up to now.  MySQL lists one once it is visible, and MariaDB once it is logged."""
-    return _gtids(Reader(db), LOGGED_IN_MARIADB if db.server.is_mariadb else EXECUTED)
+    return logged_in_look(Reader(db))
+
+
+def logged_sql(db: Database) -> str:
+    return LOGGED_IN_MARIADB if db.server.is_mariadb else EXECUTED
+
+
+def logged_in_look(reader: Reader) -> GtidSet:
+    return _gtids(reader, logged_sql(reader.db))
 
 
 def expect_applied(reader: Reader) -> None:

@@ -16,6 +16,7 @@ from crdtsync.hub.connectors.mysql.inserter import Inserter
 from crdtsync.hub.connectors.mysql.queries import STATUS, about
 from crdtsync.hub.connectors.mysql.rows import version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
+from crdtsync.hub.connectors.mysql.tables import Relation
 from crdtsync.hub.connectors.numbering import Drawn, Numbering
 from crdtsync.hub.spec import Flow
 
@@ -72,14 +73,9 @@ class MySQLNumbering(Numbering):
                 table = self._tables.require(flow.resource)
                 if (given := int(self._tables.reader.status(table.full_name).last_id or 0)) >= highest:
                     return given
-            # MariaDB alters a locked table only if the sequences of its defaults are locked too.
-            locked = dict.fromkeys([table.sql, *CALLED_SEQUENCE.findall(table.definition)])
-            locking = f"LOCK TABLES {', '.join(f'{name} WRITE' for name in locked)}"
             with self._db.apart() as db:
-                _, ((*_, last),) = raw_results(db, [locking, *about(STATUS, [table.full_name])])
-                if (given := int(last or 0)) < highest:
-                    db.run([f"ALTER TABLE {table.sql} AUTO_INCREMENT = {highest + 1}"])
-            return given
+                *_, ((last,),) = raw_results(db, _reserving(table, highest))
+            return int(last)
 
     def draw_up_to(self, flow: Flow, highest: int, rows: Sequence[Mapping[str, Any]]) -> Drawn:
         with self._inserter_for(flow) as inserter:
@@ -88,3 +84,20 @@ class MySQLNumbering(Numbering):
     def insert(self, flow: Flow, writes: Sequence[Write]) -> list[tuple[int | None, Result]]:
         with self._inserter_for(flow) as inserter:
             return inserter.insert(writes)
+
+
+def _reserving(table: Relation, highest: int) -> list[str]:
+    """Return the statements of `reserve`.  As one request, they lock the table only while the server works."""
+    # MariaDB alters a locked table only if the sequences of its defaults are locked too.
+    locked = dict.fromkeys([table.sql, *CALLED_SEQUENCE.findall(table.definition)])
+    (status,) = about(STATUS, [table.full_name])
+    change = text_literal(f"ALTER TABLE {table.sql} AUTO_INCREMENT = {highest + 1}")
+    return [
+        f"LOCK TABLES {', '.join(f'{name} WRITE' for name in locked)}",
+        f"SET @crdtsync_given = (SELECT CAST(coalesce(max(last_id), 0) AS UNSIGNED) FROM ({status}) found)",
+        f"SET @crdtsync_change = IF(@crdtsync_given < {highest}, {change}, 'DO 0')",
+        "PREPARE crdtsync FROM @crdtsync_change",
+        "EXECUTE crdtsync",
+        "UNLOCK TABLES",
+        "SELECT @crdtsync_given",
+    ]

@@ -57,7 +57,7 @@ PROGRAM_CHECKSUMS = """
 # These are for `about`.
 PRESENT = "SELECT table_schema, table_name FROM information_schema.tables WHERE {tables}"
 STATUS = """
-    SELECT table_schema, table_name, create_time, table_rows, greatest(auto_increment, 1) - 1
+    SELECT table_schema, table_name, create_time, table_rows, greatest(auto_increment, 1) - 1 last_id
     FROM information_schema.tables WHERE {tables}
 """
 ENGINE = """

@@ -24,6 +24,7 @@ from crdtsync.hub.connectors.mysql import horizon, keys, refusals, values
 from crdtsync.hub.connectors.mysql.database import SCRIPT_CHARACTERS, error_number
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.literals import literals_of
+from crdtsync.hub.connectors.mysql.reader import Reader
 from crdtsync.hub.connectors.mysql.rows import RowFormat, Source, version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.updates import Updates, adds_exactly
@@ -179,7 +180,7 @@ class Writer:
         for _ in range(RACES_MAX):
             if not (found := list(self.db.raw_rows(select))):
                 return None
-            edited, version = self._resolve(index, columns.parse(found[0])), self._version()
+            edited, version = self._resolve(index, columns.parse(found[0])), self._version(Reader(self.db))
             seen = ["NULL" if text is None else f"'{text.decode()}'" for text in found[0][len(raw) :]]
             unchanged = "".join(f" AND {column} <=> {text}" for column, text in zip(raw, seen, strict=True))
             statements = [statement + unchanged for statement in self._updates([index])]
@@ -295,12 +296,15 @@ class Writer:
         if self._offset is None:
             return {}
         spared = {index for index in new if not self.writes[index].wants_event}
-        if len(spared) >= SPARED_ROWS_MIN and not MySQLTriggers(self.schema).may_change_new_rows(self.table.full_name):
-            batch = [index for index in batch if index not in spared]
-        return self._events(batch, self._version()) if batch else {}
+        with self.schema.reader.one_look():
+            self.schema.reader.ask_again([horizon.logged_sql(self.db)])
+            triggers = MySQLTriggers(self.schema)
+            if len(spared) >= SPARED_ROWS_MIN and not triggers.may_change_new_rows(self.table.full_name):
+                batch = [index for index in batch if index not in spared]
+            return self._events(batch, self._version(self.schema.reader)) if batch else {}
 
-    def _version(self) -> int | None:
-        return None if self._offset is None else version_at(horizon.logged(self.db).count, self._offset)
+    def _version(self, reader: Reader) -> int | None:
+        return None if self._offset is None else version_at(horizon.logged_in_look(reader).count, self._offset)
 
     def _events(self, batch: list[int], version: int | None) -> Results:
         if version is None:

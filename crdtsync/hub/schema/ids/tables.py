@@ -124,9 +124,12 @@ class Tables:
                         self.pairs(table.flow.entity)
                         if table.is_written and self.pair_table.mark(table.flow.first_resource, KEPT):
                             self.reserve(table.flow.entity)
-                    elif self._starts_without_pairs(table):
+                    elif self._is_unused(table):
                         new.append(table)
-        return new
+            compared = [table for table in new if self._compares_rows(table)]
+            found = self.db.queries([self._new_pairs(table).highest_row_sql for table in compared])
+        with_rows = {table.flow.entity for table, rows in zip(compared, found, strict=True) if rows[0][0] is not None}
+        return [table for table in new if table.flow.entity not in with_rows]
 
     def _is_ready(self, table: IdColumns) -> bool:
         if self._may_have_twins(table):
@@ -134,11 +137,11 @@ class Tables:
         needs_mark = self._store.rows.get(_set_up_key(table)) or self._needs_pairs(table)
         return not needs_mark or self._has_mark(table.flow.entity)
 
-    def _starts_without_pairs(self, table: IdColumns) -> bool:
+    def _is_unused(self, table: IdColumns) -> bool:
         has_history = self._store.rows.get(_set_up_key(table)) or self._is_shared(table.flow.entity)
         if has_history or apis.why_table_is_late(self._config, self._store, table.flow):
             return False
-        return self._has_integer_key(table) and not self._has_rows_to_pair(table)
+        return self._has_integer_key(table)
 
     def _is_shared(self, entity: str) -> bool:
         """Return whether the table has ids in common with the first system's, from the time of shared keys."""
@@ -297,11 +300,16 @@ class Tables:
 
     def _has_rows_to_pair(self, table: IdColumns) -> bool:
         entity = table.flow.entity
+        return self._compares_rows(table) and self._has_rows(entity) and not self._has_mark(entity)
+
+    def _compares_rows(self, table: IdColumns) -> bool:
+        """Return whether any rows that the table has before it is set up are compared with those of other systems."""
+        entity = table.flow.entity
         if self._spelling(entity).is_plain or self._system in self._origins(entity).shared:
             return False
         if self._store.rows.get(_set_up_key(table)) or not (self._config.entities[entity].match or self._is_new(table)):
             return False
-        return bool(self._other_readers(entity)) and self._has_rows(entity) and not self._has_mark(entity)
+        return bool(self._other_readers(entity))
 
     def _is_new(self, table: IdColumns) -> bool:
         """Whether the hub writes a table, and has taken none of its rows for records yet."""
