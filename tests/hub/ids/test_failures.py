@@ -138,6 +138,22 @@ def test_after_a_truncation_only_a_reloaded_row_is_the_old_record(hub, office, r
     assert office.ids()["Zed"] > office.ids()["Benno"] == 2
 
 
+def test_a_newcomer_is_found_in_a_page_that_also_has_changes_from_before_the_truncation(hub, office, depot):
+    both = [office, depot]
+    for db in both:
+        db(f"CREATE TABLE customers (id {db.id}, name text, email text)")
+    office("INSERT INTO customers (name, email) VALUES ('Ada', 'ada'), ('Ben', 'ben')")
+    ready(running := hub(hub_file(*both, entity='ids = "local"\nmatch = "email"')))
+    until_names(both, "Ada", "Ben")
+    running.stop()
+    depot("UPDATE customers SET email = concat(email, '2')")
+    depot("TRUNCATE customers")
+    depot("INSERT INTO customers (name, email) VALUES ('Zed', 'zed'), ('Benno', 'ben2')")
+    hub(running.config)
+    until(lambda: {"Zed", "Benno"} <= office.ids().keys())
+    assert office.ids()["Zed"] > office.ids()["Benno"] == 2
+
+
 def test_a_database_without_its_pairs_is_matched_again_under_another_name(hub, office, till):
     both = [office.create(), till.create()]
     office.add("Ada")

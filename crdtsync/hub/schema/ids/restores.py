@@ -14,7 +14,7 @@ waits with the reverted ones for a person.
 from __future__ import annotations
 
 from collections import ChainMap
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns, column_of, match_fields, path_of
@@ -48,32 +48,47 @@ def pair_newcomers(
 ) -> bool:
     """`events` are a page of the log, each also with the hub's keys.  Returns whether it had a newcomer."""
     flow, work = pairs.flow, Work(store)
-    prefix, seen, found = state.link_prefix(flow.entity, flow.link), set[str](), []
-    suspects, states = [], dict[str, list[Snapshot]]()  # the latter by the key of a record
+    prefix, suspects, found = state.link_prefix(flow.entity, flow.link), [], []
     is_load = "emptied" in kinds or "replaced" in kinds
-    for event, row in events:
-        if event.resource != flow.resource or (key := str(row.data.get(pairs.column))) in seen:
+    for event, row, before in _inserts(pairs, events):
+        if event.own or event.version is None or (before and not is_load):
             continue
-        seen.add(key)
-        if event.type != "insert" or event.own or event.version is None:
-            continue
-        link = work.link(work.record(flow.entity, key), prefix)
-        if not (link.known.get(EXISTS) and link.version < event.version):
+        link = work.link(work.record(flow.entity, key := str(row.data.get(pairs.column))), prefix)
+        columns = {name: column_of(path_of(config, flow, name) or "@") for name in fields_of(link.known | link.pending)}
+        logged = {name: before[column] for name, column in columns.items() if column in before}
+        if not ((logged or link.known.get(EXISTS)) and link.version < event.version):
             continue
         if is_load:
-            is_new = not _is_same_row(config, flow, likeness(config, flow, [link.known], row.data))
+            is_new = not _is_same_row(config, flow, likeness(config, flow, [logged, link.known], row.data))
         else:
             is_new = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
         if is_new:
-            suspects.append((int(event.data[pairs.column]), int(event.version), key, row.data))
-            states[key] = [link.known]
+            suspects.append((key, int(event.data[pairs.column]), int(event.version), row.data, [logged, link.known]))
+    earlier = {suspect[0]: list[Snapshot]() for suspect in suspects}  # by the key of a record
     if is_load:
-        _add_earlier_states(store, flow, states)
-    for id, since, key, data in suspects:
-        if not is_load or not _is_same_row(config, flow, likeness(config, flow, states[key], data)):
+        _add_earlier_states(store, flow, earlier)
+    for key, id, since, data, states in suspects:
+        if not is_load or not _is_same_row(config, flow, likeness(config, flow, states + earlier[key], data)):
             found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
     pairs.add(found)
     return bool(found)
+
+
+def _inserts(pairs: Pairs, events: Sequence[tuple[Event, Event]]) -> Iterator[tuple[Event, Event, dict[str, Any]]]:
+    """Yield a table's inserts, but for those that follow the logged end of a row with their key.
+
+    Each comes with the values that the page has shown for its key before, since a page can span a truncation.
+    """
+    shown: dict[str, dict[str, Any] | None] = {}  # by key.  None once its row has been deleted or renamed
+    for event, row in events:
+        if event.resource != pairs.flow.resource:
+            continue
+        before = shown.get(key := str(row.data.get(pairs.column)), {})
+        if event.type == "insert" and before is not None:
+            yield event, row, before
+        if row.previous and (old_key := str(row.previous.get(pairs.column))) in shown:
+            shown[old_key] = None
+        shown[key] = None if event.deleted else {**(before or {}), **row.data}
 
 
 def pair_unlogged_newcomers(
