@@ -6,7 +6,8 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from functools import partialmethod
+from functools import partial, partialmethod
+from itertools import chain
 from typing import Any
 
 import pytest
@@ -37,6 +38,8 @@ from crdtsync.hub.kit.connector_faults import (
     check_results,
     describe,
 )
+from crdtsync.hub.kit.row_locks import RowLocks
+from crdtsync.hub.kit.single_requests import SingleRequest
 from crdtsync.hub.store import codec
 
 MAY_DECLINE = ("data_epoch", "identity", "look_up", "read_range", "scan")  # for a flow, by raising NotImplementedError
@@ -71,6 +74,7 @@ class Probe:
         self.pages_pass.set()
         self.write_is_held = False
         self._writes_allowed: int | None = None
+        self._in_transaction: set[int] = set()  # threads
         self._gate = threading.Condition()
 
     def install(self, kind: type[Connector], patch: pytest.MonkeyPatch) -> None:
@@ -80,12 +84,14 @@ class Probe:
             "fetch": self._fetch,
             "identity": self._watched,
             "leave_mark": self._watched,
+            "lock_rows": self._lock_rows,
             "look_up": self._look_up,
             "put_back": self._watched,
             "read_range": self._read_range,
             "receive": self._receive,
             "transaction": self._transaction,
             "write": self._write,
+            "write_at_once": self._write_at_once,
         }
         for name in ("stream", "poll", "scan", *wrappers):
             original = getattr(kind, name)
@@ -118,7 +124,7 @@ class Probe:
             self.bugs.append(f"`{method}` failed with something other than Unavailable. {describe(error)}")
             raise
         finally:
-            self.write_calls += method in ("write", "look_up")
+            self.write_calls += method in ("write", "write_at_once", "look_up")
 
     def _pages(self, method: str, call: Callable[..., Iterator[Page]], *arguments: Any) -> Iterator[Page]:
         with self._watching(method):
@@ -189,28 +195,60 @@ class Probe:
         with ExitStack() as stack:
             with self._watching(method):
                 stack.enter_context(call())
+            self._in_transaction.add(thread := threading.get_ident())
+            stack.callback(self._in_transaction.discard, thread)
             yield
+        self.answers_pass.wait()
 
     def _write(
         self, method: str, call: Callable[..., list[Result]], flow: Flow, writes: Sequence[Write]
     ) -> list[Result]:
+        self._await_turn(1)
+        with self._watching(method):
+            self._answer(writes, results := call(flow, writes))
+            return results
+
+    def _write_at_once(
+        self, method: str, call: Callable[..., list[list[Result]] | None], request: SingleRequest
+    ) -> list[list[Result]] | None:
+        self._await_turn(1)
+        with self._watching(method):
+            if (answers := call(request)) is not None:
+                self._answer([write for each in request.calls for write in each.writes], list(chain(*answers)))
+                return answers
+        with self._gate:  # the same writes follow in `write`
+            if self._writes_allowed is not None:
+                self._writes_allowed += 1
+        return None
+
+    def _lock_rows(self, method: str, call: Callable[..., None], wanted: Sequence[RowLocks]) -> None:
+        """A write is held before it takes its locks, so that the test can edit its rows meanwhile."""
+        self._await_turn(0)
+        call(wanted)
+
+    def _await_turn(self, batches: int) -> None:
         with self._gate:
             while self._writes_allowed == 0:
                 self.write_is_held = True
                 self._gate.wait()
             if self._writes_allowed is not None:
-                self._writes_allowed -= 1
-        with self._watching(method):
-            results = call(flow, writes)
-            check_results(results, writes)
+                self._writes_allowed -= batches
+
+    def _answer(self, writes: Sequence[Write], results: list[Result]) -> None:
+        check_results(results, writes)
+        if threading.get_ident() not in self._in_transaction:  # otherwise the system has yet to apply them
             self.answers_pass.wait()
-            if self.loses_answer(writes):
-                raise Interrupted("The test drops the answer to a write, so the hub repeats it.")
-            self.writes += [write for write, result in zip(writes, results, strict=True) if result.status != "retry"]
-            return results
+        if self.loses_answer(writes):
+            raise Interrupted("The test drops the answer to a write, so the hub repeats it.")
+        self.writes += [write for write, result in zip(writes, results, strict=True) if result.status != "retry"]
 
 
 def _call(
-    connector: Connector, wrapper: Callable[..., Any], method: str, original: Callable[..., Any], *arguments: Any
+    connector: Connector,
+    wrapper: Callable[..., Any],
+    method: str,
+    original: Callable[..., Any],
+    *arguments: Any,
+    **keywords: Any,
 ) -> Any:
-    return wrapper(method, original.__get__(connector), *arguments)
+    return wrapper(method, partial(original.__get__(connector), **keywords), *arguments)

@@ -46,4 +46,5 @@ def written(monkeypatch):
 
     for kind in map(connector_class, ("postgres", "mysql", "sqlite")):
         monkeypatch.setattr(kind, "write", noting(kind.write))
+        monkeypatch.setattr(kind, "write_at_once", lambda *_: None)
     return found

@@ -32,6 +32,7 @@ def leave_insert_unanswered(source, kind, monkeypatch):
         return write(self, flow, writes)
 
     monkeypatch.setattr(connector, "write", write_without_answer)
+    monkeypatch.setattr(connector, "write_at_once", lambda *_: None)
     source.run("INSERT INTO tag VALUES (2, 'b')")
     until(lambda: attempts)
 

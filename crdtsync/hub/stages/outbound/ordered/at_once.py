@@ -97,6 +97,8 @@ class AtOnce:
 def _knows_its_rows(part: Part) -> bool:
     """Return whether the writes say reliably which rows exist, and none of them has been refused before."""
     delivery = part.delivery
-    is_mirror = delivery.route.two_way or (delivery.flow.creates and delivery.flow.deletes)
-    is_repeat = bool(part.repeated) and any(item.write.key in part.repeated for item in part.items)
-    return is_mirror and delivery.first_copy.has_ever_ended and not is_repeat
+    if part.repeated and any(item.write.key in part.repeated for item in part.items):
+        return False
+    if delivery.route.two_way:
+        return delivery.first_copy.has_ever_ended or not any(item.write.is_new for item in part.items)
+    return delivery.first_copy.has_ever_ended and delivery.flow.creates and delivery.flow.deletes
