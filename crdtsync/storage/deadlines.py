@@ -5,6 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any, Protocol
 from weakref import WeakSet
 
@@ -180,7 +181,7 @@ class Deadlines:
         if not old.notices:
             return
         self._read_notices()
-        unreported = {_name(scope) for scopes in (old.listed, *old.changed.values()) for scope in scopes}
+        unreported = {_name(scope) for scope in chain(old.listed, *old.changed.values())}
         for rowkey in self.changed.keys() & old.notices.keys():
             self.changed[rowkey] = {it: clock for it, clock in self.changed[rowkey].items() if _name(it) in unreported}
             if not self.changed[rowkey]:
