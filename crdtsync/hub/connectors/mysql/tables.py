@@ -116,7 +116,8 @@ class Descriptions:
 class Tables:
     """Describes a table again only when its definition has changed.
 
-    Within a look, the first question reads the tables of all `resources`.
+    Within a look, the first question reads the tables of all `resources`.  Without any, as in `hub init`, it reads
+    those that were asked for before.
     """
 
     def __init__(
@@ -199,7 +200,7 @@ class Tables:
     def _usual(self) -> list[Name]:
         def names() -> list[Name]:
             own = (name for name in list(self._shared().by_name) if name[1].startswith(OWN_PREFIXES))
-            return [*map(self.name_of, self._resources), *own]
+            return [*map(self.name_of, self._resources), *own] if self._resources else list(self._known)
 
         return self.reader.once("usual names", names)
 
