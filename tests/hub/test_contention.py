@@ -154,6 +154,23 @@ def test_each_change_reaches_each_site_once_in_any_schedule(new_sites, amounts):
         assert agreed(sites) == {"stock": total, "state": last_state}, seed
 
 
+@pytest.mark.parametrize("echo", ["in the same page", "in the next page", "after the next write"])
+def test_a_row_that_a_late_deletion_hits_after_it_was_saved_returns_with_its_values(new_sites, echo):
+    a, b, _ = sites = new_sites()
+    a.put(None)
+    a.read()
+    b.reinsert(state="sent", stock=90)
+    b.deliver()
+    if echo != "in the same page":
+        b.read(2)
+    if echo == "after the next write":
+        b.deliver()
+    assert agreed(sites) == {"stock": 90, "state": "sent"}
+    b.add(1)
+    a.add(2)
+    assert agreed(sites) == {"stock": 93, "state": "sent"}
+
+
 def test_increments_that_cancel_each_other_are_not_repeated_while_their_echoes_arrive(new_sites):
     a, b, _ = new_sites()
     for amount in (1, -1, 1):

@@ -181,7 +181,8 @@ class Link(Struct, array_like=True):
             late = {name: value for name, value in snapshot.items() if self._missed(name, version)}
             self.versions |= dict.fromkeys(late, version)
             return self._compare(rules, late, version, time, baseline, own) if late else None
-        if not snapshot[EXISTS]:
+        is_known_deletion = version == self.version and self.known == {EXISTS: False}  # an echo is observed twice
+        if not (snapshot[EXISTS] or is_known_deletion):
             self._forget_fields(rules, version, own)
         if self.versions or not self.known.keys() <= snapshot.keys():
             self.versions = {name: self.versions.get(name, self.version) for name in self.known if name not in snapshot}
