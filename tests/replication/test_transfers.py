@@ -9,7 +9,7 @@ import pytest
 from crdtsync.replication import messages as m
 from crdtsync.replication.effects import Send
 from crdtsync.replication.sync.transfers import SLICE_DELAY_MAX, SLICE_PAUSE
-from tests.replication.cluster import BUCKET, Cluster, Node
+from tests.replication.cluster import BUCKET, Cluster, Node, linked
 from tests.replication.test_gossip import mesh, sent
 
 
@@ -71,6 +71,32 @@ def test_a_join_ends_over_a_line_that_is_cut_again_and_again(outage: float) -> N
     joiner.start()
     cluster.until(lambda: joiner.engine.state == "member" and cluster.equal(), 200.0)
     assert len(cuts) > 2 and server.engine.ctx.counters["rows_sent"] <= 1.5 * 600
+
+
+@pytest.mark.parametrize("sponsor_dies", [False, True])
+def test_a_join_keeps_a_live_sponsor_if_another_member_answers_first_after_an_outage(sponsor_dies: bool) -> None:
+    cluster, members = mesh(2, part_bytes=1024, transfer_bytes_max=16_384)
+    for number in range(100):
+        members[0].add(f"k{number}", "x" * 1000)
+    cluster.until(cluster.equal)
+    cluster.lose = lambda one, two, message: isinstance(message, m.Part) and message.number > 20
+    joiner = cluster.node("new", join=(members[0].address,))
+    joiner.start()
+    cluster.until(lambda: bool(joiner.store.staging.names()))
+    other, sponsor = sorted(members, key=lambda member: member.name == joiner.engine.bootstrap.sponsor)
+    for member in members:
+        cluster.cut(member.name, "new")
+    cluster.run(20.0)
+    cluster.lose = lambda *given: False
+    cluster.heal()
+    cluster.cut(sponsor.name, "new")
+    cluster.until(lambda: linked(joiner, other))
+    cluster.run(0.2)
+    cluster.heal()
+    if sponsor_dies:
+        sponsor.kill()
+    cluster.until(lambda: joiner.engine.state == "member" and cluster.equal())
+    assert joiner.engine.ctx.counters["sponsors_lost"] == sponsor_dies
 
 
 def test_a_large_delta_may_take_long_to_read(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -82,6 +82,7 @@ class Bootstrap:
         self.on_resync, self.on_joined, self.wanted = on_resync, on_joined, wanted
         self.sponsor = ""  # the member that recorded this node as joining
         self.sponsor_seen = ctx.now
+        self.cut_off_at: float | None = None  # since when no node has been in reach, while it has a sponsor
         self.through = ""  # the member to ask first
         self.asked, self.asked_at = "", NEVER
         self.pending: set[str] = set()  # buckets not yet received completely
@@ -152,7 +153,7 @@ class Bootstrap:
         """Forget the sponsor, and discard the transfers and staged snapshots of this attempt."""
         store = self.ctx.store
         self.sponsor, self.asked, self.asked_at, self.done_at = "", "", NEVER, NEVER
-        self.pending = set()
+        self.pending, self.cut_off_at = set(), None
         for asked in list(self.transfers.asked.values()):
             self.transfers.abort_pull(asked, "join restarted")
         for bucket in store.staging.names():
@@ -333,19 +334,31 @@ class Bootstrap:
         if mine is None or mine.state not in (JOINING, MEMBER):
             self._restart()
         elif peer.link is not None and peer.state == states.MEMBER:  # a sponsor that was itself removed serves nothing
-            self.sponsor_seen = ctx.now
+            self.sponsor_seen, self.cut_off_at = ctx.now, None
             self._pull_pending(peer, mine.epoch)
-        elif ctx.now - self.sponsor_seen > SPONSOR_TIMEOUT and not self._is_only_cut_off():
+        else:
+            self._wait_for_sponsor()
+
+    def _wait_for_sponsor(self) -> None:
+        """Dial the sponsor, and restart the join once it has been unreachable for too long.
+
+        A restart loses the staged snapshots. Time without any link says nothing about the sponsor, and does not count.
+        """
+        ctx = self.ctx
+        if not ctx.ready_peers():
+            if self.cut_off_at is None:
+                self.cut_off_at = ctx.now
+        elif self.cut_off_at is not None:  # the line is back, and another node has answered first
+            self.sponsor_seen += ctx.now - self.cut_off_at
+            self.cut_off_at = None
+            self.dialer.end_backoff(self.sponsor)
+        if self.cut_off_at is None and ctx.now - self.sponsor_seen > SPONSOR_TIMEOUT:
             log.warning("%s: sponsor %s is unreachable; restarting the join", ctx.store.node, self.sponsor)
             ctx.counters["sponsors_lost"] += 1
             self.refused[self.sponsor] = ctx.now + SPONSOR_TIMEOUT
             self._restart()
         else:
             self.dialer.seek(self.sponsor)
-
-    def _is_only_cut_off(self) -> bool:
-        """Return whether a restart would lose a staged snapshot while no other node could sponsor this one."""
-        return bool(self.ctx.store.staging.names()) and not self.ctx.ready_peers()
 
     def _pull_pending(self, sponsor: Peer, epoch: int) -> None:
         ctx = self.ctx

@@ -139,6 +139,12 @@ class Dialer:
         target = self.targets.get(record.address) if record is not None else None
         return target is None or target.failed_last
 
+    def end_backoff(self, node: str) -> None:
+        """Dial a node at once, because the cause of its failed dials has probably passed."""
+        for target in self.targets.values():
+            if target.node == node:
+                target.next_at, target.tries = self.ctx.now, 0
+
     def drop_seeds(self, addresses: Iterable[str]) -> None:
         """Undo `add_seeds`, and forget the hints learned through the seeds."""
         self.hints.clear()
