@@ -16,6 +16,7 @@ class WholeRow:
     # For a deletion: by table, the number of other rows that foreign keys would delete or change, at any depth.  A row
     # that several deletions of one call reach counts for one of them, and those deletions' own rows do not count.
     cascade: Mapping[str, int] = field(default_factory=dict)
+    may_cascade: bool = field(default=False, compare=False)  # such rows can appear for as long as it is not locked
 
 
 @dataclass(slots=True)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.safety.kept.keeper import Keeper
 from tests.hub.helpers import until
 
 pytestmark = pytest.mark.long
@@ -38,3 +39,21 @@ def test_a_checkout_commits_although_the_line_fails_after_its_first_write(two_si
     sites.line.heal()
     sites.wait_for("customer", "sale", "journal")
     assert sites.far.rows("SELECT name, points FROM customer") == [("buyer 8", 5)]
+
+
+def test_a_child_that_appears_while_the_hub_waits_for_its_parent_is_saved(two_sites, monkeypatch):
+    sites, saved, keep = two_sites("postgres"), [], Keeper.keep
+    monkeypatch.setattr(Keeper, "keep", lambda *given: (saved.extend(given[-1]), keep(*given)))
+    sites.near.run(*TABLES)
+    sites.init()
+    sites.start()
+    check_out(sites.near, 1)
+    sites.wait_for("sale")
+    sites.far.run("CREATE SCHEMA own", "CREATE TABLE own.note (sale_id int REFERENCES sale ON DELETE CASCADE)")
+    with sites.far.cursor() as cursor:
+        cursor.execute("BEGIN; INSERT INTO own.note VALUES (1)")
+        sites.near.run("DELETE FROM sale")
+        until(lambda: sites.far.rows("SELECT 1 FROM pg_locks WHERE waitstart < now() - interval '0.4s'"))
+        cursor.execute("COMMIT")
+    sites.wait_for("sale")
+    assert saved[-1][1].cascade == {"own.note": 1}

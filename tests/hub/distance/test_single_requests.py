@@ -112,6 +112,17 @@ def test_a_new_trigger_is_noticed_before_the_commit(target, table):
     assert t.at_once(add(1, n=1), triggers=t.connector.triggers().version())[0].event.data["n"] == 2
 
 
+def test_a_row_in_which_all_is_left_alone_fires_no_trigger(target, table):
+    t = table("a text, n integer", "(1, 'old', 0), (2, 'edit', 0)")
+    action = "SET NEW.n = OLD.n + 1"
+    if target.kind == "postgres":
+        target.run("CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.n = 1; RETURN NEW; END'")
+        action = "EXECUTE FUNCTION f()"
+    target.run(f"CREATE TRIGGER a BEFORE UPDATE ON t FOR EACH ROW {action}")
+    assert t.at_once(*(update(id, {"a": "new"}, expected={"a": "old"}) for id in (1, 2)))
+    assert contents(target) == [(1, "new", 1), (2, "edit", 0)]
+
+
 def test_every_type_is_read_back_and_compared_as_in_the_steps(target, table):
     types, olds, edits = zip(*TYPES[target.kind], ("boolean", "true", "false"), strict=True)
     names = [f"c{number}" for number in range(len(types))]

@@ -52,7 +52,7 @@ class SqlConnector(Connector, CanLookUp):
                 found[index].append(row)
             doomed = [(index, row) for index, rows in found.items() if writes[index].deleted for row in rows]
             counts: Mapping[int, Mapping[str, int]] = {}
-            if doomed and acting_keys(db, table):
+            if may_cascade := bool(doomed and acting_keys(db, table)):
                 with closing(Cascade(db, table, doomed, reads_all=False)) as cascade:
                     counts = cascade.counts()
             keys, whole = sql.key_columns(flow), list[WholeRow | None]([None] * len(writes))
@@ -61,7 +61,7 @@ class SqlConnector(Connector, CanLookUp):
                 content = _own_content(table, keys, rows)
                 if flow.is_keyless:
                     data, content = self._multiset(db, flow).named(data, len(rows)), _copies_content(db, table, rows)
-                whole[index] = WholeRow(data, content, dict(counts.get(index, {})))
+                whole[index] = WholeRow(data, content, dict(counts.get(index, {})), may_cascade)
             return whole
 
     def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:

@@ -79,6 +79,7 @@ class Gate:
         """One result for each item; `WITHHELD` itself for one that is withheld.  Raises Unavailable."""
         if (decisions := self._decisions(connector, items)) is None:
             return send(items)
+        self._carry_out(connector, decisions)
         survey = decisions.survey
         if not decisions.results:
             return self._send(connector, items, send, survey)
@@ -87,12 +88,20 @@ class Gate:
         return [decisions.results.get(item.write.key) or next(results) for item in items]
 
     def passes(self, connector: Connector, items: list[Item]) -> bool:
-        """Save what the items destroy, and return whether none is withheld.  Raises Unavailable.
+        """Return whether the items may be written although the gate has looked without locks.  Raises Unavailable.
 
-        It is for a write that fails as a whole if one of its creations meets a row.
+        That holds if they destroy only rows that their source has deleted, which it then saves.  The write has to fail
+        as a whole if one of its creations meets a row.
         """
-        decisions = self._decisions(connector, items)
-        return decisions is None or not decisions.results
+        if any(item.write.correlation.startswith(undo_log.ID_PREFIX) for item in items):
+            return False
+        if (decisions := self._decisions(connector, items)) is None:
+            return True
+        doomed = ((cause, row) for cause, rows in decisions.doomed.items() for _, row in rows)
+        if decisions.results or any(cause != "event" or row.may_cascade for cause, row in doomed):
+            return False
+        self._carry_out(connector, decisions)
+        return True
 
     def passes_creations(self) -> bool:
         """Whether all of a source's creations with `only_new` would pass without a look.  Raises Unavailable."""
@@ -142,7 +151,6 @@ class Gate:
                 writes.append(write)
         for write, row in zip(writes, _look_up(connector, self._route, writes), strict=True):
             self._decide_one(connector, write, causes[write.key], row, claims.get(write.key), decisions)
-        self._carry_out(connector, decisions)
 
     def _stands_out(self, item: Item) -> bool:
         """Whether it may be anything but a source's ordinary creation or update."""

@@ -47,19 +47,19 @@ class Script:
     def commit(self) -> bool:
         """Return False if the server has refused it.  Raises NeedsSteps, and the errors of locks and connections."""
         db = self._db
-        body = ";".join([*self.checks, *self.statements, db.usual_waits])
-        require_sendable(body, db.server.packet_max - PACKET_MARGIN)
+        before_commit = [*self.checks, *self.statements, db.usual_waits]
+        require_sendable(";".join(before_commit), db.server.packet_max - PACKET_MARGIN)
         db.fence.require_term()
         with db.held() as connection:
             try:
                 with self._sender.committing() as numbers:
-                    self._answered.extend(each_raw_result(db, ";".join([body, *storing_statements(numbers), "COMMIT"])))
+                    before_commit += storing_statements(numbers)
+                    self._answered.extend(each_raw_result(db, ";".join([*before_commit, "COMMIT"])))
             except pymysql.MySQLError as error:
                 if not connection.open:
                     raise
                 db.run(["ROLLBACK", db.usual_waits])
-                is_commit = self.failed_at > len(self.statements) + len(storing_statements(numbers))
-                if is_commit or error_number(error) in LOCKED:
+                if len(self._answered) == len(before_commit) or error_number(error) in LOCKED:
                     raise
                 log_refusal(db.fence.system, error_number(error))
                 return False

@@ -109,11 +109,19 @@ class TableScript(Writer):
         return f"{quote(name)} <=> {literal}"
 
     def _updates_to(self, batch: list[int], literals: dict[str, list[str]]) -> Iterator[str]:
-        for name, cells in literals.items():
-            for place, index in enumerate(batch):
-                if is_edited := self._edits[index].get(name):
-                    cells[place] = f"IF({is_edited}, {quote(name)}, {cells[place]})"
-        return super()._updates_to(batch, literals)
+        """A row in which every column may be left alone has its own statement, which then fires no trigger."""
+        shared: list[int] = []
+        for place, index in enumerate(batch):
+            edits = {name: is_edited for name, is_edited in self._edits[index].items() if name in literals}
+            for name, is_edited in edits.items():
+                literals[name][place] = f"IF({is_edited}, {quote(name)}, {literals[name][place]})"
+            if edits and len(edits) == len(literals):
+                (update,) = super()._updates_to([index], _at(literals, [place]))
+                yield f"{update} AND NOT ({' AND '.join(edits.values())})"
+            else:
+                shared.append(place)
+        if shared:
+            yield from super()._updates_to([batch[place] for place in shared], _at(literals, shared))
 
     def results(self) -> list[Result]:
         """Call it after the commit."""
@@ -149,6 +157,10 @@ class MultisetScript(TableScript):
 
     def results(self) -> list[Result]:
         return self._multiset.results_of_first_copies(self.writes, map(self.source.format.parse, self._stored))
+
+
+def _at(literals: dict[str, list[str]], places: list[int]) -> dict[str, list[str]]:
+    return {name: [cells[place] for place in places] for name, cells in literals.items()}
 
 
 def _is_plain(column: Column, value: Any) -> bool:

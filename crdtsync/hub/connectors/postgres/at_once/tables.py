@@ -94,29 +94,35 @@ class TableScript(Writer):
 
     def _update_of(self, rows: RowSet) -> str:
         """Return the statement that updates these rows, and fails unless all exist."""
-        names = [name for name in rows.columns if name in self.table.columns and name not in self.keys]
-        are_present, edits = f"count(*) = {len(rows.indexes)}", updates.edits(rows)
+        if edits := updates.edits(rows):
+            return self._guarded_update_of(rows, edits)
+        if assignments := self._assignments(rows, {}):
+            found = f"UPDATE {self.table.rows} t SET {', '.join(assignments)} FROM {rows.relation}"
+            found += f" WHERE {self._joined(rows)} RETURNING 1"
+        else:
+            found = f"SELECT FROM {self._with_table(rows)} FOR NO KEY UPDATE OF t"
+        return f"WITH found AS ({found}) SELECT {requirement(f'count(*) = {len(rows.indexes)}')} FROM found"
+
+    def _assignments(self, rows: RowSet, flags: Mapping[str, str]) -> list[str]:
+        """A column keeps its value where its flag in `v` is true."""
+        new = {name: value for name, value in rows.columns.items() if name in self.table.columns}
+        new |= {name: f"CASE WHEN v.{flag} THEN t.{quote(name)} ELSE {new[name]} END" for name, flag in flags.items()}
+        assignments = [f"{quote(name)} = {value}" for name, value in new.items() if name not in self.keys]
+        return assignments + updates.additions(self.table, rows)
+
+    def _guarded_update_of(self, rows: RowSet, edits: Mapping[str, str]) -> str:
+        """The statement locks and compares the rows, updates what is not edited, and reports the edited columns."""
         flags = {name: f"edited{place}" for place, name in enumerate(edits)}
-        spared = {
-            name: f"CASE WHEN v.{flags[name]} THEN t.{quote(name)} ELSE {rows.columns[name]} END" for name in edits
-        }
-        assignments = [f"{quote(name)} = {spared.get(name, rows.columns[name])}" for name in names]
-        assignments += updates.additions(self.table, rows)
-        compared = ", ".join(["v.*", *(f"{edits[name]} AS {flag}" for name, flag in flags.items())])
-        found = f"SELECT {compared} FROM {self._with_table(rows)} FOR NO KEY UPDATE OF t"
-        if not assignments:
-            return f"SELECT {requirement(are_present)} FROM ({found}) v"
-        update = f"UPDATE {self.table.rows} t SET {', '.join(assignments)}"
-        if not edits:
-            update += f" FROM {rows.relation} WHERE {self._joined(rows)} RETURNING 1"
-            return f"WITH updated AS ({update}) SELECT {requirement(are_present)} FROM updated"
-        update += f" FROM found v WHERE {self._joined(rows)}"
+        compared = ", ".join(f"{edits[name]} AS {flag}" for name, flag in flags.items())
+        found = f"SELECT v.*, {compared} FROM {self._with_table(rows)} FOR NO KEY UPDATE OF t"
+        assignments = self._assignments(rows, flags)
+        update = f"UPDATE {self.table.rows} t SET {', '.join(assignments)} FROM found v WHERE {self._joined(rows)}"
         if len(assignments) == len(flags):  # a row in which all is left alone must fire no trigger
             update += f" AND NOT ({' AND '.join(f'v.{flag}' for flag in flags.values())})"
         doubts = [f"NOT bool_or({flag})" for name, flag in flags.items() if not self._compares_exactly(rows, name)]
         edited = ", ".join(f"CASE WHEN {flag} THEN {self.db.literal(name)} END" for name, flag in flags.items())
         answer = self._script.keeping(self._edited, f"ARRAY[n::text, {edited}]")
-        required = requirement(" AND ".join([are_present, *doubts]))
+        required = requirement(" AND ".join([f"count(*) = {len(rows.indexes)}", *doubts]))
         return f"WITH found AS ({found}), updated AS ({update}) SELECT {required}, {answer} FROM found"
 
     def _compares_exactly(self, rows: RowSet, name: str) -> bool:

@@ -14,7 +14,6 @@ from crdtsync.hub.kit.row_locks import Locked
 from crdtsync.hub.kit.single_requests import Call, DeferredLook
 from crdtsync.hub.stages.core.pages import Item
 from crdtsync.hub.stages.outbound.batches import Part
-from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents
 from crdtsync.hub.stages.outbound.ordered.tables import Tables
@@ -26,11 +25,9 @@ UNEXPLAINED_LOCKS_MAX = 4  # then the steps show which table is locked
 class AtOnce:
     """Serves all attempts at one batch."""
 
-    def __init__(
-        self, parts: Mapping[str, Part], tables: Tables, cascades: Cascades, parents: MovingParents, locking: Locking
-    ) -> None:
+    def __init__(self, parts: Mapping[str, Part], tables: Tables, parents: MovingParents, locking: Locking) -> None:
         self._parts, self._tables, self._locking = parts, tables, locking
-        self._cascades, self._moving_parents = cascades, parents
+        self._moving_parents = parents
         self._needs_steps, self._unexplained_locks = False, 0
 
     def may_try(self, connector: Connector) -> bool:
@@ -53,11 +50,9 @@ class AtOnce:
         return not self._needs_steps
 
     def _awaits_others(self, flow: str, part: Part) -> bool:
-        """The gate saves what a cascade destroys, which shows only once the children's own changes are written."""
-        children = (self._parts[child] for child, _ in self._tables[flow].cascades if child in self._parts)
-        if any(child.items for child in children) and any(item.write.deleted for item in part.items):
-            return True
-        return bool(self._cascades.held(flow, part.items, self._parts) or self._moving_parents.held(flow, part.items))
+        """What a cascade destroys shows only under its parent's lock, and once the children's changes are written."""
+        cascades = self._tables[flow].cascades and any(item.write.deleted for item in part.items)
+        return bool(cascades or self._moving_parents.held(flow, part.items))
 
     def _send(self, connector: Connector, look: DeferredLook | None) -> bool:
         batches, calls = self._in_order(), []

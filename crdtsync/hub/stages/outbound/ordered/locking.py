@@ -34,7 +34,6 @@ class Locking:
         self._system = pipeline.config.systems[worker.system]
         self.giving_way = GivingWay(pipeline, worker)
         self._locked_at = 0.0
-        self._parts: Parts = {}
 
     @property
     def is_felt(self) -> bool:
@@ -42,15 +41,13 @@ class Locking:
         return self._applications.is_active(self._system.name)
 
     def locks_first(self, parts: Parts) -> bool:
-        self._parts = parts
         if self.is_felt:
             return True
         is_two_way = any(part.delivery.route.two_way for part in parts.values())
         return is_two_way and connector_class(self._system.type).ends_deadlocks_at_once
 
-    def begin(self, connector: Connector, parts: Parts) -> None:
+    def begin(self, connector: Connector) -> None:
         """Call it at the start of each transaction.  Raises Locked."""
-        self._parts = parts
         self.giving_way.begin(connector)
 
     def lock(self, connector: Connector, parts: Parts) -> None:
@@ -68,12 +65,12 @@ class Locking:
         """Return for how long the transaction that has just ended may have kept an application waiting."""
         return self._clock.monotonic() - self._locked_at if self._locked_at and self.is_felt else 0
 
-    def give_way(self, error: Unavailable, lock: Locked) -> float:
+    def give_way(self, error: Unavailable, lock: Locked, parts: Parts) -> float:
         """Return the seconds until the next attempt.  Raises Unavailable once the system's `timeout` has passed."""
         blamed = lock.rows[0][0] if lock.rows else error.flow if isinstance(error, FlowUnavailable) else ""
-        part = self._parts.get(blamed) or next(part for part in self._parts.values() if part.items)
+        part = parts.get(blamed) or next(part for part in parts.values() if part.items)
         try:
-            return self.giving_way.give_way(lock, self._wanted(self._parts), part.delivery.flow)
+            return self.giving_way.give_way(lock, self._wanted(parts), part.delivery.flow)
         except Unavailable as overdue:
             raise FlowUnavailable(blamed, overdue) if blamed else overdue from None
 

@@ -74,7 +74,7 @@ class Transaction(Batch):
         super().__init__(dues, attempts)
         self._clock, self._tables, self._cascades, self._compounds = clock, tables, cascades, compounds
         self._moving_parents, self._locking = parents, locking
-        self._at_once = AtOnce(self.parts, tables, cascades, parents, locking)
+        self._at_once = AtOnce(self.parts, tables, parents, locking)
         self._written = 0  # items
         # By flow, the results of the rows that have got preliminary values, and the keys of those that must not.
         self._detoured: dict[str, dict[str, Result]] = defaultdict(dict)
@@ -165,7 +165,7 @@ class Transaction(Batch):
         except Unavailable as error:
             if not self._is_atomic or (lock := lock_behind(error)) is None:
                 raise
-            self.pause, self.is_postponed = self._locking.give_way(error, lock), True
+            self.pause, self.is_postponed = self._locking.give_way(error, lock, self.parts), True
 
     def _commit_all(self, connector: Callable[[], Connector]) -> None:
         refusals = restarts = 0
@@ -213,7 +213,7 @@ class Transaction(Batch):
             part.results = {}
         if not self._is_atomic:
             return
-        self._locking.begin(connector, self.parts)
+        self._locking.begin(connector)
         if self._locking.locks_first(self.parts):
             for flow, part in self.parts.items():
                 is_apart = part.delivery.flow.is_keyless and not self._tables[flow].references
