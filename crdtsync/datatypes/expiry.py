@@ -26,7 +26,8 @@ from typing import Any, NamedTuple, cast
 
 from msgspec import DecodeError, msgpack
 
-from crdtsync.datatypes import lwwregister
+from crdtsync.datatypes import lwwregister, orset, sortedset
+from crdtsync.datatypes.map import REMOVE as REMOVE_FIELD
 from crdtsync.datatypes.removal import DELETE, DELETE_STEP, remove_some
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import BatchTooLarge, Overloaded
@@ -54,6 +55,7 @@ NAME = "deadline"
 CODE = b"E"
 BOUND = "\0"  # before the node's name in a deadline that belongs to a write
 RESTARTS = RESERVED + b"ms"  # the start of the row key of a `Restart`
+REMOVALS = (DELETE, DELETE_STEP, REMOVE_FIELD, orset.DISCARD, sortedset.DISCARD)  # they take only what they name
 SETTLED_MAX = 10_000  # the most expired rows that a write removes inline
 PLAIN_BYTES_MAX = 500
 _PLAIN_ROWKEY = re.compile(re.escape(HEAD) + rb"[\x01-\x7f]+\x00")
@@ -186,11 +188,11 @@ def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
 def settle(txn: Txn, place: Place, verb: Verb | None = None, will_write: bool = False) -> None:
     """Prepare a write: remove expired scopes that enclose `place`, and deadlines that no longer apply.
 
-    Setting a deadline is no such write: it must not destroy a key that another node has renewed. Raises Overloaded
-    for an expired key that is too large to remove inline, which is then removed in the background. A caller that has
-    no `verb` says with `will_write` that it adds data next.
+    A removal or a new deadline is no such write: it must not destroy a key that another node has renewed. A caller
+    that has no `verb` says with `will_write` that it adds data next. Raises Overloaded for an expired key that is too
+    large to remove inline, which is then removed in the background.
     """
-    for scope in () if verb in (DELETE, DELETE_STEP, EXPIRE) else scopes_around(place.prefix):
+    for scope in () if verb is EXPIRE or verb in REMOVALS else scopes_around(place.prefix):
         deadline = deadline_of(txn.get(HEAD + scope))
         if deadline is None:
             continue
@@ -201,13 +203,9 @@ def settle(txn: Txn, place: Place, verb: Verb | None = None, will_write: bool = 
                 txn.remove_later(scope)
                 raise Overloaded(f"The key {place.name!r} has expired and is being removed.", hint="Try again.")
             _end_deadlines(txn, scope)
-            if deadline.at <= txn.now_us() and (will_write or (verb and _needs_own_deadline(verb, place, scope))):
-                put_deadline(txn, scope, NEVER)  # or an old deadline that is still on its way would hide the new write
-
-
-def _needs_own_deadline(verb: Verb, place: Place, scope: bytes) -> bool:
-    """Return whether an operation writes data that other nodes' deadlines apply to. A register makes them void."""
-    return verb.writes and place.prefix != scope + lwwregister.CODE
+            if deadline.at <= txn.now_us() and (will_write or (verb and place.prefix != scope + lwwregister.CODE)):
+                # An old deadline that is still on its way must not hide the new write. A register makes it void.
+                put_deadline(txn, scope, NEVER)
 
 
 def _end_deadlines(txn: Txn, prefix: bytes) -> None:

@@ -60,14 +60,17 @@ class Transaction(Keyspace):
 
     # -- names
 
-    def key_to_write(self, key: bytes) -> bytes:
-        """Return the head of a key, after removing what has expired in it. Raises InvalidKey and Overloaded."""
+    def key_to_write(self, key: bytes, spares_fields: bool = False) -> bytes:
+        """Return the head of a key, after removing what has expired in it. Raises InvalidKey and Overloaded.
+
+        With `spares_fields`, expired fields stay hidden until `field_to_write`. Another node may have renewed them.
+        """
         if key.isascii() and 0 < len(key) <= self._name_max and 0 not in key and key[0] != TILDE:
             head = key + b"\0"
         else:
             head = self._noted(names.key_name(key, self._name_max) + b"\0", key)
         if self._expiring or self._timed:
-            self._settle_key(head)
+            self._settle_key(head, spares_fields)
         return head
 
     def key_to_change(self, key: bytes) -> bytes:
@@ -77,7 +80,7 @@ class Transaction(Keyspace):
         """
         if self._any_expired and (head := self.key(key)) in self._expired:
             return head
-        return self.key_to_write(key)
+        return self.key_to_write(key, spares_fields=True)
 
     def key_to_delete(self, key: bytes) -> bytes:
         """Like `key_to_write`, before `remove`. That takes the expired rows too, as a deletion of the present."""
@@ -93,6 +96,8 @@ class Transaction(Keyspace):
             self._noted(scope, field)
         if head in self._timed:
             expiry.settle(self.bounded, _everything_in(scope), will_write=True)
+            if self._expired:
+                self._settle_expired_within(scope)
         return scope
 
     def _noted(self, scope: bytes, original: bytes) -> bytes:
@@ -100,14 +105,24 @@ class Transaction(Keyspace):
             self._long_names[scope] = original
         return scope
 
-    def _settle_key(self, head: bytes) -> None:
+    def _settle_key(self, head: bytes, spares_fields: bool = False) -> None:
         self._expired = ()
         if head in self._timed or head[:-1].decode() in self._expiring:
             self._timed.add(head)
             if head in self._long_names:
                 self._drop_unused_name(head)  # or the key would not count as empty
-            for scope in (head, *(self._expired_in(head) if self._any_expired else ())):
-                expiry.settle(self.bounded, _everything_in(scope), will_write=scope == head)
+            expiry.settle(self.bounded, _everything_in(head), will_write=True)
+            if self._any_expired:
+                self._expired = self._expired_in(head)
+                if not spares_fields:
+                    self._settle_expired_within(head)
+
+    def _settle_expired_within(self, prefix: bytes) -> None:
+        within = [scope for scope in self._expired if scope.startswith(prefix) and scope != prefix]
+        self._expired = tuple(scope for scope in self._expired if not scope.startswith(prefix))
+        for scope in within:
+            if self.deadline(scope) is not None:
+                expiry.settle(self.bounded, _everything_in(scope))
 
     def finish(self) -> None:
         """Write the name rows of the long names that were written, or remove them with their data. Call it last."""

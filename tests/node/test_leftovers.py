@@ -101,7 +101,7 @@ def test_an_old_deadline_that_arrives_first_does_not_hide_the_new_write(crdtsync
     cluster, home, away = cut_off(crdtsync_cluster, "edge")
     away.expire("k", 150)
     pass_time(cluster, monkeypatch)
-    home.map("k").lwwregister("new").set(1)
+    home.map("k").update({"new": 1})
     away.local.store.leftovers.may_write = lambda bucket: False  # as if it had gone offline after its push
     heal(cluster)
     assert home.get("k")["new"] == 1

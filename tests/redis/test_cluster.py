@@ -12,6 +12,7 @@ import crdtsync
 from crdtsync.devtools.ports import free_port
 from tests.cli.running import started
 from tests.lengths import KILLS, long_seeds
+from tests.node.test_renewals import set_ahead
 from tests.redis.wire import NULL, Error, Status, Wire
 from tests.system.integration.released import Released, unpack_release
 from tests.system.integration.waiting import until
@@ -134,6 +135,26 @@ def test_replacing_an_expired_string_ends_its_unseen_increments(crdtsync_cluster
     cluster.heal()
     cluster.wait_converged(60)
     assert one("GET hits") == other("GET hits") == left
+
+
+def test_a_write_spares_hidden_data_that_it_does_not_name(crdtsync_cluster, wire_to, monkeypatch):
+    stale, other = cluster = crdtsync_cluster(2, heartbeat_interval=0.05)
+    wire = wire_to(stale)
+    wire.pipeline("HSET h a 1", "SADD s a", "ZADD z 1 a", "SADD live a", *(f"EXPIRE {key} 100" for key in "hsz"))
+    stale.map("m").map("renewed").update({"x": 1, "y": 2}, ttl=100)
+    stale.map("m").lwwregister("g").set(1, ttl=100)
+    cluster.wait_converged(60)
+    cluster.partition(0)
+    assert all(other.expire(key, 9000) for key in "hsz")
+    other.map("m").map("renewed").update({"x": 5}, ttl=9000)
+    set_ahead(stale, monkeypatch, 200)
+    assert wire.pipeline("HDEL h b", "SREM s a", "ZREM z a", "SMOVE s live a", "SMOVE live s b") == [0] * 5
+    assert wire.pipeline("HSET m g b", "HGETALL m") == [1, [b"g", b"b"]]
+    stale.orset("s").discard("b")
+    stale.map("h").remove("b")
+    cluster.heal()
+    cluster.wait_converged(60)
+    assert all(key in other for key in "hsz") and other.get("m") == {"g": "b", "renewed": {"x": 5, "y": 2}}
 
 
 @pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 400))])

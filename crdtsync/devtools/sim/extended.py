@@ -280,7 +280,9 @@ def _ended_by(verb: Verb, txn: RecordingTxn, place: Place) -> list[bytes]:
     """Return the expired scopes that an operation will delete or write afresh."""
     if verb is expiry.EXPIRE or TYPES.get(place.code) is cursor.TYPE:
         return []
-    return list(models.due_among(txn, [place.prefix] if verb is DELETE else expiry.scopes_around(place.prefix)))
+    if verb in expiry.REMOVALS:
+        return list(models.due_among(txn, [place.prefix] if verb is DELETE else []))
+    return list(models.due_among(txn, expiry.scopes_around(place.prefix)))
 
 
 def _on_commit(recording: RecordingTxn, call: Callable[[Txn], None]) -> None:

@@ -253,8 +253,8 @@ def _expire(txn: RecordingTxn, place: Place, argument: bytes) -> None:
 
 
 def settle(txn: RecordingTxn, place: Place, verb: Verb | None = None) -> None:
-    """Remove what has expired around a place, as a node does before every write except a deletion."""
-    scopes = [] if verb is DELETE else expiry.scopes_around(place.prefix)
+    """Remove what has expired around a place, as a node does before every write except a removal."""
+    scopes = [] if verb in expiry.REMOVALS else expiry.scopes_around(place.prefix)
     due, first = [scope for scope in scopes if _is_due(txn, scope)], len(txn.changes)
     expiry.settle(txn, place, verb)
     for scope in due:

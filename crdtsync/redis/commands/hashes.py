@@ -39,8 +39,8 @@ def _hash(space: Keyspace, key: bytes) -> bytes:
     return head
 
 
-def _hash_to_write(space: Transaction, key: bytes) -> bytes:
-    head = space.key_to_write(key)
+def _hash_to_write(space: Transaction, key: bytes, creates: bool = True) -> bytes:
+    head = space.key_to_write(key, spares_fields=True) if creates else space.key_to_change(key)
     space.holds(head, HASH)
     return head
 
@@ -207,7 +207,7 @@ def hsetnx(space: Transaction, request: Request) -> bytes:
 
 @HASHES.writer("HDEL", -3)
 def hdel(space: Transaction, request: Request) -> bytes:
-    head, removed = _hash_to_write(space, request[1]), 0
+    head, removed = _hash_to_write(space, request[1], creates=False), 0
     for field in request[2:]:
         if _text(space, head, field) is not None:
             space.remove(space.field_to_write(head, field))

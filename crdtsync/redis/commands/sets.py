@@ -90,7 +90,7 @@ def sadd(space: Transaction, request: Request) -> bytes:
 
 @SETS.writer("SREM", -3)
 def srem(space: Transaction, request: Request) -> bytes:
-    head = space.key_to_write(request[1])
+    head = space.key_to_change(request[1])
     space.holds(head, SET)
     return integer(sum(_remove_member(space, head, member) for member in request[2:]))
 
@@ -157,15 +157,15 @@ def sscan(space: Keyspace, request: Request) -> bytes:
 
 @SETS.writer("SMOVE", 4, slice(1, 3), reads=KEY)
 def smove(space: Transaction, request: Request) -> bytes:
-    source, target, member = space.key_to_write(request[1]), space.key_to_write(request[2]), request[3]
-    if not space.holds(source, SET):
+    if not space.holds(space.key(request[1]), SET):
         return ZERO
-    space.holds(target, SET)
+    space.holds(target := space.key(request[2]), SET)
+    source, member = space.key_to_change(request[1]), request[3]
     if source == target:
         return ONE if _rows_with(space, source, member) else ZERO
     if not _remove_member(space, source, member):
         return ZERO
-    add_member(space, target, member)
+    add_member(space, space.key_to_write(request[2]), member)
     return ONE
 
 
