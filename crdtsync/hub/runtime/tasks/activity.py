@@ -16,7 +16,7 @@ from crdtsync.hub.connector import Page
 from crdtsync.hub.runtime.tasks.steps import Signal
 from crdtsync.support.clock import Clock
 
-ECHO_SECONDS = 5.0  # for which news may wait while the log brings only the hub's own writes
+ECHO_SECONDS = 10.0  # for which news may wait while the log brings only the hub's own writes
 PAUSE_MAX = 600.0  # s
 REST_FACTOR = 25  # times as long as a question has taken
 SLOWDOWN_MAX = 2.5
@@ -37,7 +37,8 @@ class Activity:
         self.changed = Signal()
         self.has_pulse = False  # the last question about the schema was answered
         self.lacks_stream = False  # the system is read, and its stream is not running
-        self._echo_due = math.inf
+        self._echoed_at = -math.inf
+        self._echo_due = math.inf  # when the news that waits is passed on
 
     @property
     def is_watched(self) -> bool:
@@ -50,15 +51,18 @@ class Activity:
 
     def note_page(self, page: Page, *, has_moved: bool) -> None:
         """Take each page of the stream, also an empty one.  `has_moved` is whether it has a new position."""
+        now = self.clock.monotonic()
         if self.lacks_stream or page.gaps:
             self.lacks_stream = False
             self.note_migration()
-        elif self.clock.monotonic() >= self._echo_due or not all(event.own for event in page.events):
+        elif now >= self._echo_due or not all(event.own for event in page.events):
             self._note_change()
         elif page.events:
-            self._echo_due = min(self._echo_due, self.clock.monotonic() + ECHO_SECONDS)
-        elif has_moved and self._echo_due == math.inf:
-            self._note_change()
+            self._echoed_at, self._echo_due = now, min(self._echo_due, now + ECHO_SECONDS)
+        elif has_moved:  # soon after an echo, that is most likely the hub's own bookkeeping
+            self._echo_due = min(self._echo_due, self._echoed_at + ECHO_SECONDS)
+            if now >= self._echo_due:
+                self._note_change()
 
     def _note_change(self) -> None:
         self.changes, self._echo_due = self.changes + 1, math.inf
