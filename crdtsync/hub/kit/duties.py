@@ -7,7 +7,7 @@ from enum import Enum, auto
 
 
 class Duty(Enum):
-    STREAM = auto()
+    WATCH = auto()  # the short questions of the stream, and of the tasks for whose answers a delivery may wait
     DELIVERY = auto()
     BACKGROUND = auto()  # scans, verification, changes of the schema, and commands
 

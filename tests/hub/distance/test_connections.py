@@ -1,7 +1,10 @@
 """The connections of a running hub."""
 
+from contextlib import ExitStack, closing
+
 import pytest
 
+from crdtsync.hub.config.checks import new_connector
 from tests.hub.helpers import until
 
 pytestmark = pytest.mark.long
@@ -30,6 +33,25 @@ def test_four_connections_serve_a_first_copy_a_migration_and_a_restart(two_sites
     copy.run("INSERT INTO sale VALUES (2, 1)")
     sites.wait_for("sale")
     assert sites.line.total.most_open <= 4
+
+
+@pytest.mark.parametrize("kind", KINDS[:2])
+def test_changes_flow_while_background_work_holds_all_that_it_may(two_sites, kind):
+    sites = two_sites(kind)
+    sites.near.run(*TABLES)
+    sites.init()
+    sites.start()
+    sites.wait_for("product", "sale")
+    until(lambda: all(flow["phase"] == "following" for flow in sites.status()["flows"]))
+    config = sites.running.pipeline.config
+    with ExitStack() as stack:
+        for _ in range(2):
+            connector = stack.enter_context(closing(new_connector(config, list(config.systems)[-1])))
+            stack.enter_context((connector.db if kind == "postgres" else connector._db).held())
+        for number in range(2, 22):
+            (sites.near, sites.far)[number % 2].run(f"INSERT INTO sale VALUES ({number}, 1)")
+            sites.wait_for("sale")
+    assert sites.line.total.most_open == 4
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -39,7 +39,10 @@ log = logging.getLogger("crdtsync.hub")
 WAKE = 0.2  # s between two looks of a task that has work under way
 REST = 5.0  # s after which an idle task looks again, although no signal has woken it
 DEFAULTS = Flow("", "", "in")
-DUTIES = {"stream": Duty.STREAM, "out": Duty.DELIVERY, "writer": Duty.DELIVERY}  # by the first part of a task's name
+DUTIES = {  # by the first part of a task's name
+    **dict.fromkeys(("out", "writer"), Duty.DELIVERY),
+    **dict.fromkeys(("stream", "pulse", "identity", "triggers"), Duty.WATCH),
+}
 
 
 def backoff(flow: Flow, failures: int, random: Random) -> float:
