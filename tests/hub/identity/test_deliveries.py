@@ -83,6 +83,8 @@ def sites(database, hub, request, monkeypatch):
         return apply(reader, *arguments)
 
     monkeypatch.setattr(PageReader, "_apply", apply_unless_down)
+    # As behind a pooler, or after a crash.  Otherwise the hub ends the session, and no late commit meets the fence.
+    monkeypatch.setattr("crdtsync.hub.connectors.sql.pool.Pool.abandon", lambda *_: None)
     return made
 
 

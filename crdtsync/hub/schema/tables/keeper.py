@@ -181,7 +181,8 @@ class TableKeeper:
 
     def _may_have_work(self) -> bool:
         poll = self._retry_poll if self.worker.details.get("warnings") else self._look_poll
-        return poll.take() or self._is_unfinished or bool(self._missing_since or self._unfilled)
+        is_waiting = self._missing_since or self._unfilled or self.worker.details[INCOMPLETE]
+        return poll.take() or self._is_unfinished or bool(is_waiting or self.worker.details.get(REFUSED_KEYS))
 
     def _is_retry_due(self) -> bool:
         return self._awaited_keys.is_retry_due or any(each.is_retry_due for each in self._copiers.values())
