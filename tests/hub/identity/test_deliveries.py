@@ -95,9 +95,10 @@ def test_a_commit_that_arrives_after_its_fence_is_refused(sites, kind, entity, c
     sites.prepare(kind, entity=entity).start()
     numbers = f"SELECT count(*) FROM crdtsync_hubs WHERE counter < 0 AND counter % {PER_TERM} != 0"  # no fences
     has(sites.branch, numbers, [(1,)])
+    ((last,),) = sites.branch.run(numbers.replace("count(*)", "counter"))
     sites.relay.hold()
     sites.sell()
-    has(sites.branch, numbers, [(0,)])
+    has(sites.branch, f"{numbers} AND counter = {last}", [(0,)])  # the next delivery may follow the fence at once
     sites.relay.release()
     until(lambda: sites.relay.has_delivered)
     assert sites.relay.is_refused
