@@ -139,7 +139,7 @@ class Database(Borrower[MySQLSession]):
 
         `is_unhurried` lets its statements take any time.  TCP still notices a dead line.
         """
-        with self._session_apart(is_unhurried=is_unhurried) as other:
+        with self.session_apart(is_unhurried=is_unhurried) as other:
             if is_unhurried:
                 other.run([other._no_time_limit])
             yield other
@@ -157,11 +157,12 @@ class Database(Borrower[MySQLSession]):
             if ends_request:
                 other.run(self._restoring)
 
-        with self._session_apart(is_unhurried=True) as other:
+        with self.session_apart(is_unhurried=True) as other:
             yield run
 
     @contextmanager
-    def _session_apart(self, *, is_unhurried: bool) -> Iterator[Database]:
+    def session_apart(self, *, is_unhurried: bool = False) -> Iterator[Database]:
+        """Like `apart`, for a block that restores the session itself unless it fails."""
         with closing(self.another()) as other, other.held() as connection:
             session, read_timeout = other.session, connection._read_timeout
             try:

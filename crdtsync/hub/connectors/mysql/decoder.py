@@ -218,6 +218,8 @@ class Decoder:
             self._take_over(transaction, prepared)
 
     def _statement(self, statement: Statement) -> None:
+        if statements.RESERVATION.fullmatch(statement.text):
+            return
         if (migration := statements.migration_in(statement)) is not None:
             self.has_migrated |= migration.verb in statements.DEFINITIONS
             self._watch.schema.has_logged_rename |= any(each.name for each in statements.renames_in(statement))

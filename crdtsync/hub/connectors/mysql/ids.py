@@ -73,7 +73,7 @@ class MySQLNumbering(Numbering):
                 table = self._tables.require(flow.resource)
                 if (given := int(self._tables.reader.status(table.full_name).last_id or 0)) >= highest:
                     return given
-            with self._db.apart() as db:
+            with self._db.session_apart() as db:
                 *_, ((last,),) = raw_results(db, _reserving(table, highest))
             return int(last)
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from crdtsync.hub.connectors.mysql.binlog import HEADER, KIND_AT, Kind, Reader, inflated
 from crdtsync.hub.connectors.mysql.charsets import utf8
-from crdtsync.hub.connectors.mysql.tables import Name
+from crdtsync.hub.connectors.mysql.tables import QUOTED, Name
 
 LOAD_FIELDS = 13  # further bytes in the event of LOAD DATA
 AUTO_INCREMENT = 3  # the code of a session's variables in the event of a statement
@@ -29,6 +29,8 @@ HARMLESS = re.compile(
     r"(ADD|DROP|RENAME) (CONSTRAINT|INDEX|KEY|UNIQUE|FOREIGN|FULLTEXT|SPATIAL|CHECK)\b|ALTER .*\b(DEFAULT|VISIBLE)\b"
     r"|(AUTO_INCREMENT|COMMENT|ALGORITHM|LOCK)( =)?( \w+)?$|(ENABLE|DISABLE) KEYS$"
 )
+# The hub reserves ids so.  It changes neither the rows nor the definition.
+RESERVATION = re.compile(rf"ALTER TABLE {QUOTED}\.{QUOTED} AUTO_INCREMENT = \d+")
 
 
 class Statement(NamedTuple):

@@ -382,6 +382,13 @@ class Pairs:
         ((highest,),) = self.db.query(self.highest_row_sql)
         return None if highest is None else int(highest)
 
+    def mark_and_emptiness(self, kind: int) -> tuple[str | None, bool]:
+        """Return `PairTable.mark`, and whether the table has no rows, from one request."""
+        assert self.table is not None
+        marks_sql = self.table.select_sql(self.flow.first_resource, "id", ["0"])
+        marks, ((highest,),) = self.db.queries([marks_sql, self.highest_row_sql])
+        return next((text for _, since, text in parsed(marks) if since == kind), None), highest is None
+
     def with_rows(self, ids: Collection[int]) -> set[int]:
         queries = self._rows_sql(blocks.ids_by_block(ids), self._id)
         return {int(id) for rows in self.db.look_up(queries) for (id,) in rows}.intersection(ids) if queries else set()

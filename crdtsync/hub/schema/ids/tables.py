@@ -122,8 +122,8 @@ class Tables:
                 with suppress(Unavailable):
                     if self._is_ready(table):
                         self.pairs(table.flow.entity)
-                        if table.is_written and self.pair_table.mark(table.flow.first_resource, KEPT):
-                            self.reserve(table.flow.entity)
+                        if table.is_written and (mark := self.pair_table.mark(table.flow.first_resource, KEPT)):
+                            self.reserve(table.flow.entity, mark)
                     elif self._is_unused(table):
                         new.append(table)
             compared = [table for table in new if self._compares_rows(table)]
@@ -443,8 +443,11 @@ class Tables:
             if entity in self.generated:
                 self.db.watch(self.local[entity].flow)
 
-    def reserve(self, entity: str) -> None:
-        """Have an empty table, or a copy, keep the first system's ids free.  Call it outside a transaction."""
+    def reserve(self, entity: str, mark: str | None = None) -> None:
+        """Have an empty table, or a copy, keep the first system's ids free.  Call it outside a transaction.
+
+        `mark` is the table's `KEPT`, if the caller has found one.
+        """
         pairs = self.pairs(entity)
         if pairs is None or pairs.spelling.is_plain or entity in self._kept:
             return
@@ -453,9 +456,10 @@ class Tables:
         if gets_equal_ids(self._config, self.local[entity]):  # a sequence would leave its range
             return
         with _setting_up[self._system, entity]:
-            if (mark := self.pair_table.mark(pairs.flow.first_resource, KEPT)) is None:
+            mark, is_empty = (mark, False) if mark else pairs.mark_and_emptiness(KEPT)
+            if mark is None:
                 is_copy = self._system in self._origins(entity).shared
-                if not (is_copy or pairs.highest_row() is None):
+                if not (is_copy or is_empty):
                     mark = "0 0"
                 else:
                     mark = f"{self.db.reserve(pairs.flow, highest) if entity in self.generated else 0} {highest}"
