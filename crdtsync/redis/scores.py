@@ -11,6 +11,7 @@ from crdtsync.redis.indexes import Index
 from crdtsync.redis.keyspace import SORTED_SET, Keyspace
 from crdtsync.redis.transaction import Transaction
 from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import remove_below
 
 Entry = tuple[float, bytes]  # a score and its member, which sort as in Redis
 
@@ -55,6 +56,13 @@ def remove(space: Transaction, prefix: bytes, member: bytes) -> None:
     space.remove_row(prefix + SCORES + member)
     for rowkey, _ in _cells(space, prefix, member):
         space.remove_row(rowkey)
+
+
+def remove_expired(space: Transaction, prefix: bytes, member: bytes) -> None:
+    """Remove a member of a key that reads as absent, so that a renewal does not show it again."""
+    if len(member) <= MEMBER_BYTES_MAX:
+        space.remove_row(prefix + SCORES + member)
+        remove_below(space.bounded, sortedset.cells_prefix(prefix, member))
 
 
 class Ranking(Index):

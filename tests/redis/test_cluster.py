@@ -141,6 +141,7 @@ def test_a_write_spares_hidden_data_that_it_does_not_name(crdtsync_cluster, wire
     stale, other = cluster = crdtsync_cluster(2, heartbeat_interval=0.05)
     wire = wire_to(stale)
     wire.pipeline("HSET h a 1", "SADD s a", "ZADD z 1 a", "SADD live a", *(f"EXPIRE {key} 100" for key in "hsz"))
+    wire.pipeline("SADD s kept", "ZADD z 2 kept", "ZINCRBY z 1 a")
     stale.map("m").map("renewed").update({"x": 1, "y": 2}, ttl=100)
     stale.map("m").lwwregister("g").set(1, ttl=100)
     cluster.wait_converged(60)
@@ -155,6 +156,7 @@ def test_a_write_spares_hidden_data_that_it_does_not_name(crdtsync_cluster, wire
     cluster.heal()
     cluster.wait_converged(60)
     assert all(key in other for key in "hsz") and other.get("m") == {"g": "b", "renewed": {"x": 5, "y": 2}}
+    assert wire.pipeline("SMEMBERS s", "ZRANGE z 0 -1") == [[b"kept"], [b"kept"]]
 
 
 @pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 400))])

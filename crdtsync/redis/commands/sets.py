@@ -53,11 +53,15 @@ def members_in(space: Keyspace, key: bytes) -> dict[bytes, bytes]:
     return _members_of(space.rows(head + SET), head)
 
 
-def _rows_with(space: Keyspace, head: bytes, member: bytes) -> list[bytes]:
-    """Return the rows that hold a member. Another client may have added it as an int, or as bytes."""
+def _rowkeys_of(head: bytes, member: bytes) -> list[bytes]:
+    """Return the row keys that a member can have. Another client may have added it as an int, or as bytes."""
     forms = {text.untyped(member), member, text.integer_of(member)} - {None} if len(member) < ROW_KEY_MAX else ()
-    rowkeys = (head + SET + values.encode(form) for form in forms)
-    return [rowkey for rowkey in rowkeys if space.has(rowkey)]
+    return [head + SET + values.encode(form) for form in forms]
+
+
+def _rows_with(space: Keyspace, head: bytes, member: bytes) -> list[bytes]:
+    """Return the visible rows that hold a member."""
+    return list(filter(space.has, _rowkeys_of(head, member)))
 
 
 def add_member(space: Transaction, head: bytes, member: bytes) -> bool:
@@ -70,10 +74,12 @@ def add_member(space: Transaction, head: bytes, member: bytes) -> bool:
 
 
 def _remove_member(space: Transaction, head: bytes, member: bytes) -> bool:
-    rowkeys = _rows_with(space, head, member)
-    for rowkey in rowkeys:
+    """Return whether the member was visible. An expired one goes too, or a renewal would show it again."""
+    rowkeys = _rowkeys_of(head, member)
+    visible = list(filter(space.has, rowkeys))
+    for rowkey in visible or rowkeys:
         space.remove_row(rowkey)
-    return bool(rowkeys)
+    return bool(visible)
 
 
 # -- one set

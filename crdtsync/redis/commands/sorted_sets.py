@@ -99,8 +99,11 @@ def zadd(space: Transaction, request: Request) -> bytes:
 @SORTED_SETS.writer("ZREM", -3)
 def zrem(space: Transaction, request: Request) -> bytes:
     head, removed = space.key_to_change(request[1]), 0
-    for member in request[2:] if space.holds(head, SORTED_SET) else ():
-        if scores.get(space, head + SORTED_SET, member) is not None:
+    is_visible = space.holds(head, SORTED_SET)
+    for member in request[2:]:
+        if not is_visible:
+            scores.remove_expired(space, head + SORTED_SET, member)
+        elif scores.get(space, head + SORTED_SET, member) is not None:
             scores.remove(space, head + SORTED_SET, member)
             removed += 1
     return integer(removed)
