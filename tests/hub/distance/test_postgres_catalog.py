@@ -1,5 +1,6 @@
 """The requests to PostgreSQL's catalog do not grow with the tables, and no answer outlasts its look."""
 
+import threading
 from contextlib import closing
 from dataclasses import replace
 
@@ -7,15 +8,19 @@ import pytest
 
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres import watch
 from crdtsync.hub.connectors.postgres.database import Transaction
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.kit.catalogue import tables_named
+from crdtsync.hub.operations import description
+from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.schema.migrations.reading import Reading
 from tests.hub.helpers import until
 from tests.hub.kinds.test_samples import load_pagila
 
 FOREIGN_KEYS = "SELECT count(*) FROM pg_constraint WHERE contype = 'f'"
+INDEXES = "SELECT count(*) FROM pg_indexes WHERE tablename !~ '^crdtsync'"
 TOUCH = "CREATE OR REPLACE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.at = now(); RETURN NEW; END'"
 
 either_way = pytest.mark.parametrize("from_far", [False, True], ids=["far copy", "far source"])
@@ -110,6 +115,21 @@ def test_foreign_keys_that_keep_coming_do_not_fail_a_look(two_sites, monkeypatch
         assert found.models["t"].table == catalogue.table("t")
 
 
+def test_an_interruption_lets_other_threads_run(far_source):
+    """The line is a thread of this process, so the server hears of the interruption only if they do."""
+    sites, connector = far_source
+    catalogue = connector.catalogue()
+    slow = replace(catalogue.schema_objects()[0], statements=("SELECT pg_sleep(60)",))
+
+    def interrupt():
+        until(lambda: sites.far.rows("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
+        catalogue.interrupt()
+
+    threading.Thread(target=interrupt).start()
+    with pytest.raises(Unavailable, match="canceling statement"):
+        catalogue.create_object(slow)
+
+
 def test_the_stream_needs_one_request_to_see_that_only_rows_have_changed(far_source, monkeypatch):
     sites, connector = far_source
     monkeypatch.setattr(watch, "PUBLISH_SECONDS", 0)
@@ -155,7 +175,8 @@ def test_a_restart_with_100_tables_keeps_to_its_budget(two_sites, from_far):
         source.run(f"INSERT INTO {name} DEFAULT VALUES")
     sites.init(from_far=from_far)
     sites.start()
-    until(lambda: sites.agree_on(FOREIGN_KEYS))
+    until(lambda: sites.agree_on(FOREIGN_KEYS), 120)
+    verify(description.find(sites.running.pipeline.state.node), wait=120)  # or the restart would go on with it
     sites.stop()
     source.run("UPDATE t1 SET note = 'new'")
     with sites.line.measure() as traffic:
@@ -172,6 +193,6 @@ def test_the_first_copy_of_pagila_keeps_to_its_budget(two_sites, postgres_server
     sites.init(from_far=from_far)
     with sites.line.measure() as traffic:
         sites.start()
-        until(lambda: sites.agree_on(FOREIGN_KEYS), 240)  # they come after the rows
+        until(lambda: sites.agree_on(FOREIGN_KEYS) and sites.agree_on(INDEXES), 240)  # they come after the rows
     assert sites.agree_on("SELECT count(*) FROM payment")
     assert traffic.trips <= 1000

@@ -5,9 +5,8 @@ from __future__ import annotations
 import re
 import threading
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from itertools import compress
-from typing import Any
 
 import psycopg2
 from psycopg2 import errors
@@ -19,6 +18,8 @@ from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.schema import reading
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, PostgresObject
 from crdtsync.hub.connectors.postgres.schema.relations import default_change
+from crdtsync.hub.connectors.postgres.sessions import PostgresSession, open_session
+from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sql import literal, quote
 from crdtsync.hub.kit.catalogue import NOT_NULL, ObjectId, SchemaObject, SchemaRefused, in_order
 
@@ -67,13 +68,13 @@ class SchemaWriter:
     def __init__(self, db: Database) -> None:
         self._db = db
         self._is_interrupted = False
-        self._busy: Any = None  # the connection, while it creates or changes an object
+        self._busy: PostgresSession | None = None  # while it creates or changes an object
 
     def interrupt(self) -> None:
         """Cancelling takes a new connection, for which the caller must not wait."""
         self._is_interrupted = True
-        if (connection := self._busy) is not None:
-            threading.Thread(target=_cancel, args=[connection], name="hub cancel", daemon=True).start()
+        if (session := self._busy) is not None:
+            threading.Thread(target=_cancel, args=[self._db.settings, session], name="hub cancel", daemon=True).start()
 
     @contextmanager
     def one_change(self) -> Iterator[None]:
@@ -151,8 +152,8 @@ class SchemaWriter:
 
     @contextmanager
     def _attempt(self, passing: tuple[str, ...]) -> Iterator[None]:
-        with unavailable_on_error(), self._db.held() as connection:
-            self._busy = connection
+        with unavailable_on_error(), self._db.held():
+            self._busy = self._db.session
             try:
                 if self._is_interrupted:
                     raise Unavailable("The hub is stopping.")
@@ -251,9 +252,14 @@ class SchemaWriter:
             self._run(transaction, moving)
 
 
-def _cancel(connection: Any) -> None:
-    with suppress(psycopg2.Error):
-        connection.cancel()
+def _cancel(settings: Settings, session: PostgresSession) -> None:
+    """Cancel the running statement of a session, if the server takes another connection.
+
+    psycopg2's own `cancel` holds the GIL while it waits, so on a silent line it would stop the whole process.
+    """
+    query = "SELECT pg_cancel_backend(pid) FROM pg_stat_get_activity(%s) WHERE backend_start = %s"
+    with suppress(psycopg2.Error), closing(open_session(settings, lambda: nullcontext(True))) as other:
+        other.connection.cursor().execute(query, session.backend)
 
 
 def _creation(wanted: PostgresObject) -> list[str]:
