@@ -45,6 +45,7 @@ class Holders(NamedTuple):
     key: Mapping[str, Any]  # of the row, as its table has it
     sessions: Sequence[Session]
     advice: str  # what to do if the hub may not see them
+    is_certain: bool = False  # otherwise the sessions are only old enough
 
     @classmethod
     def of(cls, held: RowLocks, sessions: Sequence[Session], advice: str = "") -> Holders:

@@ -168,9 +168,10 @@ def test_the_hub_does_not_insist_against_a_gap_lock_that_is_kept(shops, monkeypa
     monkeypatch.setattr(GivingWay, "give_way", lambda *args: (insisted.append(args[0].insists), give_way(*args))[1])
     monkeypatch.setattr(giving_way, "INSISTS_AFTER", 2)
     monkeypatch.setattr(held_rows, "SHOWN_AFTER", 4)
-    with holding(sites.far, "sale WHERE code > 'p'") as session:
+    in_another_database = holding(sites.near, "stock WHERE sku = 'd'")
+    with in_another_database, holding(sites.far, "sale WHERE code > 'p'") as session:
         sell(sites, "sold", "a")
-        until(lambda: is_named(sites, "a lock that its write", f"held by session {session} "))
+        until(lambda: is_named(sites, "a lock that its write", f"may be held by session {session} "))
         assert len(insisted) > 2 and not any(insisted)
     assert_ends_right(sites)
 

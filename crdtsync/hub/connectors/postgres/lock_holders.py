@@ -34,8 +34,9 @@ def lock_holders(db: Database, held: RowLocks, seconds: float) -> Holders:
     table = db.table(held.flow.resource)
     locker, partition = _locker(db, table, held) or ("", table.oid)
     found = db.query(SESSIONS, locker, seconds, table.oid, partition)
-    sessions = [each for each in found if each[-1]] or found
-    return Holders.of(held, [Session(pid, user or "", client) for pid, user, client, _ in sessions])
+    lockers = [each for each in found if each[-1]]
+    sessions = [Session(pid, user or "", client) for pid, user, client, _ in lockers or found]
+    return Holders.of(held, sessions)._replace(is_certain=bool(lockers))
 
 
 def _locker(db: Database, table: Relation, held: RowLocks) -> tuple[str, int] | None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from enum import Enum, auto
 from functools import partial
 from typing import TypeVar
 
@@ -33,6 +34,14 @@ LASTING_SECONDS = 1.5  # from which a lock counts as kept.  A connector queues a
 T = TypeVar("T")
 
 
+class Queuing(Enum):
+    """An attempt begins in one of these ways."""
+
+    NOT = auto()
+    FOR_ONE_ROW = auto()
+    FOR_BUSY_ROWS = auto()
+
+
 class GivingWay:
     """Serves all attempts at one transaction.  Close it after the last."""
 
@@ -42,6 +51,7 @@ class GivingWay:
         self._failures, self._began_at, self._failed_at = 0, 0.0, 0.0
         self._blockers: set[RowName] = set()
         self._busy: set[RowName] = set()  # the blockers that it has got by queuing
+        self._queuing = Queuing.NOT
         self._queued_for: Collection[RowName] = ()  # by the next attempt
         self.queue: list[RowLocks] = []  # the locks of those
         self.insists = False
@@ -69,15 +79,15 @@ class GivingWay:
         """
         self._applications.note_active(self._system.name)
         now = self._clock.monotonic()
-        has_queued = len(self._queued_for) == 1 and now >= self._failed_at + LASTING_SECONDS
+        has_queued = self._queuing is Queuing.FOR_ONE_ROW and now >= self._failed_at + LASTING_SECONDS
         self._began_at, self._failed_at = self._began_at or now, now
         self.is_lasting = has_queued and all(row in lock.rows for row in self._queued_for)
         if not self.is_lasting:
             self._failures += 1
-            self._queued_for = self._next_queue(lock)
+            self._queuing, self._queued_for = self._choose_next(lock)
             self._blockers.update(lock.rows)
         self.queue = _only(wanted, self._queued_for)
-        awaited = self.queue if len(self._queued_for) == 1 else _only(wanted, lock.rows[:1])
+        awaited = self.queue if self._queuing is Queuing.FOR_ONE_ROW else _only(wanted, lock.rows[:1])
         held = self._note_held(awaited[0] if awaited else RowLocks(flow, [], "update"))
         if now > self._began_at + getattr(self._system.settings, "timeout", TIMEOUT):
             raise Unavailable(f"{held.describe()} It has given way for longer than `timeout`. End what holds the lock.")
@@ -90,20 +100,24 @@ class GivingWay:
         if self.held is not None:
             self.held.hide()
 
-    def _next_queue(self, lock: Locked) -> Collection[RowName]:
+    def _choose_next(self, lock: Locked) -> tuple[Queuing, Collection[RowName]]:
+        """Return how the next attempt begins, and for which rows it queues."""
         if not lock.rows:
-            return ()
-        if len(self._queued_for) == 1:
+            return Queuing.NOT, ()
+        if self._queuing is Queuing.FOR_ONE_ROW:  # it has got that row, and has met another
             self._busy.update(self._queued_for)
-            return set(self._busy) if self._failures >= INSISTS_AFTER and len(self._busy) > 1 else self._untried(lock)
-        if self._queued_for:
+            return self._choose_to_insist(lock) if self._failures >= INSISTS_AFTER else (Queuing.NOT, ())
+        if self._queuing is Queuing.FOR_BUSY_ROWS:
             self._busy.difference_update(lock.rows)
         again = [row for row in lock.rows if row in self._blockers]
-        return [self._clock.random.choice(again) if again else lock.rows[0]]
+        return Queuing.FOR_ONE_ROW, [self._clock.random.choice(again) if again else lock.rows[0]]
 
-    def _untried(self, lock: Locked) -> Collection[RowName]:
-        """Return the row to queue for next in order to insist on it too, if it is time for that."""
-        return [row for row in lock.rows if row not in self._busy][:1] if self._failures >= INSISTS_AFTER else ()
+    def _choose_to_insist(self, lock: Locked) -> tuple[Queuing, Collection[RowName]]:
+        """A row joins the busy ones only after the hub has got it by itself."""
+        if len(self._busy) > 1:
+            return Queuing.FOR_BUSY_ROWS, set(self._busy)
+        untried = [row for row in lock.rows if row not in self._busy]
+        return (Queuing.FOR_ONE_ROW, untried[:1]) if untried else (Queuing.NOT, ())
 
     def _note_held(self, lock: RowLocks) -> HeldRow:
         if self.held is None or (self.held.lock.flow.name, self.held.lock.names) != (lock.flow.name, lock.names):

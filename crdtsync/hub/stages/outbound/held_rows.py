@@ -44,7 +44,8 @@ class HeldRow:
         who = " or ".join(map(str, holders.sessions[:SESSIONS_MAX])) or "another session"
         if (others := len(holders.sessions) - SESSIONS_MAX) > 0:
             who += f" or one of {others} more"
-        return f"The hub waits in {flow.system} for {what}, which is held by {who}. {holders.advice}".rstrip()
+        verb = "is" if holders.is_certain or not holders.sessions else "may be"
+        return f"The hub waits in {flow.system} for {what}, which {verb} held by {who}. {holders.advice}".rstrip()
 
     def show(self) -> None:
         """Keep it in the status until `hide`, if it has lasted long enough.  Raises Unavailable."""
