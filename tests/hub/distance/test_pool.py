@@ -145,6 +145,8 @@ def test_the_server_ends_sessions_on_a_silent_line_whatever_they_hold(far):
 
 @pytest.mark.long
 def test_an_idle_session_outlasts_the_limit_for_silence(far):
+    if far.is_postgres:
+        far.direct.run(f"ALTER DATABASE {far.direct.url.rpartition('/')[2]} SET idle_session_timeout = 2000")
     db = far.connect(timeout=2)
     number = far.session_of(db)
     far.direct.run("SELECT pg_sleep(4)" if far.is_postgres else "DO SLEEP(4)")

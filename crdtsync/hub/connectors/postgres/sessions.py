@@ -33,6 +33,7 @@ SETTINGS = {
     "standard_conforming_strings": "on",
     "default_transaction_isolation": "read committed",
     "jit": "off",
+    "idle_session_timeout": 0,  # an idle hub rests for minutes, and TCP finds its dead sessions
     guards.SETTING: "on",
 }
 # Rows of a name, a value, and whether to set it.  The application's name is not given when connecting, because

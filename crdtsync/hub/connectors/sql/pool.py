@@ -1,8 +1,8 @@
 """The few sessions that all connectors of one system share within a process.
 
 - One of a system's `connections` is the stream's.  The pool has the others, and opens them as they are needed.
-- The tasks of one duty never hold them all.  So background work does not hold up a delivery, and deliveries that wait
-  for locks do not hold up the stream.  Within that rule, tasks are served in the order in which they have asked.
+- The tasks of one duty never hold them all, so background work alone holds up neither a delivery nor the stream.  Those
+  two may have to take turns on the last session.  Within that rule, tasks are served in the order of their requests.
 - A thread that already holds a session, in any pool, goes first and may take the last, since others wait for it.
 - A session keeps its place until the server has closed it, because it counts against the server's limits until then.
 - The last user that leaves closes all sessions.
