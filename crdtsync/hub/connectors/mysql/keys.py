@@ -27,7 +27,8 @@ class KeyColumns:
         is_primary = any(each.sql == "`PRIMARY`" and set(each.columns) == set(names) for each in table.indexes)
         self.table_by_index = f"{table.sql} FORCE INDEX (PRIMARY)" if is_primary else table.sql
         # It would also scan the whole index if that had all selected columns, so a read names one more.
-        others = [name for name, column in table.columns.items() if name not in names and not column.generated]
+        readable = (name for name, column in table.columns.items() if column.is_readable and not column.generated)
+        others = [name for name in readable if name not in names]
         self._beyond_index = f"LENGTH({quote(others[0])})" if is_primary and others else "0"
 
     def selects(self, columns: str, keys: Iterable[Key], locking: str) -> Iterator[str]:

@@ -67,7 +67,7 @@ ENGINE = """
 COLUMNS = """
     SELECT table_schema, table_name, column_name, data_type, column_type, is_nullable = 'YES', column_default, extra,
         character_set_name, collation_name, character_maximum_length, numeric_precision,
-        coalesce(numeric_scale, datetime_precision), column_comment
+        coalesce(numeric_scale, datetime_precision), column_comment, privileges
     FROM information_schema.columns WHERE {tables} ORDER BY ordinal_position
 """
 INDEXES = """

@@ -57,6 +57,11 @@ class Column(tables.Column):
     precision: int | None
     scale: int | None
     comment: str = ""
+    privileges: str = ""  # the user's, such as "select,insert"
+
+    @property
+    def is_readable(self) -> bool:
+        return "select" in self.privileges
 
     @property
     def holds(self) -> str:
