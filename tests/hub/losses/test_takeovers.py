@@ -10,6 +10,7 @@ from crdtsync import Node, errors
 from crdtsync.devtools.hub_sim.systems import Cache
 from crdtsync.hub.kit.terms import Term
 from crdtsync.hub.safety.gate.gate import Gate
+from crdtsync.hub.safety.identity.restores import RESTORED
 from crdtsync.hub.stages.outbound.backlog import ChangedRows
 from crdtsync.hub.stages.outbound.delivery import Interrupted
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
@@ -248,3 +249,12 @@ def test_a_restarted_flow_finds_a_record_that_another_flow_has_written_first(sit
         slow.remove(name)
         site.until(lambda database=database: rows(database) == rows(erp))
         site.store.node.local.store.checkpoint()
+
+
+@pytest.mark.long
+def test_hubs_that_first_start_together_do_not_take_each_others_marks_for_a_restore(site):
+    erp, branch = site.database("erp"), site.database("branch")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.start(flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0"), nodes="ab")
+    assert site.store.rows.get(RESTORED) is None
+    assert rows(branch) == rows(erp) and not site.conflicts()

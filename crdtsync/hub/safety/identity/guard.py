@@ -228,7 +228,10 @@ class Guard:
             self._store.node.sync()
             self._reserved_at = self._pipeline.clock.time()
         is_first = current.counter == 1  # a standby that lacks the counter lacks the hub's id too
-        if is_first or heartbeats.replicated_until(self._store, connector.system) >= self._reserved_at:
+        # A hub that has started at the same moment runs the system too, and has not yet said what it has seen.
+        has_new_rival = self._pipeline.layouts.standing.alone and heartbeats.standbys(self._store, connector.system)
+        is_replicated = heartbeats.replicated_until(self._store, connector.system) >= self._reserved_at
+        if is_first or (is_replicated and not has_new_rival):
             self._reserved_at = None
             if connector.leave_mark(Mark(current.hub, self.system, current.counter)):
                 known.save(self._store, self.system, replace(current, left=current.counter))
