@@ -46,12 +46,15 @@ def test_the_application_finds_no_row_under_the_old_key(site, statement, lamps, 
     assert not site.status()
 
 
-def test_the_update_reaches_a_row_that_is_inserted_again_as_it_was(site):
-    erp, branch = start(site)
+@pytest.mark.parametrize(("merge", "price"), [("sum", 11), ("lww", 10)])
+def test_the_update_reaches_a_row_that_is_inserted_again_as_it_was_unless_the_later_edit_wins(site, merge, price):
+    erp, branch = start(
+        site, entities=f'[entities.items]\nfields.name = {{}}\nfields.price = {{ merge = "{merge}" }}\n'
+    )
     update_after_unread(site, "DELETE FROM items WHERE id = 1")
     execute(branch, "INSERT INTO items VALUES (1, 'Lamp', 10)")
     read_on(site)
-    assert rows(erp) == rows(branch) == [(1, "Lamp", 11), (5, "Desk", 51)]
+    assert rows(erp) == rows(branch) == [(1, "Lamp", price), (5, "Desk", 51)]
 
 
 def test_with_local_ids_a_deleted_row_stays_away(site):
