@@ -223,7 +223,19 @@ def test_a_page_that_arrives_late_does_not_vouch_for_the_time_that_it_took(site,
 
 
 @pytest.mark.long
-def test_a_reverted_value_does_not_spread_while_a_write_of_its_field_is_under_way(site, pair):
+@pytest.mark.parametrize(
+    ("written", "unread", "names"),
+    [
+        ("name = 'Torch'", "price = 11", ("Torch", "Torch")),
+        ("name = 'Torch', price = 11", None, ("Torch", "Torch")),
+        ("name = 'Torch', price = 12", "price = 11", ("Torch", "Torch")),
+        ("name = 'Torch', price = 11", "price = 11", ("Torch", "Torch")),
+        ("price = 12", "price = 11", ("Lamp", "Light")),
+        ("price = 11", "price = 11", ("Lamp", "Light")),
+        ("price = 11", None, ("Lamp", "Light")),
+    ],
+)
+def test_a_reverted_value_does_not_spread_while_a_write_of_its_row_is_under_way(site, pair, written, unread, names):
     erp, branch = pair
     backup = erp.back_up()
     execute(erp, "UPDATE items SET name = 'Light'")
@@ -234,10 +246,11 @@ def test_a_reverted_value_does_not_spread_while_a_write_of_its_field_is_under_wa
     site.until(lambda: len(rows(erp)) == 2)
     erp.idle_seconds = 3  # so that the hub writes before it reads the next edit
     site.wait(0.5)
-    execute(branch, "UPDATE items SET name = 'Torch' WHERE id = '1'")
-    execute(erp, "UPDATE items SET price = 11 WHERE id = '1'")
-    site.wait(10)
-    assert rows(erp) == rows(branch) == [("1", "Torch", 11), ("2", "Desk", 90)]
+    execute(branch, f"UPDATE items SET {written} WHERE id = '1'")
+    if unread:
+        execute(erp, f"UPDATE items SET {unread} WHERE id = '1'")
+    site.wait(20)
+    assert [rows(each) for each in pair] == [[("1", name, 11), ("2", "Desk", 90)] for name in names]
 
 
 @pytest.mark.long

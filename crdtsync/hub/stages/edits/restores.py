@@ -12,12 +12,12 @@ which the row has had is left for verification, which asks about it.  So is all 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.stages.core.pages import Arrival, Invalid
+from crdtsync.hub.stages.core.pages import Arrival, Invalid, Item
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
+from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot, fields_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
@@ -35,6 +35,26 @@ def is_undecided(work: Work, route: Route) -> bool:
     return gap is not None and gap.may_have_gone_back
 
 
+def note_unseen_fields(work: Work, route: Route, answered: Sequence[Item]) -> None:
+    """Note the fields of updated rows that no event has shown since a restore.  Call it before the answers are stored.
+
+    An answer advances `Link.synced` as an event does, so the row's reverted values would then pass for edits.
+    """
+    if not (route.exact and (since := _gone_back_at(verifications.open_gap(work.state, route.reading.flow.name)))):
+        return
+    updates = (item for item in answered if item.intent is not None and EXISTS not in item.intent.values)
+    for record in work.records(route.flow.entity, [item.renamed_to or item.write.key for item in updates]):
+        link = work.link(record, route.link_prefix)
+        if link.known and link.synced <= since:
+            link.versions = dict.fromkeys(fields_of(link.known), link.version) | link.versions
+            record.dirty[route.link_prefix] = route.rules
+
+
+def _gone_back_at(gap: OpenGap | None) -> float:
+    """Return the time of the restore or the load, or 0 if there is none."""
+    return max(gap.since, gap.loaded_at) if gap is not None and gap.may_have_gone_back else 0
+
+
 class Restores:
     """Of one flow that reads a database."""
 
@@ -50,7 +70,7 @@ class Restores:
         Raises Invalid if it is a new row, which would overwrite another one.
         """
         gap = verifications.open_gap(work.state, self._route.flow.name)
-        since = max(gap.since, gap.loaded_at) if gap is not None and gap.may_have_gone_back else 0
+        since = _gone_back_at(gap)
         if since != self._since:
             self._since, self._earlier, self._loaded = since, None, set()
         if gap is None or not since:

@@ -15,6 +15,7 @@ from crdtsync.hub.safety.privacy.screen import Level, Withheld
 from crdtsync.hub.stages.core.pages import Invalid, Item, Plan
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.aliases import note_aliases
+from crdtsync.hub.stages.edits.restores import note_unseen_fields
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.merge import oversold
 from crdtsync.hub.stages.outbound import ignored_values
@@ -304,6 +305,7 @@ class TwoWay:
             self._missing.note(items, results, now)
         with self._pipeline.work() as work:
             self._learn_spellings(work, items, results)
+            note_unseen_fields(work, self._route, items)
             creations = self._pipeline.in_flight.creations[self._flow.entity].pop(self._route.link_prefix, None)
             left = self._settled.confirm(work.entity(self._flow.entity), items, results, creations, now)
             for index in sorted(set(range(len(items))).difference(left)) if self.failures.any else ():

@@ -61,7 +61,7 @@ class Link(Struct, array_like=True):
     ref: Any = None
     synced: Time = 0  # when the hub last heard of the record from the system, or wrote it there
     correlation: str = ""  # of the event that brought the last edit
-    versions: dict[str, Version] = {}  # of the fields that the newest event did not send
+    versions: dict[str, Version] = {}  # of the fields that the newest event did not send, or none since a restore
     written: dict[str, Written] = {}
     # Written and answered, but not echoed yet.  For a counter it is `known` plus the increments that have had no echo,
     # so the record's total less this is what the system has yet to get.
