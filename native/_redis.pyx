@@ -9,7 +9,7 @@ from cpython.list cimport PyList_GET_SIZE
 from cpython.long cimport PyLong_AsUnsignedLongLong, PyLong_FromUnsignedLongLong
 from cpython.object cimport PyObject
 from cpython.unicode cimport PyUnicode_DecodeUTF8
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.string cimport memchr, memcmp, memcpy, strlen
 
 from buffer cimport Buffer, VARINT_MAX, close_buffer, open_buffer, put, put_byte, put_bytes, reserve, taken
@@ -23,6 +23,7 @@ include "varint.pxi"
 include "row_codec.pxi"
 include "rows.pxi"
 include "operations.pxi"
+include "crc.pxi"
 
 include "hub_arenas.pxi"
 include "redis_text.pxi"

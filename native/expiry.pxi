@@ -1,7 +1,6 @@
 # The loops that run once for each key with a deadline. Contract: crdtsync/kernels/pure/expiry.py.
 
 from heapq import heappop as _heappop, heappush as _heappush
-from zlib import crc32 as _value_checksum
 
 cdef bytes DEADLINE_HEAD = b"\0E\1"
 cdef bytes DEADLINE_RESERVED = DEADLINE_HEAD + b"~" * 256 + b"\0"
@@ -9,36 +8,159 @@ cdef object NO_DEADLINE = 0x7FFF_FFFF_FFFF_FFFF
 
 cdef enum:
     CHUNK_ROW_BYTES = 16  # must match ROW_BYTES of rows.txn
+    DEADLINE_HEAD_SIZE = 3
 
 
-def deadlines_note(index, list keys not None, list images not None, list positions not None):
-    cdef dict by_name = index.by_name, listed = index.listed, unlisted = index.unlisted, scopes
+cdef inline bint has_deadline_head(bytes rowkey) noexcept:
+    return text_of(rowkey)[0] == 0 and has_start(rowkey, DEADLINE_HEAD)
+
+
+cdef inline bint has_start(bytes data, bytes start) noexcept:
+    return starts_with(text_of(data), PyBytes_GET_SIZE(data), text_of(start), PyBytes_GET_SIZE(start))
+
+
+@cython.final
+@cython.internal
+@cython.no_gc
+cdef class _SoleDeadline:
+    # Stands in the index for the dict {scope: deadline} of a key with one deadline, in a fifth of the memory. Only
+    # `deadlines_note` changes it. It also holds the deadline's row, so that the removal need not look that up.
+    cdef bytes scope, row
+    cdef object deadline
+
+    def __len__(self):
+        return 1
+
+    def __iter__(self):
+        return iter((self.scope,))
+
+    def __contains__(self, scope):
+        return scope == self.scope
+
+    def __getitem__(self, scope):
+        if scope != self.scope:
+            raise KeyError(scope)
+        return self.deadline
+
+    def __repr__(self):
+        return repr({self.scope: self.deadline})
+
+    def get(self, scope, default=None):
+        return self.deadline if scope == self.scope else default
+
+    def keys(self):
+        return (self.scope,)
+
+    def values(self):
+        return (self.deadline,)
+
+    def items(self):
+        return ((self.scope, self.deadline),)
+
+
+cdef inline object deadline_in(scopes, bytes scope):
+    """Return the deadline of a scope, given its key's entry in the index or None."""
+    if type(scopes) is _SoleDeadline:
+        return (<_SoleDeadline>scopes).deadline if (<_SoleDeadline>scopes).scope == scope else None
+    return None if scopes is None else (<dict?>scopes).get(scope)
+
+
+cdef object replace_deadline(dict by_name, str name, bytes scope, deadline, bytes row):
+    """Set the deadline of a scope, or with None remove it. Return the old one, or `deadline` itself if they are equal."""
+    scopes = by_name.get(name)
+    old = deadline_in(scopes, scope)
+    cdef _SoleDeadline sole = scopes if type(scopes) is _SoleDeadline else None
+    if deadline is None:
+        if old is not None and len(scopes) == 1:
+            del by_name[name]
+        elif old is not None:
+            del scopes[scope]
+        return old
+    cdef bint is_same = old is not None and old == deadline  # notices know the old one by its identity
+    if scopes is None:
+        sole = _SoleDeadline.__new__(_SoleDeadline)
+        sole.scope, sole.deadline, sole.row = scope, deadline, row
+        by_name[name] = sole
+    elif sole is None:
+        scopes[scope] = old if is_same else deadline
+    elif old is None:
+        by_name[name] = {sole.scope: sole.deadline, scope: deadline}
+    else:
+        sole.deadline, sole.row = old if is_same else deadline, row
+    return deadline if is_same else old
+
+
+cdef list names_ahead(dict by_name, list scopes, Py_ssize_t first):
+    """Return the key names of the next `DICT_PROBES` scopes, and prefetch their entries in the index."""
+    cdef list names = [name_of(<bytes?>scope) for scope in scopes[first : first + DICT_PROBES]]
+    hint_rows(by_name, names, 0, len(names))
+    return names
+
+
+@cython.final
+@cython.internal
+cdef class _DeadlineReader:
+    # Decodes deadline rows. Those of one transaction often differ only in their checksums, and then share their fields.
+    cdef object decode
+    cdef bytes stem  # the payload that was decoded last, without the four bytes of its checksum
+    cdef object kind, stamp, at, node  # of that deadline
+
+    cdef object read(self, bytes image):
+        """Return the deadline that wins in a row, or None."""
+        cdef Image row
+        if image is None:
+            return None
+        parse_kind_of(image, VALUES, &row)
+        cdef Walk walk = walk_live(&row)
+        winner = None
+        while step(&walk):
+            deadline = self.decoded(walk.payload, walk.length)
+            winner = deadline if winner is None else max(winner, deadline)
+        return winner
+
+    cdef object decoded(self, const unsigned char* payload, Py_ssize_t size):
+        cdef Py_ssize_t stem_size = size - 4
+        if self.stem is not None and compare_spans(payload, max(stem_size, 0), text_of(self.stem), len(self.stem)) == 0:
+            return self.kind(self.stamp, self.at, self.node, big(payload + stem_size, 4))
+        deadline = self.decode(PyBytes_FromStringAndSize(<const char*>payload, size))
+        # The payload must be an array of four that ends in an unsigned integer of 32 bits.
+        if payload[0] == 0x94 and payload[stem_size - 1] == 0xCE:
+            if 0xFFFF < deadline.checksum and deadline.checksum == big(payload + stem_size, 4):
+                self.stem = PyBytes_FromStringAndSize(<const char*>payload, stem_size)
+                self.kind, self.stamp, self.at, self.node = type(deadline), deadline.stamp, deadline.at, deadline.node
+        return deadline
+
+
+def deadlines_note(index, list keys not None, list images not None, list positions not None, bint are_collected=False):
+    cdef dict by_name = index.by_name, listed = index.listed, unlisted = index.unlisted
     cdef list others = [], upcoming = index.upcoming, replaced = index.replaced
     cdef bytes rowkey, scope
-    cdef Py_ssize_t added = 0, scheduled = 0
+    cdef Py_ssize_t number, added = 0, scheduled = 0
     cdef dict by_due = index.by_due
     cdef list same_due
     cdef bint was_unlisted
-    decode = index.decode
+    cdef list changed = [], rows = [], names = None
+    cdef _DeadlineReader reader = _DeadlineReader.__new__(_DeadlineReader)
+    reader.decode = index.decode
     for at in positions:
-        rowkey, image = keys[at], images[at]
-        if not rowkey.startswith(DEADLINE_HEAD) or rowkey.startswith(DEADLINE_RESERVED):
+        rowkey = <bytes?>keys[at]
+        if not has_deadline_head(rowkey) or has_start(rowkey, DEADLINE_RESERVED):
             others.append(at)
-            continue
-        deadline = None
-        if is_live(image):
-            for payload in <list>row_payloads(image):
-                deadline = decode(payload) if deadline is None else max(deadline, decode(payload))
-        scope = rowkey[PyBytes_GET_SIZE(DEADLINE_HEAD) :]
-        name = name_of(scope)
-        scopes = by_name.get(name)
-        old = None if scopes is None else scopes.get(scope)
-        if old == deadline:
+        elif not are_collected:
+            changed.append(PyBytes_AS_STRING(rowkey)[DEADLINE_HEAD_SIZE : len(rowkey)])
+            rows.append(images[at])
+    if changed and not by_name:  # from now on, the dict stores its hashes
+        by_name[NOT_A_NAME] = None
+        del by_name[NOT_A_NAME]
+    for number in range(len(changed)):
+        if number % DICT_PROBES == 0:
+            names = names_ahead(by_name, changed, number)
+        scope, image = changed[number], rows[number]
+        deadline = reader.read(image)
+        old = replace_deadline(by_name, names[number % DICT_PROBES], scope, deadline, image)
+        if old is deadline:
             continue
         if deadline is not None:
-            if scopes is None:
-                scopes = by_name[name] = {}
-            scopes[scope] = deadline
             due = due_of(deadline)
             if (same_due := by_due.get(due)) is None:
                 by_due[due] = [scope]
@@ -46,10 +168,6 @@ def deadlines_note(index, list keys not None, list images not None, list positio
             else:
                 same_due.append(scope)
             scheduled += 1
-        elif len(scopes) > 1:
-            del scopes[scope]
-        else:
-            del by_name[name]
         added += (old is None) - (deadline is None)
         if old is not None:
             was_unlisted = unlisted.pop(scope, None) is not None
@@ -65,11 +183,11 @@ cdef inline object due_of(deadline):
 
 
 def deadlines_pass(index, until, Py_ssize_t most):
-    cdef dict by_name = index.by_name, listed = index.listed, unlisted = index.unlisted, scopes
+    cdef dict by_name = index.by_name, listed = index.listed, unlisted = index.unlisted
     cdef list passed = [], upcoming = index.upcoming
     cdef dict by_due = index.by_due
-    cdef list taken, same_due
-    cdef Py_ssize_t left = most
+    cdef list taken, same_due, names = None
+    cdef Py_ssize_t number, left = most
     while left > 0 and upcoming and upcoming[0] <= until:
         due = upcoming[0]
         taken = same_due = by_due[due]
@@ -79,9 +197,13 @@ def deadlines_pass(index, until, Py_ssize_t most):
             taken = same_due[:left]
             del same_due[:left]
         left -= len(taken)
-        for scope in taken:
-            scopes = by_name.get(name_of(<bytes?>scope))
-            deadline = None if scopes is None else scopes.get(scope)
+        for number, scope in enumerate(taken):
+            if number % DICT_PROBES == 0:
+                names = names_ahead(by_name, taken, number)
+            scopes = by_name.get(names[number % DICT_PROBES])
+            if type(scopes) is _SoleDeadline:
+                hint_object(<PyObject*>(<_SoleDeadline>scopes).row)
+            deadline = deadline_in(scopes, scope)
             if deadline is not None and due_of(deadline) == due:
                 passed.append(scope)
                 if scope not in listed:
@@ -92,48 +214,113 @@ def deadlines_pass(index, until, Py_ssize_t most):
 
 def scopes_remove(txn, BucketState bucket not None, list scopes not None, Py_ssize_t first, Py_ssize_t room):
     cdef Draft draft = <Draft?>txn._draft
-    cdef Py_ssize_t used = 0, size
-    if txn._order is not None or draft.bucket is not bucket:
+    if txn._order is not None or draft.bucket is not bucket or bucket.damaged or bucket.objects.loading:
         return first, 0
-    now = txn.now_us()
+    cdef _Removal removal = _Removal(draft, txn.now_us())
+    cdef Py_ssize_t count = 1  # the batches grow, so that little is prefetched in vain among keys of other types
+    bucket.objects.loading = True
     try:
-        while first < len(scopes) and used < room:
-            size = remove_expired_register(draft, <bytes?>scopes[first], now)
-            if size == 0:
+        while batch := scopes[first + removal.done : first + removal.done + count]:
+            if not removal.remove_all(batch, room):
                 break
-            first, used = first + 1, used + size
+            count = min(2 * count, <Py_ssize_t>DICT_PROBES)
+    except bucket.objects.table_error:  # the slow path hits the error again and reports it
+        pass
     finally:
+        bucket.objects.loading = False
         txn.next = draft.first + len(draft.keys)
-    return first, used
+    return first + removal.done, removal.used
 
 
-cdef Py_ssize_t remove_expired_register(Draft draft, bytes scope, now) except -1:
-    """Remove a key and its deadline, and return the bytes written. 0: it is not that simple, and nothing was done."""
-    cdef BucketState bucket = draft.bucket
-    cdef str name = name_of(scope)
-    cdef dict deadlines = bucket.expiring.get(name)
-    cdef Image row
-    if deadlines is None or len(deadlines) != 1 or name_size(scope) != len(scope):
+@cython.final
+@cython.internal
+cdef class _Removal:
+    # One call of `scopes_remove`. It borrows the cursor of the object cache, and caches nothing that it reads with it.
+    cdef Draft draft
+    cdef BucketState bucket
+    cdef object now
+    cdef bytes table_prefix  # None before `open_table`
+    cdef BlockCursor cursor  # None if the table is empty, or is not stored in blocks
+    cdef Py_ssize_t done, used  # the keys that are removed, and the bytes that are written
+
+    def __cinit__(self, Draft draft, now):
+        self.draft, self.bucket, self.now = draft, draft.bucket, now
+
+    cdef bint remove_all(self, list scopes, Py_ssize_t room) except -1:
+        """Remove up to `DICT_PROBES` keys, whose cache misses overlap. False: it has stopped before one."""
+        cdef list names = names_ahead(self.bucket.expiring, scopes, 0), rowkeys = []
+        cdef bytes scope
+        cdef Py_ssize_t at
+        for scope in scopes:
+            rowkeys.append(joined(scope, <const unsigned char*>b"l", 1))
+            self.bucket.objects.hint_name(scope)
+        hint_rows(self.bucket.active.loose, rowkeys, 0, len(rowkeys))
+        if self.bucket.frozen is not None:
+            hint_rows((<LayerState?>self.bucket.frozen).loose, rowkeys, 0, len(rowkeys))
+        for at, scope in enumerate(scopes):
+            if self.used >= room or not self.remove(names[at], scope, rowkeys[at]):
+                return False
+        return True
+
+    cdef bint remove(self, str name, bytes scope, bytes rowkey) except -1:
+        """Remove a key's register and its deadline. False: it is not that simple, and nothing was done."""
+        cdef Draft draft = self.draft
+        deadlines = self.bucket.expiring.get(name)
+        cdef Image row
+        if deadlines is None or len(deadlines) != 1 or name_size(scope) != len(scope):
+            return False
+        deadline = deadline_in(deadlines, scope)
+        if deadline is None or deadline.at > self.now or deadline.checksum == -1:
+            return False
+        cdef bytes deadline_key = joined(DEADLINE_HEAD, text_of(scope), len(scope))
+        if rowkey in draft.rows or deadline_key in draft.rows:
+            return False
+        if self.table_prefix is None:
+            self.open_table()
+        cdef bytes image = self.only_register(name, scope)
+        if image is None:
+            return False
+        parse_kind_of(image, LATEST, &row)
+        if row.latest.deleted or row.latest.expiry or row.latest.stamp >> 62 or row.latest.stamp != deadline.stamp:
+            return False
+        if crc32(0, row.latest.payload, row.latest.length) != deadline.checksum:
+            return False
+        cdef bint is_sole = type(deadlines) is _SoleDeadline
+        cdef bytes deadline_row = (<_SoleDeadline>deadlines).row if is_sole else draft.get(deadline_key)
+        cdef Latest deletion = row.latest
+        deletion.actor, deletion.seq = draft.actor, draft.first + PyList_GET_SIZE(draft.keys)
+        deletion.stamp, deletion.deleted, deletion.length = row.latest.stamp + 1, True, 0
+        before_event(image, LATEST, deletion.actor, deletion.seq, &row)
+        cdef bytes tombstone = with_latest(&row, &deletion)
+        cdef bytes no_deadline = values_set(deadline_row, draft.actor, deletion.seq + 1, None)
+        draft.put(rowkey, image, tombstone)
+        draft.put(deadline_key, deadline_row, no_deadline)
+        self.done += 1
+        self.used += len(rowkey) + len(tombstone) + len(deadline_key) + len(no_deadline) + 2 * CHUNK_ROW_BYTES
+        return True
+
+    cdef int open_table(self) except -1:
+        self.table_prefix = (<object>self.bucket.number).to_bytes(PREFIX, "big")
+        if self.bucket.table_dirty:
+            self.bucket.objects.seek(self.bucket, self.table_prefix)  # which renews its cursor
+            if type(self.bucket.objects.cursor) is BlockCursor:
+                self.cursor = self.bucket.objects.cursor
         return 0
-    deadline = deadlines.get(scope)
-    cdef bytes packed = bucket.objects.get(bucket, name, False, True)
-    if deadline is None or deadline.at > now or packed is None:
-        return 0
-    cdef Rows rows = walk_rows(packed)
-    if not next_row(&rows) or rows.at != rows.end or rows.tail_size != 1 or rows.tail[0] != c"l":
-        return 0
-    cdef bytes rowkey = joined(scope, rows.tail, 1), deadline_key = DEADLINE_HEAD + scope
-    cdef bytes image = PyBytes_FromStringAndSize(<const char*>rows.image, rows.image_size)
-    parse_kind_of(image, LATEST, &row)
-    if row.latest.deleted or row.latest.expiry or row.latest.stamp >> 62 or row.latest.stamp != deadline.stamp:
-        return 0
-    payload = PyBytes_FromStringAndSize(<const char*>row.latest.payload, row.latest.length)
-    if _value_checksum(payload) != deadline.checksum or rowkey in draft.rows:
-        return 0
-    cdef bytes deadline_row = draft.get(deadline_key)
-    cdef uint64_t seq = draft.first + PyList_GET_SIZE(draft.keys)
-    cdef bytes tombstone = latest_set(image, draft.actor, seq, row.latest.stamp + 1, None)
-    cdef bytes no_deadline = values_set(deadline_row, draft.actor, seq + 1, None)
-    draft.put(rowkey, image, tombstone)
-    draft.put(deadline_key, deadline_row, no_deadline)
-    return len(rowkey) + len(tombstone) + len(deadline_key) + len(no_deadline) + 2 * CHUNK_ROW_BYTES
+
+    cdef bytes only_register(self, str name, bytes head):
+        """Return the row of a key's register if the key has no other row, or else None."""
+        cdef _Cached entry = self.bucket.objects.lookup(self.bucket, name)
+        cdef bytes packed
+        cdef bint large, recent
+        if entry is not None:
+            packed = entry.packed
+        else:
+            if self.cursor is not None:
+                self.cursor.seek(joined(self.table_prefix, text_of(head), len(head)))
+            packed = self.bucket.objects.load(self.bucket, head, &large, &recent, self.cursor is not None)
+        if packed is None:
+            return None
+        cdef Rows rows = walk_rows(packed)
+        if not next_row(&rows) or rows.at != rows.end or rows.tail_size != 1 or rows.tail[0] != c"l":
+            return None
+        return PyBytes_FromStringAndSize(<const char*>rows.image, rows.image_size)

@@ -157,7 +157,7 @@ def layer_put(
     cdef Py_ssize_t number, held, replaced = 0, count = PyList_GET_SIZE(keys)
     cdef bytes key = None, image, old
     cdef str name = None
-    cdef bint same_name, noted = False, tracked = False
+    cdef bint same_name, noted = False, tracked = False, is_origin_growing = False
     cdef bint uncached[DICT_PROBES]
     cdef bint cached = objects is not None and not objects.is_empty()
     if PyList_GET_SIZE(images) != count or PyList_GET_SIZE(before) != count:
@@ -165,6 +165,9 @@ def layer_put(
     for number in range(count):
         if number % DICT_PROBES == 0:
             hint_rows(rows, keys, number, min(number + DICT_PROBES, count))
+            if is_origin_growing:
+                hint_rows(origin, keys, number, min(number + DICT_PROBES, count))
+                is_origin_growing = False
             if before[number] is None:
                 hint_names(objects, keys, number, min(number + DICT_PROBES, count))
             if cached:
@@ -187,13 +190,14 @@ def layer_put(
                 PyDict_SetDefault(pending, key, old)
         if old is None and objects is not None and not noted:
             objects.note_name(key)
-            noted = True
+            noted = text_of(key)[0] != 0  # system rows share the empty name, but `name_hash` tells deadlines apart
         held = PyDict_Size(rows)
         rows[key] = image
         if PyDict_Size(rows) != held:
             try:
                 if old is not None:
                     origin[key] = old
+                    is_origin_growing = True
                     replaced += PyBytes_GET_SIZE(old)
                 fresh.append(key)
             except BaseException:  # out of memory: the retry must see the row as new again

@@ -208,8 +208,12 @@ cdef inline uint64_t filter_bits(uint64_t hashed) noexcept nogil:
 
 
 cdef inline uint64_t name_hash(bytes rowkey) noexcept:
-    """Hash the key name of a row key. It needs no secret, because a collision only costs a lookup."""
-    return hash_of_name(text_of(rowkey), name_size(rowkey) - 1)
+    """Hash the key name of a row key. It needs no secret, because a collision only costs a lookup.
+
+    A deadline counts as a row of the key that it is for, so a new key is known to have none.
+    """
+    cdef const unsigned char* name = text_of(rowkey) + (DEADLINE_HEAD_SIZE if has_deadline_head(rowkey) else 0)
+    return hash_of_name(name, strlen(<const char*>name))
 
 
 cdef inline uint64_t hash_of_name(const unsigned char* at, size_t size) noexcept:

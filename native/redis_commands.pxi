@@ -3,8 +3,6 @@
 # A method that answers a command returns None to leave it to its handler. Only MSET has then written anything. The
 # handlers take names that need escaping, keys that have expired or hold another type, a hub's records, and all errors.
 
-from zlib import crc32 as _crc32
-
 from msgspec.msgpack import encode as _pack
 
 from crdtsync.datatypes import expiry as _expiry
@@ -50,7 +48,9 @@ cdef class Shortcuts:
     cdef dict large  # the large collections by key, until a handler runs
     cdef dict entities  # by name, whether the keys that begin with it and a colon are a hub's
     cdef bytes own_cell
-    cdef str author  # of deadlines
+    cdef bytes deadline_stem  # the payload of the latest deadline without its checksum, for the next two fields
+    cdef int64_t stem_at_us
+    cdef uint64_t stem_stamp
     cdef Py_ssize_t name_max
     cdef int64_t now_ms
     cdef uint64_t stamp  # the earliest that a register can get; 0 in a Keyspace
@@ -149,9 +149,9 @@ cdef class Shortcuts:
 
     # -- deadlines
 
-    cdef Deadlines deadlines_in(self, bytes head) except *:
-        cdef dict scopes = None
-        if self.expiring:
+    cdef Deadlines deadlines_in(self, bytes head, bint is_new=False) except *:
+        cdef object scopes = None
+        if self.expiring and not is_new:
             scopes = self.expiring.get(PyUnicode_DecodeUTF8(PyBytes_AS_STRING(head), len(head) - 1, NULL))
         if scopes is None:
             return TIMED if self.timed and head in self.timed else UNTIMED
@@ -177,20 +177,31 @@ cdef class Shortcuts:
                     stamp = original or stamp
         if not exists or stamp >= STAMP_MAX or self.is_hubs(head):
             return None
-        self.put_deadline(head, at_us, stamp, payload)
+        self.put_deadline(head, at_us, stamp, payload, self.rows.is_new(head))
         return ONE
 
-    cdef int put_deadline(self, bytes head, int64_t at_us, uint64_t stamp, bytes register) except -1:
+    cdef int put_deadline(self, bytes head, int64_t at_us, uint64_t stamp, bytes register, bint is_new) except -1:
         """Like `Transaction.set_deadline`, given the stamp and payload of the key's register. 0 removes a deadline."""
-        cdef bytes rowkey = joined(DEADLINES, head), image = self.rows.get(rowkey), payload = None
+        cdef bytes rowkey = joined(DEADLINES, head), image = self.rows.get(rowkey, is_new), payload = None
         if at_us:
-            if self.author is None:
-                self.author = _expiry.BOUND + self.rows.txn.node
-            payload = _pack((stamp, at_us, self.author, -1 if register is None else _crc32(register)))
+            payload = self.deadline_payload(at_us, stamp, register)
             self.timed.add(head)
         if at_us or is_live(image):
             self.rows.put(b"\0", rowkey, image, values_set(image, self.rows.actor, self.rows.next_seq(), payload))
         return 0
+
+    cdef bytes deadline_payload(self, int64_t at_us, uint64_t stamp, bytes register):
+        cdef unsigned char[4] digits
+        cdef int64_t checksum = -1 if register is None else <int64_t>crc32(0, text_of(register), len(register))
+        cdef int at
+        if at_us != self.stem_at_us or stamp != self.stem_stamp:
+            whole = _pack((stamp, at_us, _expiry.BOUND + self.rows.txn.node, 0))
+            self.deadline_stem, self.stem_at_us, self.stem_stamp = whole[: len(whole) - 1], at_us, stamp
+        if checksum <= 0xFFFF:
+            return joined(self.deadline_stem, _pack(checksum))
+        for at in range(4):
+            digits[at] = checksum >> (24 - 8 * at) & 0xFF
+        return joined(self.deadline_stem, b"\xce", <const char*>digits, 4)  # an unsigned integer of 32 bits
 
     cdef int put_restart(self, bytes head) except -1:
         """Like `expiry.put_restart`, for an expired key that is being replaced."""
@@ -223,13 +234,14 @@ cdef class Shortcuts:
         parse_or_empty(image := first_image(rows), &row)
         if row.latest.stamp >= STAMP_MAX:
             return None
-        cdef Deadlines deadlines = self.deadlines_in(head)
+        cdef bint is_new = at_us != 0 and not rows and self.rows.is_new(head)
+        cdef Deadlines deadlines = self.deadlines_in(head, is_new)
         cdef bint is_timed = deadlines != UNTIMED
         if deadlines == UNUSUAL:
             self.put_restart(head)
         cdef uint64_t stamp = self.put_register(head, joined(head, b"l"), image, payload, is_timed)
         if at_us or is_timed:
-            self.put_deadline(head, at_us, stamp, payload)
+            self.put_deadline(head, at_us, stamp, payload, is_new)
         return OK
 
     cdef bytes set_strings(self, list request):

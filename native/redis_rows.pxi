@@ -9,7 +9,7 @@ cdef enum:
 cdef class _Rows:
     """It writes into the containers of `txn`, if there is one. Call `publish` before Python code uses that."""
 
-    cdef object bucket, txn, scan_stored, cache
+    cdef object bucket, txn, scan_stored, possible, cache
     cdef object find  # looks up a physical key in the row table
     cdef bytes table_prefix
     cdef dict rows, before
@@ -41,12 +41,20 @@ cdef class _Rows:
                 return self.txn._draft.scan(prefix, b"", limit)
         return self.scan_stored(self.bucket, prefix, b"", limit)
 
-    cdef bytes get(self, bytes rowkey):
-        """Return a row that is about to be written, and so does not enter the cache."""
+    cdef bint is_new(self, bytes head) except -1:
+        """Return True only if the bucket has never had a row or a deadline of a key, apart from the transaction's."""
+        if self.possible is None:
+            self.possible = self.bucket.objects.possible
+        return not self.possible(self.bucket, [head])
+
+    cdef bytes get(self, bytes rowkey, bint is_new=False):
+        """Return a row that is about to be written, and so does not enter the cache. See `is_new` for the flag."""
         cdef PyObject* found = entry_in(self.rows, rowkey)
         cdef Py_ssize_t at
         if found != NULL:
             return <object>found
+        if is_new:
+            return None
         if self.layers is None:
             self.layers = [layer for layer in (self.bucket.active, self.bucket.frozen) if layer is not None]
             self.loose = [None if layer.records else layer.loose for layer in self.layers]

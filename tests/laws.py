@@ -32,6 +32,7 @@ STATEFUL |= {"map_prefix", "puts_overlap", "records_check", "records_pack", "rec
 STATEFUL |= {"push_pack", "push_unpack"}  # fast paths, compared with protobuf in test_small_pushes.py
 STATEFUL |= {"deadlines_note", "deadlines_pass", "scopes_remove"}  # test_expiry.py
 STATEFUL |= {"tombstones_horizon", "tombstones_logged", "tombstones_stable"}  # likewise
+STATEFUL |= {"tombstones_encode", "tombstones_uncache"}  # likewise
 BULK = {
     "cells_gather",
     "cells_step",

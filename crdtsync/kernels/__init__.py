@@ -161,7 +161,13 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         table_rows,
     )
     from crdtsync.kernels.pure.tokens import token_unwrap, token_wrap
-    from crdtsync.kernels.pure.tombstones import tombstones_horizon, tombstones_logged, tombstones_stable
+    from crdtsync.kernels.pure.tombstones import (
+        tombstones_encode,
+        tombstones_horizon,
+        tombstones_logged,
+        tombstones_stable,
+        tombstones_uncache,
+    )
     from crdtsync.kernels.pure.values import registers_read, value_pack
     from crdtsync.kernels.pure.varint import varint_decode, varint_encode
     from crdtsync.kernels.pure.vectors import vector_covers, vector_join, vector_missing
@@ -291,9 +297,11 @@ else:
         texts_pack,
         token_unwrap,
         token_wrap,
+        tombstones_encode,
         tombstones_horizon,
         tombstones_logged,
         tombstones_stable,
+        tombstones_uncache,
         tree_walk,
         value_pack,
         values_set,
@@ -464,9 +472,11 @@ __all__ = [
     "texts_pack",
     "token_unwrap",
     "token_wrap",
+    "tombstones_encode",
     "tombstones_horizon",
     "tombstones_logged",
     "tombstones_stable",
+    "tombstones_uncache",
     "tree_walk",
     "value_pack",
     "values_set",

@@ -36,7 +36,7 @@ from crdtsync.kernels import (
 from crdtsync.rows.keys import SYSTEM
 from crdtsync.rows.packed import Row
 from crdtsync.storage.cache import Cache
-from crdtsync.storage.deadlines import Deadlines
+from crdtsync.storage.deadlines import Deadlines, Images
 from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.retired import Retired
 from crdtsync.storage.summaries import Summaries
@@ -545,19 +545,22 @@ class Bucket(BucketState):
         self.clock[actor] = self.unsynced[actor] = first + len(events) - 1
         self.outward = None
 
-    def install(self, keys: list[bytes], images: Sequence[bytes | None], before: Sequence[bytes | None]) -> None:
-        """Install rows that no local event produced (None: garbage-collected). `before` has their old encodings."""
-        updated = self._index(keys, images, before)
+    def install(self, keys: list[bytes], images: Images, before: Images, are_collected: bool = False) -> None:
+        """Install rows that no local event produced (None: garbage-collected). `before` has their old encodings.
+
+        `are_collected` saves work if all the old rows are tombstones and all the new ones None.
+        """
+        updated = self._index(keys, images, before, are_collected)
         self.active.add_rows(keys, list(images), list(before), self.objects)
         self.summaries.attach(updated)
 
     def _index(
-        self, keys: list[bytes], images: Sequence[bytes | None], before: Sequence[bytes | None]
+        self, keys: list[bytes], images: Images, before: Images, are_collected: bool = False
     ) -> dict[bytes, Summary]:
         """Update deadlines and summaries for rows about to be installed. Return the summaries to reattach."""
         changes = []
         named = keys_named(keys, self.summaries.by_name)
-        others = self.deadlines.note(keys, images, named, self.clock) if named else named
+        others = self.deadlines.note(keys, images, named, self.clock, are_collected) if named else named
         if len(others) < len(named):
             self.note_system(expiry.HEAD, None)  # once for all deadlines
         for at in others:

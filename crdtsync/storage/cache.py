@@ -6,11 +6,7 @@ share of the limit and grows to at most half of it.
 
 from __future__ import annotations
 
-from collections import deque
-from itertools import compress, repeat
-from operator import not_
-
-from crdtsync.kernels import CacheState, ObjectCache, SetSize
+from crdtsync.kernels import CacheState, ObjectCache, SetSize, tombstones_uncache
 from crdtsync.rows.keys import MAP
 from crdtsync.storage.table.cursors import TableError, open_cursor
 
@@ -108,11 +104,7 @@ class Cache(CacheState):
         if not self._fits(size):
             self._clear_rows()
             return
-        if not all(rows.values()):  # collected rows are rarely read again
-            collected = list(compress(rows, map(not_, rows.values())))
-            for generation in filter(None, self.generations):
-                deque(map(generation.pop, collected, repeat(None)), maxlen=0)
-            rows = dict(compress(rows.items(), rows.values()))
+        rows = tombstones_uncache(rows, self.generations)  # collected rows are rarely read again
         self._make_room(size)
         self._young.update(rows)
 

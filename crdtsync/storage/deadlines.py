@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any, Protocol
@@ -30,6 +30,7 @@ from crdtsync.rows.packed import Row
 
 PLACEHOLDER_DOT = 2**32 - 1, 1  # placeholder dot for tombstones that are returned to readers but never stored
 NO_NOTICE = b""
+Images = Sequence[bytes | None]
 
 
 @dataclass(eq=False)
@@ -61,7 +62,7 @@ class Deadlines:
 
     def __init__(self, get: Get) -> None:
         """`get` looks up a row of the bucket."""
-        self.by_name: dict[str, dict[bytes, Deadline]] = {}  # key -> {scope: deadline}
+        self.by_name: dict[str, Mapping[bytes, Deadline]] = {}  # key -> {scope: deadline}
         self.count = 0
         self.used = False  # whether there has been a deadline since the store was opened
         self.upcoming: list[int] = []  # a heap of the keys of `by_due`
@@ -83,13 +84,15 @@ class Deadlines:
 
     # -- changes
 
-    def note(self, keys: list[bytes], images: Sequence[bytes | None], positions: list[int], clock: Clock) -> list[int]:
+    def note(
+        self, keys: list[bytes], images: Images, positions: list[int], clock: Clock, are_collected: bool = False
+    ) -> list[int]:
         """Take the deadlines and notices among the changed rows at these positions, and return the other positions.
 
-        `clock` is the bucket's version vector before the change.
+        `clock` is the bucket's version vector before the change. `are_collected` says that it only deletes tombstones.
         """
-        others = []
-        for at in deadlines_note(self, keys, images if type(images) is list else list(images), positions):
+        others, rows = [], images if type(images) is list else list(images)
+        for at in deadlines_note(self, keys, rows, positions, are_collected):
             if keys[at].startswith(NOTICES):
                 self._note_notice(keys[at], images[at])
             elif not keys[at].startswith(RESERVED):

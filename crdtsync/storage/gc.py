@@ -70,8 +70,7 @@ class GarbageCollector:
         with core.lock, core.errors:
             if core.named.get(bucket.name) is not bucket or bucket.damaged:
                 return 0
-            present = dict(zip(rowkeys, map(bucket.active.loose.get, rowkeys), strict=True))
-            rows, _, _ = self._sort(present, core.actors.to_indexes(stable), now_stamp)
+            rows, _, _ = self._sort(bucket.active.loose, core.actors.to_indexes(stable), now_stamp, rowkeys)
             self._spare_marks(rows)
             if rows:
                 self._delete(bucket, rows, {})
@@ -93,7 +92,7 @@ class GarbageCollector:
         return done
 
     def _sort(
-        self, rows: dict[bytes, bytes | None], stable: Clock, now_stamp: int
+        self, rows: dict[bytes, bytes | None], stable: Clock, now_stamp: int, among: list[bytes] | None = None
     ) -> tuple[dict[bytes, bytes], int, list[int]]:
         """Return the tombstones to collect, the number that wait for a member, and the stamps in the future.
 
@@ -101,10 +100,10 @@ class GarbageCollector:
         server's horizon, which may never cover a register's losing writes, since they are not sent.
         RULE: a register's tombstone is kept until its timestamp is in this node's past.
         """
-        return tombstones_stable(rows, stable, now_stamp, self._core.config.is_edge)
+        return tombstones_stable(rows, stable, now_stamp, self._core.config.is_edge, among)
 
     def _spare_marks(self, rows: dict[bytes, bytes]) -> None:
-        for key in filter(self._is_needed, _keys_under(rows, MARK)):
+        for key in filter(self._is_needed, _keys_under(list(rows), MARK)):
             del rows[key]
 
     def _is_needed(self, key: bytes) -> bool:
@@ -119,21 +118,22 @@ class GarbageCollector:
         core = self._core
         covering, stamp_floor = tombstones_horizon(rows)
         floor = unstored if core.config.is_edge else join(unstored, covering)  # only a server raises the horizon
-        now = core.now_ms()
+        now, keys = core.now_ms(), list(rows)
         entries = entries_of(rows.items(), now)
-        handed_back = hand_backs.lost_horizon_in((key, rows[key]) for key in _keys_under(rows, hand_backs.PREFIX))
-        data = collect_payload(bucket.number, flat(floor), stamp_floor, list(rows), now)
+        handed_back = hand_backs.lost_horizon_in((key, rows[key]) for key in _keys_under(keys, hand_backs.PREFIX))
+        data = collect_payload(bucket.number, flat(floor), stamp_floor, keys, now)
         for observer in self.observers:
             observer.note_collection(bucket.name, rows, entries)
 
         def apply() -> None:
             core.deletions.add(bucket.name, entries, now)
             core.deletions.raise_horizon(bucket.name, handed_back)
-            bucket.install(list(rows), [None] * len(rows), list(rows.values()))
+            bucket.install(keys, [None] * len(keys), list(rows.values()), are_collected=True)
             bucket.raise_floor(floor, stamp_floor)
 
+        rows_before = bucket.active.row_count()
         core.wal.record(data, apply)
-        core.add_dirty(bucket, len(data), len(rows))
+        core.add_dirty(bucket, len(data), bucket.active.row_count() - rows_before)
         core.counters["rows_collected"] += len(rows)
 
     def _rows_in_memory(self, bucket: Bucket) -> dict[bytes, bytes | None]:
@@ -184,8 +184,8 @@ class GarbageCollector:
         return rowkeys
 
 
-def _keys_under(rows: dict[bytes, bytes], start: bytes) -> list[bytes]:
-    return keys_between(list(rows), 0, start, start + b"\xff", len(rows))
+def _keys_under(keys: list[bytes], start: bytes) -> list[bytes]:
+    return keys_between(keys, 0, start, start + b"\xff", len(keys))
 
 
 def _stored(bucket: Bucket, keys: list[bytes]) -> dict[bytes, bytes | None]:

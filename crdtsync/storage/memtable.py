@@ -142,7 +142,8 @@ class Memtable(LayerState):
     ) -> None:
         """Add rows that no local event produced. Their events are added to the event log lazily."""
         self.replaced += layer_put(self, keys, images, before, objects)
-        self.arrived.append((keys, images, before))
+        if any(images):  # collected rows have no events
+            self.arrived.append((keys, images, before))
 
     def add_records(self, records: dict[bytes, bytes], objects: ObjectCache) -> None:
         """Add at least one packed record of a new key."""

@@ -169,12 +169,15 @@ class Sweeper:
     def _remove(self, txn: Txn, scopes: list[bytes]) -> bool:
         """Remove expired scopes, as far as they fit into the transaction. Return whether all are gone."""
         bounded, done, room = BoundedTxn(txn, self._batch_max), 0, self._step_bytes
-        txn.preload([expiry.HEAD + scope for scope in scopes])
+        is_preloaded = False
         while done < len(scopes) and bounded.used < room:
             first = done
             done, used = scopes_remove(txn, self.bucket, scopes, first, room - bounded.used)
             self.removed, room = self.removed + done - first, room - used
             if done < len(scopes) and bounded.used < room:
+                if not is_preloaded:  # `scopes_remove` reads its rows itself
+                    txn.preload([expiry.HEAD + scope for scope in scopes[done:]])
+                    is_preloaded = True
                 if not self._remove_some(bounded, scopes[done]):
                     break
                 done += 1

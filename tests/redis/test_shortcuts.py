@@ -6,13 +6,16 @@ import random
 import subprocess
 import sys
 import time
+import zlib
 from collections import Counter
+from itertools import count
 
 import pytest
 
 from crdtsync import kernels
 from crdtsync.datatypes import expiry
 from crdtsync.redis import compiled, keyspace, transaction
+from crdtsync.rows import values
 from crdtsync.storage.txn import Txn
 from tests.lengths import long_seeds
 from tests.redis.wire import Error
@@ -124,6 +127,15 @@ def test_a_write_to_a_key_with_a_deadline_skips_the_stamp_of_its_expiry(node, wi
     before = kernels.row_latest(bucket.get(rowkey))[0]
     assert not isinstance(wire(write), Error)
     assert kernels.row_latest(bucket.get(rowkey))[0] == before + 2
+
+
+def test_each_deadline_of_a_pipeline_has_its_own_time_and_checksum(node, wire):
+    short = next(text for text in map("v{}".format, count()) if zlib.crc32(values.encode(text)) <= 0xFFFF)
+    writes = {"a": ("x", 10**6), "b": (short, 10**6), "c": ("y", 10**6), "d": ("y", 10**7)}
+    wire("SET other 1")
+    wire.pipeline("SET a old EX 5000000", *(f"SET {key} {text} EX {ttl}" for key, (text, ttl) in writes.items()))
+    assert deadlines(node) == {f"{key}\0".encode(): (ttl, True, True) for key, (_, ttl) in writes.items()}
+    assert all(expiry.is_plain_row(*row) for row in node.local.store.buckets.get("default").scan(expiry.HEAD))
 
 
 def test_a_large_hash_notices_a_counter_from_another_writer(node, wire):

@@ -32,8 +32,14 @@ class Deadline(Struct, array_like=True, frozen=True, order=True, gc=False):
 decode_deadline = Decoder(Deadline).decode
 
 
-def deadlines_note(index: Any, keys: list[bytes], images: list[bytes | None], positions: list[int]) -> list[int]:
-    """Put the deadline rows at these positions into a `Deadlines` index. Return the positions of all other rows."""
+def deadlines_note(
+    index: Any, keys: list[bytes], images: list[bytes | None], positions: list[int], are_collected: bool = False
+) -> list[int]:
+    """Put the deadline rows at these positions into a `Deadlines` index. Return the positions of all other rows.
+
+    With `are_collected`, the rows were tombstones, which the index does not hold, and the compiled version skips them.
+    For a key with one deadline, that version puts a smaller, read-only mapping into `by_name` instead of a dict.
+    """
     others = []
     for at in positions:
         rowkey, image = keys[at], images[at]

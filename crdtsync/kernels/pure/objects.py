@@ -10,6 +10,7 @@ pure cache holds only the sizes of sets.
 
 The compiled cache also has the *name filter*, a Bloom filter of the key names of all rows that have entered the
 bucket's memtables. It shows that a key is new without a lookup, so it is valid only for a bucket that began empty.
+A deadline counts there as a row of the key that it is for.
 
 Rows change in only three functions, which all update the caches and the name filter with no Python code in between:
 `Writer.install_logged` for compiled writes, `layer_put_records` for packed records, and `layer_put` for all others.

@@ -4,24 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import Any
+from zlib import crc32
+
+from msgspec import msgpack
 
 from crdtsync.kernels.pure.feed import PrefixFilter
 from crdtsync.kernels.pure.row_codec import LATEST, decode, is_dead
 from crdtsync.kernels.pure.rows import row_covered, row_log_dots
 
 Clock = dict[int, int]
+Rows = dict[bytes, bytes | None]
 
 
 def tombstones_stable(
-    rows: dict[bytes, bytes | None], stable: Clock, now_stamp: int, by_log_dots: bool
+    rows: Rows, stable: Clock, now_stamp: int, by_log_dots: bool, among: list[bytes] | None = None
 ) -> tuple[dict[bytes, bytes], int, list[int]]:
     """Return the tombstones that can be collected, the number that `stable` does not cover, and the future stamps.
 
-    With `by_log_dots`, it need not cover the writes that a register's tombstone has beaten.
+    With `by_log_dots`, it need not cover the writes that a register's tombstone has beaten. With `among`, only the
+    rows with these keys are examined.
     """
     found, waiting, future = {}, 0, []
-    for key, image in rows.items():
-        if image is None or not is_dead(row := decode(image)):
+    for key in rows if among is None else among:
+        if (image := rows.get(key)) is None or not is_dead(row := decode(image)):
             continue
         is_logged = by_log_dots and all(seq <= stable.get(actor, 0) for actor, seq in row_log_dots(image))
         if not is_logged and not row_covered(image, stable):
@@ -63,3 +68,19 @@ def tombstones_logged(
             if head not in entries or entries[head][0] < seq:
                 entries[head] = kind(seq, head, ms, row.kind == LATEST)
     return {actor: sorted(entries.values()) for actor, entries in last.items()}
+
+
+def tombstones_encode(entries: list[Any], start: bytes, out: Any) -> None:
+    """Add one actor's entries from `tombstones_logged` to the table's `Entries`, under `start` and their seq."""
+    for seq, *fields in entries:
+        key, body = start + seq.to_bytes(8), msgpack.encode(fields)
+        out.add([(key, crc32(body, crc32(key)).to_bytes(4, "little") + body)])
+
+
+def tombstones_uncache(rows: Rows, caches: tuple[Rows, ...]) -> Rows:
+    """Delete a memtable's collected rows from the caches, and return its other rows. The result may be `rows`."""
+    collected = [key for key, image in rows.items() if image is None]
+    for cache in caches:
+        for key in collected:
+            cache.pop(key, None)
+    return {key: image for key, image in rows.items() if image is not None} if collected else rows

@@ -12,20 +12,20 @@ docs/reference/store-format.md.
 from __future__ import annotations
 
 import struct
-from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import islice
-from operator import itemgetter
+from heapq import merge
+from itertools import groupby, islice
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from crdtsync.clocks.vector import Clock, covers, join
 from crdtsync.datatypes.notices import REVIVALS
 from crdtsync.errors import StoreDamaged
-from crdtsync.kernels import tombstones_logged
+from crdtsync.kernels import Entries, entries_pack, entries_unpack, tombstones_encode, tombstones_logged
 from crdtsync.rows.packed import Row
 from crdtsync.storage.actors import PRIVATE
-from crdtsync.storage.table.encoding import DELETIONS, META, decode_meta, encode_meta, encode_metas, flat, unflat
+from crdtsync.storage.table.encoding import DELETIONS, META, decode_meta, encode_meta, flat, unflat
 from crdtsync.storage.table.kv import Changes, Snapshot
 
 MARK = b"deletions"  # meta key: how many buckets have a state; absent before format 1.5
@@ -34,7 +34,7 @@ DOT = struct.Struct(">IQ")
 PERIODS = 64  # retention is enforced in steps of this fraction of its time and bytes
 ENTRY_BYTES = 40  # what an entry takes in the table besides its bucket name and object prefix
 SWEEP_MAX = 100_000  # expired entries that one checkpoint deletes per bucket
-_HEAD, _WITHOUT_SEQ = itemgetter(1), itemgetter(slice(1, None))  # of a `Deletion`
+_HEAD = attrgetter("head")  # of a `Deletion`
 
 
 class Deletion(NamedTuple):
@@ -73,7 +73,7 @@ class BucketLog:
         return [flat(self.horizon), self.lost, self.private, periods]
 
 
-Added = tuple[str, dict[int, list[Deletion]]]  # one collection: bucket name, entries by actor in the order of seq
+Added = tuple[str, dict[int, Entries]]  # one collection: bucket name, encoded entries by actor in the order of seq
 
 
 class UnsavedDeletions(NamedTuple):
@@ -89,10 +89,8 @@ class UnsavedDeletions(NamedTuple):
         horizons = {name: horizon for name, _, horizon, _ in self.states}
         for name, by_actor in self.added:
             for actor, entries in by_actor.items():
-                kept = entries[bisect_left(entries, (horizons[name].get(actor, 0) + 1,)) :]
-                start = entry_key(name, actor, 0)[:-8]
-                keys = [start + entry.seq.to_bytes(8) for entry in kept]
-                changes.put(DELETIONS, encode_metas(keys, map(_WITHOUT_SEQ, kept)))
+                first = entries.after(entry_key(name, actor, horizons[name].get(actor, 0)))
+                entries_unpack(entries_pack(entries, first, len(entries)), changes.puts[DELETIONS])
         changes.put(META, [(MARK, encode_meta(MARK, self.buckets))])
         changes.delete(META, self.corrupt)
         finished = []
@@ -114,6 +112,7 @@ class DeletionLog:
         self._retention_ms, self._bytes_max = int(retention * 1000), bytes_max
         self._logs: dict[str, BucketLog] = {}
         self._added: list[Added] = []  # not in the table yet
+        self._last_entries: dict[int, list[Deletion]] | None = None  # those of the latest call of `add`
         self._corrupt: list[bytes] = []  # meta keys of states that failed their checksum
         self.bytes = 0
         self.listeners: list[Callable[[str, list[Deletion]], None]] = []  # called with a bucket's new entries
@@ -127,8 +126,9 @@ class DeletionLog:
 
     def add(self, name: str, entries: dict[int, list[Deletion]], now_ms: int) -> None:
         """Log one collection; `entries` come from `entries_of`.  Repeating the last call changes nothing."""
-        if not entries or (self._added and self._added[-1][1] is entries):
+        if not entries or entries is self._last_entries:
             return
+        added = [*self._added, (name, {actor: _encoded(name, actor, some) for actor, some in entries.items()})]
         periods = self._changing(name).periods
         size = sum((ENTRY_BYTES + len(name)) * len(some) + sum(map(len, map(_HEAD, some))) for some in entries.values())
         new = Period(now_ms, now_ms, size, {actor: some[-1].seq for actor, some in entries.items()})
@@ -138,7 +138,7 @@ class DeletionLog:
         else:
             periods.append(new)
         self.bytes += size
-        self._added.append((name, entries))
+        self._added, self._last_entries = added, entries
         for listener in self.listeners:
             listener(name, [entry for some in entries.values() for entry in some])
 
@@ -232,10 +232,10 @@ class DeletionLog:
             return []
         pairs = snapshot.range(DELETIONS, entry_key(name, actor, after + 1), entry_key(name, actor, until + 1))
         found = [decode_entry(key, value) for key, value in islice(pairs, most)]
-        for other, by_actor in self._added:
-            if other == name and (entries := by_actor.get(actor)):
-                first = bisect_left(entries, (after + 1,))
-                found += entries[first : min(first + most, bisect_left(entries, (until + 1,)))]
+        low, high = entry_key(name, actor, after), entry_key(name, actor, until)
+        unsaved = (by_actor[actor] for other, by_actor in self._added if other == name and actor in by_actor)
+        spans = [some.pairs(first, stop) for some in unsaved if (first := some.after(low)) < (stop := some.after(high))]
+        found += [decode_entry(*pair) for pair, _ in islice(groupby(merge(*spans)), most)]
         return sorted(set(found))[:most]
 
     # -- checkpoints and recovery
@@ -259,7 +259,7 @@ class DeletionLog:
         """Record that `cut` has been committed to the table. Idempotent."""
         written = {id(added) for added in cut.added}
         self._added = [added for added in self._added if id(added) not in written]
-        self._corrupt = []
+        self._corrupt, self._last_entries = [], None
         for name, version in finished:
             self._logs[name].saved = version
 
@@ -286,6 +286,17 @@ class DeletionLog:
 def entries_of(rows: Iterable[Row], now_ms: int) -> dict[int, list[Deletion]]:
     """Return the entries for tombstones collected at `now_ms`: for each object, the last event of each actor."""
     return tombstones_logged(rows, now_ms, REVIVALS, Deletion)
+
+
+def _encoded(name: str, actor: int, entries: list[Deletion]) -> Entries:
+    """Return entries as the table stores them. So they take less memory, and a checkpoint has only to copy them.
+
+    The checkpoint and readers may share the result, as long as none of them calls a kernel that releases the GIL.
+    """
+    encoded = Entries()
+    encoded.expect(len(entries), 2 * ENTRY_BYTES * len(entries))
+    tombstones_encode(entries, entry_key(name, actor, 0)[:-8], encoded)
+    return encoded
 
 
 def entry_key(name: str, actor: int, seq: int) -> bytes:

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from hashlib import blake2b
 from itertools import chain, groupby
-from operator import add
 from typing import Any, cast
 
 import msgspec
@@ -108,13 +107,6 @@ def encode_meta(key: bytes, value: Any) -> bytes:
     """Encode a value as checksummed MessagePack."""
     body = pack(value)
     return LENGTH.pack(zlib.crc32(body, zlib.crc32(key))) + body
-
-
-def encode_metas(keys: list[bytes], values: Iterable[Any]) -> list[tuple[bytes, bytes]]:
-    """Return each key with the result of `encode_meta` for its value."""
-    bodies = list(map(pack, values))
-    checksums = map(LENGTH.pack, map(zlib.crc32, bodies, map(zlib.crc32, keys)))
-    return list(zip(keys, map(add, checksums, bodies), strict=True))
 
 
 def decode_meta(key: bytes, value: bytes, what: str) -> Any:
