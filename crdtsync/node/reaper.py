@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 STEPS_MAX = 8  # per call of `run`
 UNSYNCED_MAX = 64  # steps whose tombstones wait for the disk; older ones are left to the periodic collection
 PAUSE_US = 50_000  # after a sweep, so that keys which expire one by one share transactions
+LAG_MAX_US = 1_000_000  # behind the deadlines, up to which a backlog of removals gives way to checkpoints
 
 
 class Reaper:
@@ -58,6 +59,8 @@ class Reaper:
             self._collect_removals(bucket)
             if not self._step(self._sweepers[name]):
                 break
+            if self._gives_way(self._sweepers[name]):
+                return PAUSE_US / 1e6
             self._store.core.let_others_in()
         else:
             return 0.0
@@ -65,6 +68,17 @@ class Reaper:
             due, now = bucket.deadlines.next_due(), self._store.core.hybrid.now_us()
             self._planned[name] = due if due > now + PAUSE_US else 0
         return max(due - now, PAUSE_US) / 1e6
+
+    def _gives_way(self, sweeper: Sweeper) -> bool:
+        """Return whether a backlog of removals should pause for a running checkpoint.
+
+        Both release the GIL in each call to LMDB, so side by side they spend much of their time waking each other.
+        """
+        store, deadlines = self._store, sweeper.bucket.deadlines
+        if not (sweeper.removed and store.checkpointer.running):
+            return False
+        with store.lock:
+            return not deadlines.demanded and 0 <= store.core.hybrid.now_us() - deadlines.next_due() < LAG_MAX_US
 
     def _collect_removals(self, bucket: Bucket) -> None:
         """Collect the tombstones of the steps that are on disk, before a checkpoint writes them to the table."""
