@@ -76,7 +76,7 @@ def test_create_refuses_a_backup_that_could_not_be_restored(
     """A stopped node's cluster settings are unknown, and its values may exceed the default limits."""
     settings = ClusterSettings(value_bytes_max=2 * MIB)
     with open_node(store, cluster=settings) as node:
-        node.lwwregister("large").set("x" * 1_500_000)
+        node.mvregister("large").set("x" * 1_500_000)
         node.backup(tmp_path / "right")
     status, out, err = run(capsys, "create", store, tmp_path / "b")
     assert (status, out) == (2, "") and "would not be restorable" in err and "settings" in err
