@@ -89,7 +89,7 @@ class Catalog:
 
     @contextmanager
     def one_look(self) -> Iterator[None]:
-        """See `Catalogue.one_look`.  Whoever alters a table within it calls `forget`."""
+        """See `Catalogue.one_look`.  Call `forget` after altering a table within the block."""
         outer, self._look = self._look, self._look or Look()
         try:
             yield

@@ -116,7 +116,7 @@ class Overtaking:
             self._release(dues)
 
     def _follow_log(self, dues: Dues) -> bool:
-        """Add the new changes that have to wait.  Returns False if they cannot be told."""
+        """Add the new changes that have to wait.  Returns False if it cannot find out which those are."""
         flows = [each for each in dues if each.first_copy.is_done]
         if self._waiting.size > TIES_MAX or sum(map(self._places.unread, flows)) > CHANGES_MAX:
             return False
