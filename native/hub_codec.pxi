@@ -1,4 +1,4 @@
-# MessagePack as hub/store/codec.py writes it. Digests of these bytes are stored, so they must equal the reference's.
+# MessagePack as hub/kit/codec.py writes it. Digests of these bytes are stored, so they must equal the reference's.
 
 cdef enum:
     NESTING_MAX = 1024  # as in the msgpack package
@@ -136,7 +136,7 @@ cdef int put_datetime(Buffer* out, unsigned char code, object moment) except -1:
 
 @cython.final
 cdef class Codec:
-    """`pack` and `ext_hook` of crdtsync.hub.store.codec, for its table of extensions.
+    """`pack` and `ext_hook` of crdtsync.hub.kit.codec, for its table of extensions.
 
     `reference` packs the values that are rare, such as those of subclasses, and raises for those that cannot be stored.
     """

@@ -1,5 +1,5 @@
 # For local ids: reads and replaces single columns of events, which stay packed, and splits keys. The references are in
-# crdtsync.hub.schema.ids.
+# crdtsync.hub.rules.ids.
 
 
 def column_of_events(Codec codec not None, unpack, list events not None, str name not None):

@@ -1,6 +1,6 @@
 # The values of JSON columns, packed. The reference is crdtsync/hub/kit/json_null.py.
 #
-# crdtsync/hub/store/codec.py defines the payload of a packed `JsonText`: ["the text", true].
+# crdtsync/hub/kit/codec.py defines the payload of a packed `JsonText`: ["the text", true].
 
 from crdtsync.hub.kit import json_null as _json_null, jsontext as _jsontext
 

@@ -1,4 +1,4 @@
-# The row of a settled record, as a table with a cell for each field in each link. crdtsync/hub/store/records/settled.py
+# The row of a settled record, as a table with a cell for each field in each link. crdtsync/hub/records/settled.py
 # defines the row and its terms. Values stay packed, so reading and writing a row creates no Python objects.
 
 cdef enum:

@@ -1,4 +1,4 @@
-# Reads and changes the links that the records of a page share. crdtsync/hub/store/records/shared_links.py defines them, and
+# Reads and changes the links that the records of a page share. crdtsync/hub/records/shared_links.py defines them, and
 # its `SharedLinks.add_to` is the reference for reading.
 
 cdef enum:

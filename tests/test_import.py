@@ -9,7 +9,7 @@ from importlib import import_module
 
 import pytest
 
-from crdtsync.support.moved import MOVED, MOVED_PACKAGES
+from crdtsync.support.moved import MOVED, MOVED_PACKAGES, MOVED_SINCE, PACKAGES_MOVED_SINCE, new_path
 
 HEAVY = ("numpy", "grpc", "click", "rich")
 
@@ -44,12 +44,13 @@ def test_an_old_path_works_as_the_first_import() -> None:
 
 
 def test_every_old_path_gives_the_moved_module() -> None:
-    for old, new in MOVED.items():
+    for old, new in (MOVED | MOVED_SINCE).items():
         assert import_module(f"crdtsync.{old}") is import_module(f"crdtsync.{new}")
 
 
 def test_every_module_of_a_moved_package_has_its_old_path() -> None:
-    for old, new in MOVED_PACKAGES.items():
+    for old in MOVED_PACKAGES | PACKAGES_MOVED_SINCE:
+        new = new_path(old) or old  # some have returned to their first place
         for found in pkgutil.walk_packages(import_module(f"crdtsync.{new}").__path__, f"crdtsync.{new}."):
             module = import_module(found.name.replace(new, old))
             assert found.ispkg or module is import_module(found.name)

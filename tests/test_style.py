@@ -107,54 +107,17 @@ ARROWS = {
     "ops": {"cli", "daemon", "devtools", "web"},  # re-exports of released import paths
     "sim": {"devtools.sim"},  # likewise
 }
-# Within the hub, a folder or module imports only those before it, also under `TYPE_CHECKING` and in functions.
-# A module that is named by itself has that place, and not its folder's.
+# A folder of the hub imports only those before it, also under `TYPE_CHECKING` and in functions.
+# The modules at the top, which define a connector, belong to the first.
 HUB_LAYERS = [
-    "_native default_extension spec kit store connector capabilities",
-    "runtime.lifecycle runtime.tasks runtime.tracing.context safety.gate.effects safety.gate.policy",
-    "connectors stages.mapping.values stages.mapping.sameness",
-    "runtime.leases runtime.tracing.settings",
-    "stages.core.pages",
-    "stages.mapping",
-    "store.logs",
-    "config safety.privacy.lineage safety.privacy.rules",
-    "store.records",
-    "schema.ids.pairs schema.ids.blocks schema.ids.keys schema.migrations.models extension",
-    "safety.privacy.screen",
-    "safety.identity.known safety.identity.judgement safety.identity.checks stages.merge.flow_conflicts",
-    "schema.ids",
-    "stages.merge",
-    "stages.edits",
-    "stages.commit",
-    "runtime.tracing safety.verification.budget",
-    "stages.core",
-    "safety.gate.claims",
-    "schema.migrations",
-    "safety.identity",
-    "runtime.tasks.worker",
-    "safety.kept",
-    "stages.partitions.keys",
-    "safety.gate",
-    "stages.partitions",
-    "stages.inbound",
-    "stages.outbound safety.privacy",
-    "commerce",
-    "runtime.roles",
-    "stages.derived safety.privacy.derived",
-    "stages.sagas",
-    "schema.triggers schema.tables.uncopied",
-    "operations",
-    "safety.gate.review safety.gate.preview safety.gate.gatekeeper",
-    "schema.tables schema.triggers.keeper",
-    "operations.plan.scratch operations.plan.systems operations.plan.local_ids operations.plan.kinds",
-    "operations.setup.existing_rows",
-    "schema.new_tables",
-    "operations.setup.draft operations.setup.later_subjects operations.setup.revised_text operations.setup.revision",
-    "runtime.upkeep",
-    "safety.verification",
-    "runtime",
-    "operations.plan",
-]
+    "kit", "tasks", "store", "mapping", "connectors", "config", "records",
+    "rules", "stages", "commerce", "operations", "schema", "safety", "runtime",
+]  # fmt: skip
+# The same holds for the folders of `stages`.
+STAGE_LAYERS = [
+    "merge", "edits", "commit", "tracing", "core", "kept",
+    "partitions", "gate", "inbound", "outbound", "derived", "sagas",
+]  # fmt: skip
 # Below the engine there is no world: time and randomness are passed in.
 BANNED = {"replication": {"asyncio", "time", "os", "random", "socket", "threading"}}
 # `import crdtsync` and what embeds it stay light.
@@ -168,7 +131,7 @@ HEAVY = {
     "lupa": {"redis.scripts.interpreter"},
     "click": {"cli"},
     "rich": {"cli", "devtools.demo"},
-    "opentelemetry": {"hub.runtime.tracing.tracer", "hub.runtime.tracing.inbound", "hub.runtime.tracing.outbound"},
+    "opentelemetry": {"hub.stages.tracing.tracer", "hub.stages.tracing.inbound", "hub.stages.tracing.outbound"},
     "prometheus_client": {"web"},
     "pytest": {"testing.plugin", "testing.connectors"},
     "psutil": {"devtools.bench"},
@@ -296,11 +259,12 @@ def hub_imports() -> dict[str, set[str]]:
 
 
 @cache
-def hub_layer(name: str) -> int:
-    entries = [(entry, number) for number, layer in enumerate(HUB_LAYERS) for entry in layer.split()]
-    places = [(len(entry), number) for entry, number in entries if covered(name, {entry})]
-    assert places, f"crdtsync.hub.{name} needs a place in HUB_LAYERS."
-    return max(places)[1]
+def hub_layer(name: str) -> tuple[int, int]:
+    folder, *inner = name.split(".")
+    if not (PACKAGE / "hub" / folder / "__init__.py").exists():
+        return 0, 0
+    assert folder in HUB_LAYERS, f"crdtsync.hub.{folder} needs a place in HUB_LAYERS."
+    return HUB_LAYERS.index(folder), STAGE_LAYERS.index(inner[0]) if folder == "stages" and inner else 0
 
 
 def test_the_hubs_folders_import_in_one_direction() -> None:

@@ -27,9 +27,9 @@ import crdtsync
 from crdtsync import hub
 from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.runtime.tasks.worker import WorkerContext
-from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WorkerContext
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.batches import Batches
@@ -83,7 +83,7 @@ def measure(text: str) -> float:
     """Return CPU seconds per event. One thread applies and delivers each page, which keeps the batches equal."""
     config, spans = hub.parse(text), None
     if "tracing" in text:
-        from crdtsync.hub.runtime.tracing.startup import spans_for  # another tree may lack it
+        from crdtsync.hub.stages.tracing.startup import spans_for  # another tree may lack it
 
         spans = spans_for(config, "benchmark")
     with tempfile.TemporaryDirectory() as folder, crdtsync.open(folder) as node:

@@ -4,11 +4,11 @@ from typing import Any, Self, TypeVar, final
 from uuid import UUID
 
 from crdtsync.hub.connector import Event, Result, Write
-from crdtsync.hub.stages.core.pages import Arrival, Finding, Item, Origin, Reading
+from crdtsync.hub.mapping.pages import Arrival, Finding, Item, Origin, Reading
+from crdtsync.hub.records.shared_links import SharedLinks
+from crdtsync.hub.records.work import Layout
 from crdtsync.hub.store.links.intent import Creations
 from crdtsync.hub.store.logs.change_log import Change, ChangedRecord, PackedChange
-from crdtsync.hub.store.records.shared_links import SharedLinks
-from crdtsync.hub.store.records.work import Layout
 
 __test__: dict[str, Any]  # Cython makes one in every module
 

@@ -215,7 +215,7 @@ class Movements(Table, omit_defaults=True):
 
 
 class Restriction(Struct):
-    """What `consent` and `regions` mean for a flow or a derived entity; see `safety/privacy/`."""
+    """What `consent` and `regions` mean for a flow or a derived entity; see `rules/privacy/`."""
 
     purposes: list[str]  # to all of which a person must have consented
     region: str  # of the system.  Empty if all personal fields may go there
@@ -486,7 +486,7 @@ class LocalIds(Struct, frozen=True):
     """Where a database has the pairs for a column of local ids."""
 
     table: str  # the first name of the one that has made the ids
-    is_plain: bool  # see `schema/ids/keys.py`
+    is_plain: bool  # see `rules/ids/keys.py`
 
 
 class Outline(Struct, frozen=True):

@@ -1,7 +1,7 @@
 """Reads a table whose records may have no field, such as a link table, all of whose columns are in its key.
 
 The store has no empty maps, so only the hub's own row of such a record tells that it exists. Just the beginning of that
-row is read, which is the same in every format of the hub's state; see `Published` in hub/store/records/merged.py.
+row is read, which is the same in every format of the hub's state; see `Published` in hub/records/merged.py.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 from crdtsync.query.feed import Cursor, FeedLost, Page, Position, Source
 from crdtsync.rows.keys import NAME_MAX
 
-SETTLED, PARKING = b"\x81\x02", "~moving-"  # as in hub/store/records/settled.py and merged.py
+SETTLED, PARKING = b"\x81\x02", "~moving-"  # as in hub/records/settled.py and merged.py
 
 
 class _HubRow(msgspec.Struct, array_like=True):

@@ -118,16 +118,73 @@ MOVED_PACKAGES = {
     "hub.upkeep": "hub.runtime.upkeep",
     "hub.verification": "hub.safety.verification",
 }
+# What has moved since 0.5.0, whose paths the tables above give.
+MOVED_SINCE = {
+    "hub.extension": "hub.rules.extension",
+    "hub.operations.plan.kinds": "hub.schema.dry_run.kinds",
+    "hub.operations.plan.local_ids": "hub.schema.dry_run.local_ids",
+    "hub.operations.plan.scratch": "hub.schema.dry_run.scratch",
+    "hub.operations.plan.systems": "hub.schema.dry_run.systems",
+    "hub.runtime.lifecycle.copies": "hub.store.first_copies",
+    "hub.runtime.roles": "hub.rules.roles",
+    "hub.runtime.tasks.feeds": "hub.store.feeds",
+    "hub.runtime.tasks.worker": "hub.stages.core.worker",
+    "hub.runtime.tracing.context": "hub.kit.trace_context",
+    "hub.runtime.tracing.settings": "hub.config.tracing",
+    "hub.safety.gate.claims": "hub.records.claims",
+    "hub.safety.gate.effects": "hub.kit.effects",
+    "hub.safety.gate.gatekeeper": "hub.safety.withheld.gatekeeper",
+    "hub.safety.gate.policy": "hub.kit.gate_policy",
+    "hub.safety.gate.preview": "hub.safety.withheld.preview",
+    "hub.safety.gate.review": "hub.safety.withheld.review",
+    "hub.safety.identity.guard": "hub.stages.core.identity_guard",
+    "hub.safety.identity.restores": "hub.stages.core.restores",
+    "hub.safety.privacy.changes": "hub.stages.outbound.screened_changes",
+    "hub.safety.privacy.derived": "hub.stages.derived.consent",
+    "hub.safety.privacy.dues": "hub.stages.outbound.screened_dues",
+    "hub.safety.privacy.lineage": "hub.config.lineage",
+    "hub.safety.privacy.rules": "hub.config.restrictions",
+    "hub.safety.verification.budget": "hub.tasks.budget",
+    "hub.schema.tables.uncopied": "hub.rules.uncopied",
+    "hub.schema.triggers.keeper": "hub.schema.trigger_keeper",
+    "hub.stages.core.pages": "hub.mapping.pages",
+    "hub.stages.merge.flow_conflicts": "hub.records.flow_conflicts",
+    "hub.store.codec": "hub.kit.codec",
+    "hub.store.compiled": "hub.kit.compiled",
+}
+PACKAGES_MOVED_SINCE = {
+    "hub.operations.plan": "hub.runtime.plan",
+    "hub.operations.removal": "hub.runtime.removal",
+    "hub.operations.setup": "hub.schema.setup",
+    "hub.runtime.leases": "hub.connectors.leases",
+    "hub.runtime.lifecycle": "hub.tasks.lifecycle",
+    "hub.runtime.tasks": "hub.tasks",
+    "hub.runtime.tracing": "hub.stages.tracing",
+    "hub.safety.gate": "hub.stages.gate",
+    "hub.safety.identity": "hub.rules.identity",
+    "hub.safety.kept": "hub.stages.kept",
+    "hub.safety.privacy": "hub.rules.privacy",
+    "hub.schema.ids": "hub.rules.ids",
+    "hub.schema.migrations": "hub.rules.migrations",
+    "hub.schema.triggers": "hub.rules.triggers",
+    "hub.stages.mapping": "hub.mapping",
+    "hub.store.records": "hub.records",
+}
 
 
 def new_path(old: str) -> str | None:
     """Return where a module is now, or None if it has not moved.  Both paths are below `crdtsync`."""
-    if old in MOVED:
-        return MOVED[old]
-    for package, moved in MOVED_PACKAGES.items():
-        if old == package or old.startswith(package + "."):
-            return moved + old.removeprefix(package)
-    return None
+    new = _follow(_follow(old, MOVED, MOVED_PACKAGES), MOVED_SINCE, PACKAGES_MOVED_SINCE)
+    return None if new == old else new
+
+
+def _follow(path: str, modules: dict[str, str], packages: dict[str, str]) -> str:
+    if path in modules:
+        return modules[path]
+    for package, moved in packages.items():
+        if path == package or path.startswith(package + "."):
+            return moved + path.removeprefix(package)
+    return path
 
 
 class MovedModules:

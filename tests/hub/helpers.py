@@ -3,10 +3,11 @@
 import dataclasses
 
 from crdtsync.hub.config.routes import consumer_name
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.runtime import merging
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.logs.event_log import EventLog
 from tests.hub.clock import clock

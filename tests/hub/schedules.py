@@ -12,7 +12,7 @@ from functools import cache
 
 import crdtsync.hub
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.two_way import TwoWay

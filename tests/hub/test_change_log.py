@@ -11,19 +11,19 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.runtime.tasks.steps import Signal
+from crdtsync.hub.records.stored import is_settled, read_version
 from crdtsync.hub.runtime.upkeep.retention import Retainer
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
-from crdtsync.hub.stages.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.stages.outbound.backlog import Backlog
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import change_log, cursors
 from crdtsync.hub.store.pii import is_sealed
-from crdtsync.hub.store.records.stored import is_settled, read_version
+from crdtsync.hub.tasks.steps import Signal
 from crdtsync.service.server import serve
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, next_due, ready, rows, settle, system, until, worker_for

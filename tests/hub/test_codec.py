@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 from tests import laws
 
 

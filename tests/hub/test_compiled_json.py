@@ -14,14 +14,13 @@ from crdtsync.hub.connectors.mysql import values as mysql
 from crdtsync.hub.connectors.mysql.charsets import utf8
 from crdtsync.hub.connectors.mysql.rows import compiled_columns
 from crdtsync.hub.connectors.postgres.copying import compiled_copy_text, reference_copy_text
-from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit import codec, compiled, jsontext
 from crdtsync.hub.kit.json_null import JsonText, loads_exactly, loads_with_digits, loads_with_null, parsed
 from crdtsync.hub.kit.packed import PackedEvent, PackedWrite, event_row
-from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.one_way import OneWay
-from crdtsync.hub.store import codec, compiled
 from tests.hub.helpers import flow, packed, system
 from tests.lengths import cases
 

@@ -17,22 +17,23 @@ import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Event
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.json_null import EXACT_FORMS, JSON_NULL, JsonText
+from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
+from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.mapping.stage import FlowMapping, map_page
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.settled import Settled
+from crdtsync.hub.records.stored import changed_since, reference_changed_since
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.commit import batches
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.arrivals import arrivals_of
 from crdtsync.hub.stages.inbound.intake import Intake
-from crdtsync.hub.stages.mapping.large import RECORD_BYTES_MAX
-from crdtsync.hub.stages.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.two_way import TwoWay
-from crdtsync.hub.store import compiled, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.event_log import EventLog
-from crdtsync.hub.store.records.merged import Merged
-from crdtsync.hub.store.records.settled import Settled
-from crdtsync.hub.store.records.stored import changed_since, reference_changed_since
-from crdtsync.hub.store.records.work import Work
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, packed, system
 from tests.lengths import cases, first_few

@@ -9,14 +9,14 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.layouts import Standing
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.records.work import Work
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import finish, flow, packed, system
 from tests.hub.schedules import Clock

@@ -3,8 +3,8 @@
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.operations.status import status as hub_status
-from crdtsync.hub.runtime.tasks.worker import backoff
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.worker import backoff
 from crdtsync.hub.stages.outbound.writer import Writer
 from crdtsync.hub.store import state
 from crdtsync.support.clock import SYSTEM_CLOCK

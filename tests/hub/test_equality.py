@@ -6,12 +6,13 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from crdtsync.hub import Event, Page, Result
+from crdtsync.hub.mapping.own_forms import is_own_form
 from crdtsync.hub.operations import letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.verify import verify
-from crdtsync.hub.safety.verification import budget, passes
-from crdtsync.hub.stages.mapping.own_forms import is_own_form
+from crdtsync.hub.safety.verification import passes
 from crdtsync.hub.stages.outbound import failures, ignored_values
+from crdtsync.hub.tasks import budget
 from tests.hub import fakes
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until

@@ -7,10 +7,10 @@ from urllib.request import ProxyHandler, Request, build_opener
 import pytest
 
 import crdtsync
+from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.operations import Rejected, actions, views
 from crdtsync.hub.operations.partitions import partition_state
-from crdtsync.hub.safety.gate.effects import Effect
-from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 from crdtsync.web.server import serve_http

@@ -5,8 +5,8 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.core.layouts import Standing
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from tests.hub.helpers import flow, system

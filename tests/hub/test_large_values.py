@@ -9,14 +9,15 @@ import urllib3
 import crdtsync
 from crdtsync.hub import parse, whole_value
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.operations import actions, letters, undo, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.runtime.upkeep import pieces as upkeep
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues, undo_log
 from crdtsync.hub.store.pieces import Pieces, Reference
 from tests.hub.clock import clock

@@ -14,15 +14,15 @@ import pytest
 
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Result, Unavailable
+from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import concurrency, requests
 from crdtsync.hub.stages.core.layouts import Standing
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import copies
-from crdtsync.hub.store.records.work import Work
 from crdtsync.support.clock import SYSTEM_CLOCK
 from crdtsync.testing import Cluster
 from tests.hub.helpers import flow, ready, system, until

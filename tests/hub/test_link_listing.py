@@ -5,12 +5,12 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event
+from crdtsync.hub.kit import compiled
+from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.stages.core.layouts import Standing
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
-from crdtsync.hub.store import compiled
-from crdtsync.hub.store.records.spellings import Spellings
 from tests.hub.helpers import flow, system
 
 FILE = "[entities.item]" + system("a") + flow("a", "in")

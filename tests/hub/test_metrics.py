@@ -8,8 +8,8 @@ import pytest
 
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.report import report
-from crdtsync.hub.runtime.lifecycle.copies import COPIED
 from crdtsync.hub.store import state
+from crdtsync.hub.store.first_copies import COPIED
 from crdtsync.hub.store.logs import metrics
 from crdtsync.hub.store.logs.histogram import BOUNDS, NARROW, Histogram
 from crdtsync.hub.store.logs.stats import Stats

@@ -9,10 +9,10 @@ import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import messages
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.letters import drop, replay
 from crdtsync.hub.stages.commit import batches
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state

@@ -9,12 +9,12 @@ import pytest
 
 import crdtsync
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations import NotFound, Rejected, actions, description, letters, views
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import backfill_progress, status
 from crdtsync.hub.operations.why import why
-from crdtsync.hub.stages.mapping.sameness import same
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.pii import Cipher

@@ -14,15 +14,15 @@ from hypothesis import strategies as st
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Page, Result, Write
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.connector_faults import check_page, check_results
 from crdtsync.hub.kit.json_null import JSON_NULL, JsonText
 from crdtsync.hub.kit.packed import PackedEvent, PackedWrite
-from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.one_way import OneWay
 from crdtsync.hub.stages.outbound.two_way import TwoWay
-from crdtsync.hub.store import compiled
 from tests.hub.helpers import flow, packed, system
 from tests.lengths import cases
 

@@ -13,9 +13,9 @@ import pytest
 
 import crdtsync
 from crdtsync.hub import Connector, Event, Page, Result, Unavailable, parse
-from crdtsync.hub.schema.migrations.tracker import Tracker
+from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.rules.migrations.tracker import Tracker
 from crdtsync.hub.stages.commit.batches import Committer
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.transactions import WholeTransactions

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from crdtsync.hub.stages.mapping.sameness import is_stored_form
+from crdtsync.hub.mapping.sameness import is_stored_form
 
 
 def at(second, microsecond):

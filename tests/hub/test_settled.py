@@ -19,21 +19,22 @@ from msgspec.structs import replace
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.kit import compiled
+from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.records import shared_links
+from crdtsync.hub.records.settling import essentials
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.merging import service_writes
-from crdtsync.hub.runtime.tasks.steps import Signal
 from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.layouts import Layouts, Standing
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.express import Express
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound import settled as outbound
 from crdtsync.hub.stages.outbound.backlog import Backlog
 from crdtsync.hub.stages.outbound.two_way import TwoWay
-from crdtsync.hub.store import compiled, state
-from crdtsync.hub.store.records import shared_links
-from crdtsync.hub.store.records.settling import essentials
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Signal
 from crdtsync.node import consumers
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, next_due, packed, system

@@ -7,15 +7,16 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.kit import compiled
+from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.records import shared_links
+from crdtsync.hub.records.shared_links import SHARED
+from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.stages.core.layouts import Standing
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.two_way import TwoWay
-from crdtsync.hub.store import compiled, state
-from crdtsync.hub.store.records import shared_links
-from crdtsync.hub.store.records.shared_links import SHARED
-from crdtsync.hub.store.records.work import EntityWork, Work
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow, system
 
 pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines share links")

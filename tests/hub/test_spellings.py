@@ -6,9 +6,9 @@ import crdtsync
 from crdtsync.hub import Result, parse
 from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.spellings import Spellings
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 from tests.hub.renaming import Postgres

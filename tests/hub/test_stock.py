@@ -3,8 +3,8 @@
 import pytest
 
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.commit.batches import Committer
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state
 from tests.hub.clock import clock

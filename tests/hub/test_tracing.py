@@ -13,11 +13,13 @@ import urllib3
 import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub import Event, Flow, Result, Write
+from crdtsync.hub.config import tracing as settings
 from crdtsync.hub.connectors import messages, sqs
 from crdtsync.hub.connectors.httpclient import HttpClient
+from crdtsync.hub.kit import codec
 from crdtsync.hub.operations.letters import replay
-from crdtsync.hub.runtime.tracing import settings, tracer
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.stages.tracing import tracer
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from tests.hub.helpers import flow, ready, rows, system, until
 from tests.hub.otlp import Collector, Server

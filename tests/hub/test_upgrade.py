@@ -10,14 +10,15 @@ from contextlib import suppress
 import pytest
 
 import crdtsync
+from crdtsync.hub.kit import codec
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.records.settled import Creation, Settled
+from crdtsync.hub.records.stored import is_settled, read_version
 from crdtsync.hub.runtime import upgrade
 from crdtsync.hub.stages.commit.batches import Committer
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import cursors
-from crdtsync.hub.store.records.settled import Creation, Settled
-from crdtsync.hub.store.records.stored import is_settled, read_version
 from tests.archives import unpack
 from tests.hub.helpers import flow, ready, settle, system, until
 from tests.hub.stored_state import FILE

@@ -21,9 +21,9 @@ import crdtsync
 from crdtsync.devtools.ports import free_port
 from crdtsync.errors import CrdtsyncError
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.records.stored import is_settled
 from crdtsync.hub.runtime.upgrade import Progress
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.stored import is_settled
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.archives import unpack

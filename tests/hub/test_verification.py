@@ -13,13 +13,14 @@ from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.verify import verify
-from crdtsync.hub.safety.verification import budget, passes, verifier
+from crdtsync.hub.safety.verification import passes, verifier
 from crdtsync.hub.stages.inbound import gaps
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.histogram import Histogram
 from crdtsync.hub.store.logs.metrics import Recorder
 from crdtsync.hub.store.logs.stats import Stats
+from crdtsync.hub.tasks import budget
 from tests.hub import fakes
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until

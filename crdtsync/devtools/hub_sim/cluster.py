@@ -16,7 +16,7 @@ from crdtsync.devtools.hub_sim.machine import LONG, SimulatedDisk, SimulatedMach
 from crdtsync.devtools.hub_sim.nodes import SETTINGS, kill_node, open_node
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.errors import JoinError
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
+from crdtsync.hub.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.node.node import Node
 from crdtsync.transport.memory import Action, MemoryNetwork, MemoryTransport
 

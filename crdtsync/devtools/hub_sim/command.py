@@ -22,7 +22,7 @@ from crdtsync.devtools.hub_sim.shrink import shrink
 from crdtsync.devtools.sim.__main__ import print_verdict, seed_range
 from crdtsync.devtools.sim.campaign import Report, outcomes
 from crdtsync.devtools.sim.runner import Verdict
-from crdtsync.hub.store import compiled
+from crdtsync.hub.kit import compiled
 
 # The hub takes other steps without its compiled routines, so a seed has another course.
 KERNELS = f"CRDTSYNC_KERNELS={'native' if compiled.AVAILABLE else 'pure'}"

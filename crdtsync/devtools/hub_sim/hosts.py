@@ -14,8 +14,8 @@ from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
 from crdtsync.devtools.hub_sim.plan import Action
 from crdtsync.devtools.hub_sim.world import FOLDER, Machine, NodeFault, World
 from crdtsync.hub.config import parse
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.runner import Hub, run
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import POSITIONS
 
 NAMES = ["a", "b", "c"]

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from crdtsync.config import Config
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.errors import Closed
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
+from crdtsync.hub.tasks.steps import Signal, Steps, Task, Wait
 from crdtsync.node.engine_thread import EngineLoop, Shortcut
 from crdtsync.node.machine import Machine
 from crdtsync.node.maintenance import ROUND_MIN, Alarm, Job, Maintenance

@@ -88,7 +88,7 @@ PLANTS = [
     Plant(
         "unchecked-reconnection",
         "A system's identity is checked at the first connection and by the timer, but not on a reconnection.",
-        "safety.identity.guard",
+        "stages.core.identity_guard",
         "Guard.admit",
         "if connector.scans_cheaply or has_failed or not is_recent:",
         "if self._passed_at is None:",
@@ -96,7 +96,7 @@ PLANTS = [
     Plant(
         "stranger",
         "Whichever database answers at an address passes for the known one.",
-        "safety.identity.judgement",
+        "rules.identity.judgement",
         "judge",
         "if not obstacle:",
         "if is_at_address:",
@@ -104,7 +104,7 @@ PLANTS = [
     Plant(
         "no-brake",
         "Deletions pass without a question although they exceed `explicit_deletes_max`.",
-        "safety.gate.policy",
+        "kit.gate_policy",
         "judge",
         "return _judge_reported(flow, harm)",
         "return Verdict()",
@@ -120,7 +120,7 @@ PLANTS = [
     Plant(
         "unpaired-row",
         "Of several rows that the hub inserts together, the last gets no pair of ids.",
-        "schema.ids.writing",
+        "rules.ids.writing",
         "Writer._insert",
         "self._pair(pairs, ids)",
         "self._pair(pairs, dict(list(ids.items())[: max(len(ids) - 1, 1)]))",

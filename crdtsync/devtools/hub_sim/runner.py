@@ -19,7 +19,7 @@ from crdtsync.devtools.hub_sim.world import World
 from crdtsync.devtools.sim.runner import Verdict, undisturbed
 from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.errors import NotFound
-from crdtsync.hub.runtime.tasks.steps import Steps, Task
+from crdtsync.hub.tasks.steps import Steps, Task
 
 NODE_COUNTS = (1, 1, 1, 1, 1, 1, 2, 3)  # a cluster takes twice the time
 OPERATOR_SECONDS = 2.0  # between two looks at the open conflicts

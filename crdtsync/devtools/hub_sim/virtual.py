@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from crdtsync.errors import Closed
-from crdtsync.hub.runtime.tasks.steps import Task
+from crdtsync.hub.tasks.steps import Task
 from crdtsync.support.clock import Clock
 
 EPOCH = 1_800_000_000.0  # the time at which a run begins, in seconds since 1970

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from crdtsync.devtools.hub_sim.scenario import Violation
-from crdtsync.hub.runtime.lifecycle.conditions import Awaited
-from crdtsync.hub.runtime.lifecycle.waits import Waiting
 from crdtsync.hub.store.logs import queues
+from crdtsync.hub.tasks.lifecycle.conditions import Awaited
+from crdtsync.hub.tasks.lifecycle.waits import Waiting
 
 
 def check_waits(tasks: Mapping[str, Mapping[str, Any]]) -> None:

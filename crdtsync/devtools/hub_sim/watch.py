@@ -18,11 +18,11 @@ from crdtsync.devtools.hub_sim.world import World
 from crdtsync.errors import CrdtsyncError
 from crdtsync.hub.commerce.customers import pairing, people, recognition
 from crdtsync.hub.connector import TransactionRefused, Unavailable
+from crdtsync.hub.records import shared_links
+from crdtsync.hub.rules.ids import blocks, pairs, tables
 from crdtsync.hub.runtime import role_tasks, runner
-from crdtsync.hub.runtime.tasks.steps import Task
-from crdtsync.hub.runtime.tasks.worker import Worker
-from crdtsync.hub.schema.ids import blocks, pairs, tables
-from crdtsync.hub.store.records import shared_links
+from crdtsync.hub.stages.core.worker import Worker
+from crdtsync.hub.tasks.steps import Task
 
 EXPECTED = (Unavailable, TransactionRefused, CrdtsyncError)
 

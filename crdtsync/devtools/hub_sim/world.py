@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from crdtsync.devtools.hub_sim.scenario import Violation
 from crdtsync.devtools.hub_sim.systems import Call, Change, Database, Network
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
-from crdtsync.hub.runtime.tasks.steps import Steps, Task
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Steps, Task
 from crdtsync.support.clock import Clock
 
 if TYPE_CHECKING:

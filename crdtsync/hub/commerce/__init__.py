@@ -1,8 +1,8 @@
 """Orders, shipments, customers and stock levels.  See docs/guide/hub-orders.md and docs/guide/hub-stock.md.
 
-It builds on the core, which does not import it: `extension.py` fills the points of `hub/extension.py`, and the runtime
-passes each outbound flow to `deliveries.py`.  The ledger itself, with its counts and locations, is a merge policy of
-the core, since services and tills post to it without any shop.
+It builds on the core, which does not import it: `extension.py` fills the points of `hub/rules/extension.py`, and the
+runtime passes each outbound flow to `deliveries.py`.  The ledger itself, with its counts and locations, is a merge
+policy of the core, since services and tills post to it without any shop.
 
 | part         | job                                                                                          |
 |--------------|----------------------------------------------------------------------------------------------|

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from crdtsync.hub.connectors.shop_catalogue import OBJECT, STATUS_FIELDS, variation_fields
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.mapping.mapper import Mapper
 
 EMPTY = (None, "")
 

@@ -11,9 +11,6 @@ from crdtsync.hub.commerce.shops import is_action
 from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.commerce.stock.unexplained import Judge
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.outbound.delivery import FlowParts, Interrupted
 from crdtsync.hub.stages.outbound.dues import DueRecords
@@ -22,6 +19,9 @@ from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
+from crdtsync.hub.tasks.steps import Steps
 
 
 def extend(parts: FlowParts) -> None:

@@ -11,7 +11,7 @@ from crdtsync.hub.commerce.preset import section
 from crdtsync.hub.commerce.stock.accounts import follow_rename
 from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.commerce.stock.posted import Posted
-from crdtsync.hub.extension import Extension, Shorthand
+from crdtsync.hub.rules.extension import Extension, Shorthand
 
 COMMERCE = Extension(
     shorthands={"shop": Shorthand(section.Shop, section.mistakes, section.document)},

@@ -16,10 +16,10 @@ from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.shop_catalogue import is_catalogue
-from crdtsync.hub.extension import Reader, Traits
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.rules.extension import Reader, Traits
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.mapping.mapper import Mapper
 from crdtsync.hub.store.state import State
 
 

@@ -9,12 +9,12 @@ from crdtsync.hub.commerce.actions.line_index import LineIndex
 from crdtsync.hub.commerce.orders.found_lines import FoundLines
 from crdtsync.hub.commerce.shops import is_action, is_shop
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.change_log import Change
-from crdtsync.hub.store.records.work import EntityWork, Work
 
 Values = dict[str, Any]
 

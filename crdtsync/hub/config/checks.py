@@ -15,16 +15,16 @@ from crdtsync.hub.config import changes, columns, derived, keyless, logins, part
 from crdtsync.hub.config.alerts import problems as alert_problems
 from crdtsync.hub.config.extension import file_extension_of
 from crdtsync.hub.config.ids import problems as id_problems
+from crdtsync.hub.config.restrictions import restrict
+from crdtsync.hub.config.tracing import destination
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.connectors.leases.settings import mistakes as lease_mistakes
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.waiting import pause
-from crdtsync.hub.runtime.leases.settings import mistakes as lease_mistakes
-from crdtsync.hub.runtime.tracing.settings import destination
-from crdtsync.hub.safety.privacy.rules import restrict
+from crdtsync.hub.mapping.validation import load_schema, threshold
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Findings, Flow, HubConfig, Keys, System
-from crdtsync.hub.stages.mapping.validation import load_schema, threshold
 from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.logs.standbys import await_standby

@@ -1,4 +1,4 @@
-"""The points at which a feature extends how a hub file is read and compiled.  `hub/extension.py` adds the stages'."""
+"""The points at which a feature extends how a hub file is read and compiled.  `rules/extension.py` adds the stages'."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple, cast
 
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.spec import Findings, Flow, HubConfig, Table
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.mapping.mapper import Mapper
 from crdtsync.hub.store.state import State
 
 
@@ -16,7 +16,7 @@ class Traits(NamedTuple):
     """How the core has to treat a flow."""
 
     shape: list[object]  # what else belongs to its fingerprint
-    has_own_ids: bool  # its mapper translates the system's ids, so `schema/ids/` leaves it alone
+    has_own_ids: bool  # its mapper translates the system's ids, so `rules/ids/` leaves it alone
     keeps_keys: bool  # a record's key means nothing to the system, so a rename moves nothing there
     gives_way: bool  # of equal edits, those of the other flows win
     is_read_first: bool  # its backfill comes before the others of its system

@@ -8,15 +8,15 @@ from functools import cache
 import msgspec
 
 from crdtsync.hub.config.extension import FileExtension, Traits, file_extension_of
+from crdtsync.hub.config.lineage import Lineage
 from crdtsync.hub.config.stock import stock_flows
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.shares import Share
-from crdtsync.hub.safety.privacy.lineage import Lineage
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.mapping.offers import Offer, offers_of
 from crdtsync.hub.spec import Flow, HubConfig, Restriction, Table, location_field
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.mapping.mapper import Mapper
-from crdtsync.hub.stages.mapping.offers import Offer, offers_of
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, IGNORED, NO_BLANKS, NO_DELETES, NULLS_ONLY, Rules
 from crdtsync.hub.store.pii import Cipher

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
+from crdtsync.hub.config.lineage import Lineage
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.units import Seconds
-from crdtsync.hub.safety.privacy.lineage import Lineage
 from crdtsync.hub.spec import Entity, Field, FieldType, Findings, Flow, HubConfig, Saga, Step
 
 STEP_NAME = re.compile(r"[A-Za-z][\w-]{0,39}", re.ASCII)

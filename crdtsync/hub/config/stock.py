@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.mapping.offers import ruled_fields
 from crdtsync.hub.spec import Field, Flow, HubConfig, Movements, location_field
-from crdtsync.hub.stages.mapping.offers import ruled_fields
 
 LOCATION = re.compile(r"\w{1,40}", re.ASCII)
 Mistakes = Iterator[tuple[str, str]]  # (key of the flow, message)

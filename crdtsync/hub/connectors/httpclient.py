@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from crdtsync.config import is_loopback
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.runtime.tracing.context import batch_headers
+from crdtsync.hub.kit.trace_context import batch_headers
 
 RESPONSE_BYTES_MAX = 64 << 20
 RETRY_AFTER_MAX = 3600

@@ -32,7 +32,7 @@ from crdtsync.hub.connector import Event, Problem, Write
 from crdtsync.hub.connectors import change_messages, cloudevents
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.kit import jsontext
-from crdtsync.hub.runtime.tracing import context
+from crdtsync.hub.kit import trace_context as context
 from crdtsync.hub.spec import Flow
 
 Format = Literal["json", "cloudevents", "debezium"]

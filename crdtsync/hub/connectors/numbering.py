@@ -1,4 +1,4 @@
-"""What a database does for local ids.  `crdtsync.hub.schema.ids` has the logic and the SQL that all databases share."""
+"""What a database does for local ids.  `crdtsync.hub.rules.ids` has the logic and the SQL that all databases share."""
 
 from __future__ import annotations
 

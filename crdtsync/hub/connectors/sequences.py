@@ -1,4 +1,4 @@
-"""What a database with sequences does for `ids = "ranges"`.  `crdtsync.hub.schema.ids.ranges` has the logic.
+"""What a database with sequences does for `ids = "ranges"`.  `crdtsync.hub.rules.ids.ranges` has the logic.
 
 All numbers here count forward: those of a falling sequence are negated.
 """

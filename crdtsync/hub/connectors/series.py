@@ -1,4 +1,4 @@
-"""What a database does for `ids = "interleaved"`.  `crdtsync.hub.schema.ids.interleaving` has the logic."""
+"""What a database does for `ids = "interleaved"`.  `crdtsync.hub.rules.ids.interleaving` has the logic."""
 
 from __future__ import annotations
 

@@ -17,8 +17,8 @@ from types import FrameType
 from typing import Any
 
 from crdtsync.hub.connector import Backlog, Connector, Event, Gap, Page, Range, Receipt, Result, Write
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent
-from crdtsync.hub.store import codec
 
 STATUSES = ("ok", "retry", "rejected", "stale")
 GAP_KINDS = ("lost", "failover", "emptied", "cascaded", "restored")

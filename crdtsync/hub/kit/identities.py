@@ -1,4 +1,4 @@
-"""What a system says about who it is, in terms that all systems share.  `crdtsync.hub.safety.identity` judges it."""
+"""What a system says about who it is, in terms that all systems share.  `crdtsync.hub.rules.identity` judges it."""
 
 from __future__ import annotations
 

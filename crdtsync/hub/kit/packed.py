@@ -13,8 +13,8 @@ from dataclasses import fields
 from operator import attrgetter
 from typing import Any, ClassVar, SupportsIndex
 
+from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.messages import Event, Write
-from crdtsync.hub.store import codec, compiled
 
 PLAIN_NUMBER = re.compile("[1-9][0-9]{0,18}")
 WRITE_FIELDS = ("key_data", "data", "changed", "known", "id", "correlation")  # those that a packed write lacks

@@ -7,8 +7,8 @@ All of a hub's state is in the store, so these are plain functions of a `State`,
     actions.resolve(store, "4be0643f1d98", side="erp", by="dana", reason="The price list says so.")
 
 They return data that is ready for JSON, with times in ISO 8601 and personal data masked.  They raise `NotFound` for an
-unknown name and `Rejected` for a request that cannot be carried out.  Only `check`, `reconcile` and the package
-`plan` need the hub file.
+unknown name and `Rejected` for a request that cannot be carried out.  Only `check` and `reconcile` need
+the hub file.
 """
 
 from __future__ import annotations

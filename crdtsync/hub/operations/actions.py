@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.hub.kit import jsontext
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations import old_data, referrers, sagas, views
 from crdtsync.hub.operations.description import Description, FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
@@ -12,18 +14,17 @@ from crdtsync.hub.operations.partitions import in_partition, partition_of_record
 from crdtsync.hub.operations.reading import Row, backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import REDELIVERIES, backfill_progress, heartbeats, runner_of
 from crdtsync.hub.operations.why import computed_from
-from crdtsync.hub.safety.gate.claims import Claims
-from crdtsync.hub.stages.core.pages import Invalid
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.merge import counter_questions, flow_conflicts
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.merge import counter_questions
 from crdtsync.hub.stages.outbound.old_files import mark_of_sources
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.dead_letters import delivery_id
 from crdtsync.hub.store.pii import Cipher
-from crdtsync.hub.store.records.merged import Published
-from crdtsync.hub.store.records.stored import load_published
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 NO_VALUE: Any = object()

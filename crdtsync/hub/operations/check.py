@@ -20,20 +20,20 @@ from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.config.renames import Followed
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.connector import Connector, Problem, Unavailable
+from crdtsync.hub.connectors.leases.settings import coordinator_for
 from crdtsync.hub.connectors.messengers import Message, Messenger
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.operations.reading import Row
-from crdtsync.hub.runtime.leases.settings import coordinator_for
-from crdtsync.hub.safety.identity import mix_ups
-from crdtsync.hub.safety.identity.checks import identify
-from crdtsync.hub.safety.privacy.columns import refused_blanks
-from crdtsync.hub.schema.ids.checks import problems as id_problems
-from crdtsync.hub.schema.ids.interleaving.preview import remarks
-from crdtsync.hub.schema.ids.ranges.preview import Preview
-from crdtsync.hub.schema.tables import uncopied
-from crdtsync.hub.schema.triggers.advice import foresee
+from crdtsync.hub.rules import uncopied
+from crdtsync.hub.rules.identity import mix_ups
+from crdtsync.hub.rules.identity.checks import identify
+from crdtsync.hub.rules.ids.checks import problems as id_problems
+from crdtsync.hub.rules.ids.interleaving.preview import remarks
+from crdtsync.hub.rules.ids.ranges.preview import Preview
+from crdtsync.hub.rules.privacy.columns import refused_blanks
+from crdtsync.hub.rules.triggers.advice import foresee
 from crdtsync.hub.spec import Flow, HubConfig
 
 FindFollowed = Callable[[HubConfig], Followed]

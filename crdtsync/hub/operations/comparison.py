@@ -22,13 +22,13 @@ from crdtsync.hub.operations.listing import Known, Listed, Listing
 from crdtsync.hub.operations.omissions import Omissions
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.operations.sides import Difference, Records, Side
-from crdtsync.hub.safety.gate.claims import Claims
-from crdtsync.hub.schema.migrations.models import load_model
+from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.store.links.edit import Version
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.merged import Merged
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 KEYS_AT_ONCE = 1000

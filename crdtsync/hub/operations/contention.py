@@ -7,12 +7,12 @@ from collections.abc import Iterator
 
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import Row
-from crdtsync.hub.runtime.lifecycle import alerts
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
+from crdtsync.hub.records.counter_forms import FORMS, Forms
 from crdtsync.hub.stages.merge import counter_questions, oversold
 from crdtsync.hub.stages.merge.lost_updates import COUNTS
-from crdtsync.hub.store.records.counter_forms import FORMS, Forms
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import alerts
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
 
 KINDS = (counter_questions.KIND, oversold.KIND)  # of the conflicts that `warnings` takes
 

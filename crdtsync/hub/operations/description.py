@@ -8,13 +8,13 @@ from typing import Any
 
 import msgspec
 
+from crdtsync.hub.config.lineage import Lineage
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from crdtsync.hub.safety.privacy.lineage import Lineage
-from crdtsync.hub.safety.privacy.screen import Screen
+from crdtsync.hub.rules.privacy.screen import Screen
 from crdtsync.hub.spec import Entity, Field, Flow, Restriction
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.mapping.mapper import Mapper
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State

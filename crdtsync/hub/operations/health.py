@@ -14,13 +14,13 @@ from msgspec.structs import replace
 
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import Row, instant
-from crdtsync.hub.runtime.lifecycle import alerts
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
-from crdtsync.hub.safety.gate.claims import Claims
+from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.store.logs import cursors, metrics, verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.histogram import Histogram
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import alerts
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
 
 FAILING = ("open", "fallback", "retrying")
 STATES = (*FAILING, "stopped", "paused", "waiting", "running")  # of a flow; the worst of its tasks counts

@@ -1,4 +1,4 @@
-"""Adds to the status what each flow and derived entity waits for, and each flow's phase; see `runtime/lifecycle`."""
+"""Adds to the status what each flow and derived entity waits for, and each flow's phase; see `tasks/lifecycle`."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.health import verified_flow
 from crdtsync.hub.operations.reading import Row, instant
-from crdtsync.hub.runtime.lifecycle import alerts
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
-from crdtsync.hub.runtime.lifecycle.copies import COPIED, INCOMPLETE, is_read
-from crdtsync.hub.runtime.lifecycle.phases import Facts, phase_of
-from crdtsync.hub.runtime.lifecycle.waits import Waiting
-from crdtsync.hub.runtime.roles import MERGE
-from crdtsync.hub.safety.gate.addresses import holds_records
-from crdtsync.hub.safety.gate.claims import Claims
-from crdtsync.hub.safety.identity.restores import OUTDATED
+from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.rules.roles import MERGE
+from crdtsync.hub.stages.core.restores import OUTDATED
+from crdtsync.hub.stages.gate.addresses import holds_records
+from crdtsync.hub.store.first_copies import COPIED, INCOMPLETE, is_read
 from crdtsync.hub.store.inventory import draining
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import alerts
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
+from crdtsync.hub.tasks.lifecycle.phases import Facts, phase_of
+from crdtsync.hub.tasks.lifecycle.waits import Waiting
 
 READERS = ("stream", "poll", "scan", "inbox")  # the kinds of task that an inbound flow can have
 

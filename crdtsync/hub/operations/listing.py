@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from crdtsync.hub.connector import Connector, Event, Range
 from crdtsync.hub.kit.connector_faults import check_page, check_range
 from crdtsync.hub.kit.data_versions import data_version
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.partitions.keys import own_events
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import ChangeLog, SegmentEnd

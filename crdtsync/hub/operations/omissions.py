@@ -16,12 +16,12 @@ from typing import Any, NamedTuple
 from crdtsync.hub.connector import Connector, Event
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.sides import Difference, Records, Side
-from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.stages.inbound.rereads import FETCHED_AT_ONCE, fetch
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.merged import Merged
 from crdtsync.hub.store.state import State
 
 RECORDS_MAX = 1000  # that lack one field.  Further ones are left to a later comparison

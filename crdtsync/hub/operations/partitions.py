@@ -6,11 +6,12 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync import errors
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.stages.partitions.exchange import reachable_holders
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:

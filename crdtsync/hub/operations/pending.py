@@ -11,10 +11,10 @@ from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.status import heartbeats, runner_of, status
-from crdtsync.hub.runtime.lifecycle.copies import INCOMPLETE, REFUSED_KEYS
-from crdtsync.hub.runtime.lifecycle.phases import Phase
+from crdtsync.hub.store.first_copies import INCOMPLETE, REFUSED_KEYS
 from crdtsync.hub.store.logs import queues, runs
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle.phases import Phase
 
 ROUNDS = 2  # the second is for what the first has set off in the targets, such as the effects of their triggers
 UNFINISHED = {

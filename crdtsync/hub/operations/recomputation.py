@@ -6,18 +6,18 @@ from collections.abc import Iterator
 
 from crdtsync.errors import QueryError
 from crdtsync.hub.config.derived import definition_of
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.operations.sides import Difference
+from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.derived.records import KEY_RULE, Values, is_valid_key
 from crdtsync.hub.stages.derived.sources import LogLost, Source, stored_keys
-from crdtsync.hub.stages.mapping.fields import Fields
 from crdtsync.hub.stages.merge.service_edits import comparable
-from crdtsync.hub.store.records.merged import Published
-from crdtsync.hub.store.records.stored import load_published
 from crdtsync.hub.store.state import State
 from crdtsync.query.views.computation import Step
 from crdtsync.query.views.view import View

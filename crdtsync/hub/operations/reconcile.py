@@ -19,6 +19,10 @@ from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
+from crdtsync.hub.kit import codec
+from crdtsync.hub.kit.gate_policy import Harm, judge
+from crdtsync.hub.mapping.pages import Invalid, chunks
+from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch, Standing, Vanished
 from crdtsync.hub.operations.description import check_key, describe
@@ -26,17 +30,14 @@ from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.listing import Listed, Listing
 from crdtsync.hub.operations.reading import Row, shown
 from crdtsync.hub.operations.sides import Difference, Side, sides_of
-from crdtsync.hub.safety.gate import cascades
-from crdtsync.hub.safety.gate.claims import Claims
-from crdtsync.hub.safety.gate.policy import Harm, judge
-from crdtsync.hub.safety.identity.checks import require_known
-from crdtsync.hub.safety.privacy.screen import Withheld
-from crdtsync.hub.schema.ids.connecting import connect
+from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.rules.identity.checks import require_known
+from crdtsync.hub.rules.ids.connecting import connect
+from crdtsync.hub.rules.privacy.screen import Withheld
 from crdtsync.hub.spec import Entity, Flow, HubConfig
-from crdtsync.hub.stages.core.pages import Invalid, chunks
-from crdtsync.hub.stages.mapping.sameness import same
+from crdtsync.hub.stages.gate import cascades
 from crdtsync.hub.stages.partitions.layout import part_in
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State

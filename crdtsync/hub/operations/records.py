@@ -7,12 +7,12 @@ from datetime import date, datetime
 from decimal import Decimal
 from typing import Any
 
+from crdtsync.hub.mapping.values import TYPES, converter
 from crdtsync.hub.operations import naming
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import Row, is_key
 from crdtsync.hub.spec import Field
-from crdtsync.hub.stages.mapping.values import TYPES, converter
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.state import State

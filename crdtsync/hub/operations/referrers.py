@@ -15,6 +15,7 @@ from graphlib import CycleError, TopologicalSorter
 from itertools import chain
 
 from crdtsync.errors import BucketNotHeld
+from crdtsync.hub.config.lineage import closure
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.kit.shares import partition_of
@@ -22,11 +23,10 @@ from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.relations import Relations
-from crdtsync.hub.safety.privacy import joins
-from crdtsync.hub.safety.privacy.joins import KEY, Join
-from crdtsync.hub.safety.privacy.lineage import closure
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.rules.privacy import joins
+from crdtsync.hub.rules.privacy.joins import KEY, Join
 from crdtsync.hub.store.logs.change_log import ChangeLog
-from crdtsync.hub.store.records.stored import load_published
 from crdtsync.hub.store.state import State
 
 STEPS_MAX = 25  # each reads its entities again

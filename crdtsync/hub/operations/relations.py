@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.description import Description, FlowInfo
-from crdtsync.hub.safety.privacy.joins import KEY, Join, key_fields, stored_rows, texts
-from crdtsync.hub.schema.migrations.models import model_in
+from crdtsync.hub.rules.migrations.models import model_in
+from crdtsync.hub.rules.privacy.joins import KEY, Join, key_fields, stored_rows, texts
 from crdtsync.hub.spec import Entity, LooseKey
 from crdtsync.hub.store.inventory import retained
 from crdtsync.hub.store.state import State

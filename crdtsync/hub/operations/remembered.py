@@ -6,7 +6,7 @@ from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition, partitions_with
 from crdtsync.hub.operations.reading import Row, instant
-from crdtsync.hub.safety.gate import allowances
+from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.store.state import State
 
 

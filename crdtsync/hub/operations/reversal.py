@@ -16,12 +16,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.operations.selection import Selection
+from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.stages.merge.policies import UNDO
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import INITIAL, TICK
 from crdtsync.hub.store.logs.change_log import Entry, Movement
 from crdtsync.hub.store.logs.undo_log import FieldStep, MovementStep, Step
-from crdtsync.hub.store.records.merged import Merged
 
 Values = dict[str, Any]
 ALREADY_UNDONE = "already undone"

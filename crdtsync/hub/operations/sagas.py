@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
 from crdtsync.hub.operations.reading import Row, instant
-from crdtsync.hub.runtime.lifecycle import alerts
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
-from crdtsync.hub.runtime.lifecycle.waits import Waiting
 from crdtsync.hub.stages.sagas.runs import STATES
 from crdtsync.hub.stages.sagas.storage import SagaRows
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import alerts
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
+from crdtsync.hub.tasks.lifecycle.waits import Waiting
 
 UNTIL_ANSWERED = "The hub repeats them until their service answers."
 REPAIR_SERVICE = "Find out why the service does not answer these calls. See: crdtsync hub dlq list"

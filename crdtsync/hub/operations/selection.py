@@ -12,12 +12,12 @@ from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.why import locate
-from crdtsync.hub.safety.kept import pages
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.inbound.arrivals import CLOCK_AHEAD_MAX
+from crdtsync.hub.stages.kept import pages
 from crdtsync.hub.stages.merge.policies import RESOLUTION, UNDO
 from crdtsync.hub.store.logs.change_log import Entry
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 

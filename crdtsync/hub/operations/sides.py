@@ -17,26 +17,26 @@ from crdtsync.hub.commerce.orders.stage import missed_elements
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit import codec, expressions
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.spelling import originals
+from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same, seconds_of
 from crdtsync.hub.operations.unsent_edits import UnsentEdits
-from crdtsync.hub.safety.privacy.screen import Screen, Withheld
-from crdtsync.hub.stages.core.pages import Invalid
-from crdtsync.hub.stages.mapping.large import RECORD_BYTES_MAX
-from crdtsync.hub.stages.mapping.sameness import is_stamp, is_stored_form, same, seconds_of
+from crdtsync.hub.records.merged import Merged, Published
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.settled import Creation, Settled
+from crdtsync.hub.records.shared_links import SharedLinks
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.stored import is_settled, load_published, read_published
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.privacy.screen import Screen, Withheld
 from crdtsync.hub.stages.outbound.ignored_values import has_false_form
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.pieces import Reference
-from crdtsync.hub.store.records.merged import Merged, Published
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.settled import Creation, Settled
-from crdtsync.hub.store.records.shared_links import SharedLinks
-from crdtsync.hub.store.records.spellings import Spellings
-from crdtsync.hub.store.records.stored import is_settled, load_published, read_published
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 Records = list[tuple[str, Event]]  # a system's, with their keys

@@ -17,16 +17,14 @@ from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import ListedBucket, Row, backlog, instant
-from crdtsync.hub.runtime.lifecycle import alerts
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
-from crdtsync.hub.runtime.lifecycle.copies import COPIED
-from crdtsync.hub.runtime.lifecycle.waits import Waiting
-from crdtsync.hub.runtime.roles import MERGE
-from crdtsync.hub.safety.gate.claims import WITHHELD
-from crdtsync.hub.safety.identity.restores import OUTDATED
-from crdtsync.hub.stages.merge import flow_conflicts, level_conflicts, starts
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.claims import WITHHELD
+from crdtsync.hub.rules.roles import MERGE
+from crdtsync.hub.stages.core.restores import OUTDATED
+from crdtsync.hub.stages.merge import level_conflicts, starts
 from crdtsync.hub.stages.merge.undated import UNDATED
 from crdtsync.hub.store import state
+from crdtsync.hub.store.first_copies import COPIED
 from crdtsync.hub.store.inventory import retirement, usage
 from crdtsync.hub.store.inventory.leftovers import leftovers
 from crdtsync.hub.store.logs import cursors, queues
@@ -35,6 +33,9 @@ from crdtsync.hub.store.logs.cursors import Lag
 from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.logs.runs import RUNS
 from crdtsync.hub.store.state import Rows, State
+from crdtsync.hub.tasks.lifecycle import alerts
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
+from crdtsync.hub.tasks.lifecycle.waits import Waiting
 
 REDELIVERIES = state.ROOT + "redeliveries/"  # + flow: the size of its latest outbound backfill
 OF_EACH_FLOW = (

@@ -11,7 +11,7 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations import contention, schedules
 from crdtsync.hub.operations.health import STATES
 from crdtsync.hub.operations.reading import Row
-from crdtsync.hub.runtime.lifecycle import alerts, phases
+from crdtsync.hub.tasks.lifecycle import alerts, phases
 
 VERIFICATION_STATES = ("decision", "failed", "gap", "drift", "pending", "off", "verified")  # the worst first
 ADVISED_COMMAND = re.compile(r"crdtsync hub (conflicts|reconcile) [^`]*")  # those that cover one partition

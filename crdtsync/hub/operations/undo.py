@@ -21,6 +21,8 @@ from itertools import islice
 from msgspec import to_builtins
 from msgspec.structs import asdict, replace
 
+from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.operations import undo_kept
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.errors import NotFound, Rejected
@@ -32,15 +34,14 @@ from crdtsync.hub.operations.undo_changes import ChangesByRecord
 from crdtsync.hub.operations.undo_inserts import Inserts
 from crdtsync.hub.operations.undo_kept import KeptRows, is_id
 from crdtsync.hub.operations.undo_notes import notes_on
-from crdtsync.hub.safety.kept import jobs
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.stages.kept import jobs
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues, undo_log
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog, Entry
 from crdtsync.hub.store.logs.undo_log import Counts, Request, Skipped, Step
-from crdtsync.hub.store.records.merged import Merged
-from crdtsync.hub.store.records.stored import read_merged
 from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 
 PART_STEPS = 100  # records and movements that the hub handles at a time, under its lock

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator
 
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 from crdtsync.hub.store.logs.change_log import Change, Entry
 
 # `arrived` is the version with which a row's record got its present key, or the row's own version if that is later.

@@ -1,4 +1,4 @@
-"""Selects the kept rows that an undo puts back, and those that a history lists.  `hub/safety/kept/` has the rows."""
+"""Selects the kept rows that an undo puts back, and those that a history lists.  `hub/stages/kept/` has the rows."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import sqlite3
 from collections.abc import Callable, Iterator
 from itertools import groupby
 
+from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.selection import Selection
-from crdtsync.hub.safety.gate.claims import table_id
-from crdtsync.hub.safety.gate.effects import Effect
-from crdtsync.hub.safety.kept import jobs, pages
-from crdtsync.hub.safety.kept.pages import Entry, Name, Page
-from crdtsync.hub.store.records.stored import load_published
+from crdtsync.hub.records.claims import table_id
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.stages.kept import jobs, pages
+from crdtsync.hub.stages.kept.pages import Entry, Name, Page
 from crdtsync.hub.store.state import State
 
 # A record's row can have been kept several times.  Its last deletion counts, since the row was there until then, and

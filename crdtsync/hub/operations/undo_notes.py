@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.selection import Selection
-from crdtsync.hub.safety.gate.effects import Effect
+from crdtsync.hub.records.merged import HOLDING
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.undo_log import Counts
-from crdtsync.hub.store.records.merged import HOLDING
 from crdtsync.hub.store.state import State
 
 

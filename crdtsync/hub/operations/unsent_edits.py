@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.stages.mapping.own_forms import is_spelling
-from crdtsync.hub.stages.mapping.sameness import is_stamp, same
+from crdtsync.hub.mapping.own_forms import is_spelling
+from crdtsync.hub.mapping.sameness import is_stamp, same
+from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.store.links.edit import COPIED, EXISTS
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.merged import Merged
 
 
 class UnsentEdits:

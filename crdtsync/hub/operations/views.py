@@ -9,23 +9,24 @@ from contextlib import suppress
 from typing import Any
 
 from crdtsync.errors import BucketNotHeld, CallFailed, DeadlineExceeded, Unreachable
+from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import Row, chunks, instant, is_key, record_keys, shown
 from crdtsync.hub.operations.status import outbound_lags
-from crdtsync.hub.safety.privacy.screen import Screen, Withheld
-from crdtsync.hub.stages.mapping.mapper import Mapper
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.privacy.screen import Screen, Withheld
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import metrics, queues
 from crdtsync.hub.store.logs.dead_letters import delivery_id
 from crdtsync.hub.store.logs.event_log import EventLog, logged_at
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import MASK, is_sealed
-from crdtsync.hub.store.records.merged import Merged
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 # What only a conflict about a whole flow has.  One that an earlier release has opened lacks all but the first two.

@@ -10,12 +10,16 @@ from typing import TYPE_CHECKING
 from crdtsync import errors
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.config.derived import definition_with
+from crdtsync.hub.config.lineage import closure
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record
 from crdtsync.hub.operations.reading import Row, instant, is_key, shown
-from crdtsync.hub.safety.privacy.lineage import closure
+from crdtsync.hub.records.ledger_reads import LONG_AGO
+from crdtsync.hub.records.merged import Merged, doubt_name
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import QUERY, STORE, Field, location_field
 from crdtsync.hub.stages.merge import starts
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
@@ -23,10 +27,6 @@ from crdtsync.hub.stages.merge.lost_updates import is_number, lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS
-from crdtsync.hub.store.records.ledger_reads import LONG_AGO
-from crdtsync.hub.store.records.merged import Merged, doubt_name
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import LinkInfo, State
 from crdtsync.query.descriptions import NAMES
 

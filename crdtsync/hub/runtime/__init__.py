@@ -6,7 +6,6 @@
 | `role_tasks`      | builds the tasks of each role                                               |
 | `receivers`       | its listener and its applications for webhooks                              |
 | `allocators`      | sets the memory allocators up for a process that runs a hub                 |
-| `roles`           | which node runs each system, and which one merges                           |
 | `coordination`    | holds those roles, by the majority rule or with leases                      |
 | `partitions`      | runs a hub for each partition whose buckets the node holds                  |
 | `merging`         | on the node that merges: follows services' writes and other nodes' edits    |
@@ -19,13 +18,11 @@
 | `keyless`         | renames the records of a table without a key that gets local ids to hold    |
 | `upgrade`         | moves the stored state from format 1 to format 2                            |
 
-| folder      | job                                                             |
-|-------------|-----------------------------------------------------------------|
-| `tasks`     | gives every part of the hub its time to run                     |
-| `lifecycle` | where each flow is in its life, and what it waits for           |
-| `reloading` | gives the running hub a changed file                            |
-| `leases`    | talks to etcd and Kubernetes                                    |
-| `upkeep`    | the periodic work: metrics, retention, escalation and replays   |
-| `alerts`    | the last week's history, early warnings and notifications       |
-| `tracing`   | OpenTelemetry traces from a source's event to each delivery     |
+| folder      | job                                                           |
+|-------------|---------------------------------------------------------------|
+| `reloading` | gives the running hub a changed file                          |
+| `upkeep`    | the periodic work: metrics, retention, escalation and replays |
+| `alerts`    | the last week's history, early warnings and notifications     |
+| `plan`      | `hub plan`: a start that changes nothing                      |
+| `removal`   | `hub remove`: takes the hub out of a system                   |
 """

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from crdtsync.hub.store import compiled
+from crdtsync.hub.kit import compiled
 from crdtsync.support.allocators import tune_malloc
 
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.copies import PageInfo
+from crdtsync.hub.tasks.steps import Steps
 
 MARGIN = 30.0  # s beyond `failover_after`, for which a node may still write after its last heartbeat has got out
 REMOVE_EVERY = 5.0  # s

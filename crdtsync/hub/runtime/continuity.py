@@ -1,7 +1,7 @@
 """Keeps records linked to their rows when the file changes a direction or the ids, or leaves a table out for a while.
 
 `note` only stores each change among the hub's lasting decisions, before any task starts.  `carry_places`,
-`stages/inbound/resumption.py` and `schema/ids/` act on those.
+`stages/inbound/resumption.py` and `rules/ids/` act on those.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config.ids import column_of, field_of, has_local_ids, holds_rows, is_local, path_of
 from crdtsync.hub.config.routes import places_name
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.records.claims import UNSURVEYED, Claims, Survey
+from crdtsync.hub.records.places import copy_places, drop_places
 from crdtsync.hub.runtime import keyless
-from crdtsync.hub.runtime.lifecycle.copies import has_read_all_rows, is_read
-from crdtsync.hub.safety.gate.addresses import holds_records
-from crdtsync.hub.safety.gate.claims import UNSURVEYED, Claims, Survey
 from crdtsync.hub.spec import Entity, Flow, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.gate.addresses import holds_records
 from crdtsync.hub.store import state
+from crdtsync.hub.store.first_copies import has_read_all_rows, is_read
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy, Decisions, Holder
 from crdtsync.hub.store.logs import cursors
-from crdtsync.hub.store.records.places import copy_places, drop_places
 
 UNREAD = (
     "{system} is no longer read for {tables}. The hub replaces the edits there that it has not read yet, and saves "

@@ -18,15 +18,15 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
+from crdtsync.hub.connectors.leases.coordinator import Lease, Session, View
+from crdtsync.hub.connectors.leases.keeper import Keeper
+from crdtsync.hub.connectors.leases.settings import coordinator_for
 from crdtsync.hub.kit.terms import Term, token_after
-from crdtsync.hub.runtime.leases.coordinator import Lease, Session, View
-from crdtsync.hub.runtime.leases.keeper import Keeper
-from crdtsync.hub.runtime.leases.settings import coordinator_for
-from crdtsync.hub.runtime.roles import Roles, heartbeat_interval
-from crdtsync.hub.runtime.tasks.steps import Scheduler, Steps, Task
+from crdtsync.hub.rules.roles import Roles, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Scheduler, Steps, Task
 
 RESTART_SECONDS = 3600  # for which a hub that has stopped may come back with its old file
 

@@ -11,18 +11,19 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config.counters import answer_for, may_be_counter, store_answer
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.mapping.values import converter
 from crdtsync.hub.operations.status import heartbeats
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.counter_forms import FORMS, Forms, load_forms, store_forms, sums_of
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.stored import has_values, read_published
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE, Entity, Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.mapping.values import converter
-from crdtsync.hub.stages.merge import counter_questions, flow_conflicts
+from crdtsync.hub.stages.merge import counter_questions
 from crdtsync.hub.stages.merge.corrections import correct
 from crdtsync.hub.stages.merge.lost_updates import LOST, is_number, lost_amounts, set_lost_amounts
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.counter_forms import FORMS, Forms, load_forms, store_forms, sums_of
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.stored import has_values, read_published
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")

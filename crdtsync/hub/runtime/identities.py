@@ -12,19 +12,20 @@ from contextlib import closing, suppress
 
 from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.runtime.tasks.activity import Poll
-from crdtsync.hub.runtime.tasks.feeds import Changes
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import REST, Worker, WorkerContext
-from crdtsync.hub.safety.identity import known, restores
-from crdtsync.hub.safety.identity.guard import QUOTA_SECONDS, Guard
-from crdtsync.hub.safety.identity.witnesses import Witnesses
+from crdtsync.hub.rules.identity import known
+from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.core import restores
+from crdtsync.hub.stages.core.identity_guard import QUOTA_SECONDS, Guard
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import REST, Worker, WorkerContext
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs.stats import CHANGES
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.activity import Poll
+from crdtsync.hub.tasks.steps import Steps
 
 TICK_SECONDS = 0.25
 MARK_SECONDS = 2.0  # at least between two marks, while there are changes

@@ -12,14 +12,14 @@ from functools import partial
 from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.hub_objects import SEQUENCE
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.safety.identity.checks import known_connector
+from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.inventory.leftovers import Needs
 from crdtsync.hub.store.inventory.objects import StoredInventory
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 RETRY_SECONDS = 10.0
 DONE_SECONDS = 86_400.0

@@ -15,19 +15,19 @@ from crdtsync.hub.config.ids import holds_rows
 from crdtsync.hub.connectors.sql.multisets import row_name
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import joined_key, key_text, split_key
-from crdtsync.hub.safety.gate.claims import adopt_rows
-from crdtsync.hub.schema.ids.former_copies import History
+from crdtsync.hub.mapping.mapper import NULL_PART
+from crdtsync.hub.records.claims import adopt_rows
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.ids.former_copies import History
 from crdtsync.hub.spec import COPIES
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.mapping.mapper import NULL_PART
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy, Decisions
 from crdtsync.hub.store.links.edit import Rules, Snapshot, fields_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 RECORDS_AT_ONCE = 100  # in one batch
 HISTORIES_AT_ONCE = 5000  # for which the change log is read once

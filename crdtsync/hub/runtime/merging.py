@@ -14,21 +14,21 @@ import msgspec
 from crdtsync.hub.config.derived import partitioned_sources
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.operations.reading import chunks, record_keys
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.runtime import counters, requests
 from crdtsync.hub.runtime.concurrency import Concurrency
-from crdtsync.hub.runtime.tasks.feeds import idle_refresh_seconds, refresh_seconds
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
-from crdtsync.hub.safety.verification.budget import Budget
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.commit.followers import MapFollower
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import idle_refresh_seconds, refresh_seconds
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.store.records.stored import load_published
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.budget import Budget
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 if TYPE_CHECKING:
     from crdtsync import ChangeBatch, Consumer

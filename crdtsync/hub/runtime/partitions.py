@@ -10,20 +10,20 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync import errors
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations import actions, remembered, status, verify, views, why
 from crdtsync.hub.operations.partitions import answer, call_name, in_partition
+from crdtsync.hub.records.stored import has_values
 from crdtsync.hub.runtime.alerts import figures
 from crdtsync.hub.runtime.counters import obstacle_in_values
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, has_record
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.stages.core.worker import Worker, has_record
 from crdtsync.hub.stages.partitions import layout
 from crdtsync.hub.stages.partitions.exchange import Exchange
-from crdtsync.hub.store import codec
 from crdtsync.hub.store.logs.stats import Totals
-from crdtsync.hub.store.records.stored import has_values
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Steps
 
 if TYPE_CHECKING:
     from crdtsync import Node

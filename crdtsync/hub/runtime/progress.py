@@ -18,11 +18,11 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import one_look
-from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy, was_ever_read
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store import state
+from crdtsync.hub.store.first_copies import has_had_first_copy, was_ever_read
+from crdtsync.hub.tasks.steps import Steps
 
 log = logging.getLogger("crdtsync.hub")
 

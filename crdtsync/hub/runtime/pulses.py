@@ -10,10 +10,10 @@ from contextlib import closing
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.sql.connector import SqlServer
-from crdtsync.hub.runtime.tasks.activity import Poll, rest_after
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.safety.identity.checks import known_connector
+from crdtsync.hub.rules.identity.checks import known_connector
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
+from crdtsync.hub.tasks.activity import Poll, rest_after
+from crdtsync.hub.tasks.steps import Steps
 
 LOOK_SECONDS = 1.0  # at least between two questions
 PAUSE_WITH_STREAM, PAUSE_WITHOUT_STREAM = 30.0, 5.0  # s at most

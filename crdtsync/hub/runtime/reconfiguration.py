@@ -13,16 +13,17 @@ from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.stored import has_values
+from crdtsync.hub.rules.privacy import dependents
 from crdtsync.hub.runtime import continuity, counters, merging
-from crdtsync.hub.safety.privacy import dependents
 from crdtsync.hub.spec import Entity, Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts
+from crdtsync.hub.stages.merge import doubted_counts, level_conflicts
 from crdtsync.hub.stages.sagas import changes as saga_changes
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.logs import change_starts, cursors, runs
-from crdtsync.hub.store.records.stored import has_values
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -7,15 +7,18 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from crdtsync.hub.kit.trace_context import TraceMark
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.records.merged import Merged, Winner
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import counters, undoing
-from crdtsync.hub.runtime.tracing.context import TraceMark
 from crdtsync.hub.runtime.upkeep import pieces
-from crdtsync.hub.safety.gate.claims import Claims
-from crdtsync.hub.safety.kept import erasure
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import overlaps
-from crdtsync.hub.stages.merge import doubted_counts, flow_conflicts, level_conflicts, oversold, starts
+from crdtsync.hub.stages.kept import erasure
+from crdtsync.hub.stages.merge import doubted_counts, level_conflicts, oversold, starts
 from crdtsync.hub.stages.merge.lost_updates import set_lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.merge.publishing import publish
@@ -23,8 +26,6 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs import change_starts, queues
 from crdtsync.hub.store.logs.event_log import EventLog
-from crdtsync.hub.store.records.merged import Merged, Winner
-from crdtsync.hub.store.records.work import Work
 
 log = logging.getLogger("crdtsync.hub")
 

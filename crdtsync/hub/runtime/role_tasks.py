@@ -7,6 +7,7 @@ from functools import partial
 from crdtsync.hub.commerce.deliveries import extend
 from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config.derived import held_systems
+from crdtsync.hub.rules.roles import MERGE
 from crdtsync.hub.runtime import continuity, merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.alerts.gauges import log_meters
 from crdtsync.hub.runtime.alerts.watcher import Watcher
@@ -15,26 +16,25 @@ from crdtsync.hub.runtime.inventories import inventory_takers
 from crdtsync.hub.runtime.partitions import PartitionHost, look_for_strays
 from crdtsync.hub.runtime.progress import copy_meters
 from crdtsync.hub.runtime.pulses import pulse_takers
-from crdtsync.hub.runtime.roles import MERGE
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.runtime.upkeep import Upkeep
-from crdtsync.hub.safety.gate.gatekeeper import Gatekeeper
-from crdtsync.hub.safety.kept.restorer import restorers
-from crdtsync.hub.safety.verification.budget import Budget
 from crdtsync.hub.safety.verification.verifier import Verifier
+from crdtsync.hub.safety.withheld.gatekeeper import Gatekeeper
 from crdtsync.hub.schema.new_tables.watcher import MigrationWatcher
 from crdtsync.hub.schema.tables.describer import describers
 from crdtsync.hub.schema.tables.keeper import table_keeper
 from crdtsync.hub.schema.tables.references import reference_watchers
 from crdtsync.hub.schema.tables.sequences import sequence_keeper
-from crdtsync.hub.schema.triggers.keeper import trigger_keeper
+from crdtsync.hub.schema.trigger_keeper import trigger_keeper
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.stages.inbound.source import Source
+from crdtsync.hub.stages.kept.restorer import restorers
 from crdtsync.hub.stages.outbound.delivery import FlowParts
 from crdtsync.hub.stages.outbound.flows import OutboundFlows
 from crdtsync.hub.stages.outbound.ordered.joint import JointWriter
 from crdtsync.hub.stages.partitions import layout
 from crdtsync.hub.stages.partitions.exchange import Exchange
+from crdtsync.hub.tasks.budget import Budget
 
 
 class RoleTasks:

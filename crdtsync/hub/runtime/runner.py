@@ -14,42 +14,42 @@ from crdtsync.errors import ConfigError, ListenFailed, MembershipMisuse, Startin
 from crdtsync.hub.commerce.actions.starts import note_starts
 from crdtsync.hub.config import added, load
 from crdtsync.hub.config.counters import ANSWERS
+from crdtsync.hub.rules.ids.new_references import note_new_references
+from crdtsync.hub.rules.ids.origins import store_origins
+from crdtsync.hub.rules.roles import MERGE, heartbeat_interval
 from crdtsync.hub.runtime import continuity, reconfiguration, upgrade
 from crdtsync.hub.runtime.alerts.gauges import DiskMeter
 from crdtsync.hub.runtime.coordination import coordination_for
 from crdtsync.hub.runtime.identities import expect_witnesses, follow_systems
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.runtime.lifecycle.waits import WaitTracker
 from crdtsync.hub.runtime.partitions import PartitionHost
 from crdtsync.hub.runtime.receivers import Receivers
 from crdtsync.hub.runtime.reloading import checks
 from crdtsync.hub.runtime.reloading.reloader import Reloader, Target
 from crdtsync.hub.runtime.role_tasks import RoleTasks
-from crdtsync.hub.runtime.roles import MERGE, heartbeat_interval
-from crdtsync.hub.runtime.tasks.feeds import Changes
-from crdtsync.hub.runtime.tasks.steps import Scheduler, Steps, Wait
-from crdtsync.hub.runtime.tasks.threads import Threads
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.runtime.tracing.startup import check_tracing, replace_spans, spans_for
 from crdtsync.hub.runtime.upkeep import Upkeep
-from crdtsync.hub.safety.gate.addresses import note_addresses
-from crdtsync.hub.schema.ids.new_references import note_new_references
-from crdtsync.hub.schema.ids.origins import store_origins
 from crdtsync.hub.schema.tables.describer import publish_names
 from crdtsync.hub.schema.tables.sequences import set_ranges
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.layouts import Standing
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
+from crdtsync.hub.stages.gate.addresses import note_addresses
 from crdtsync.hub.stages.inbound.webhooks import WebhookApp
 from crdtsync.hub.stages.partitions import layout
 from crdtsync.hub.stages.partitions.exchange import Exchange
+from crdtsync.hub.stages.tracing.startup import check_tracing, replace_spans, spans_for
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.inventory import retirement, usage
 from crdtsync.hub.store.logs import heartbeats, reloads
 from crdtsync.hub.store.logs.standbys import offer_confirmations
 from crdtsync.hub.store.logs.stats import Totals
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
+from crdtsync.hub.tasks.lifecycle.waits import WaitTracker
+from crdtsync.hub.tasks.steps import Scheduler, Steps, Wait
+from crdtsync.hub.tasks.threads import Threads
 
 if TYPE_CHECKING:
     from crdtsync import Node
@@ -400,7 +400,7 @@ class Hub:
             "roles": [*self._held, *self._released],
             "workers": {name: each for name, each in self.workers().items() if _is_reported(name, each)},
             "format": state.FORMAT_MAX,
-            "id_blocks": True,  # it can read them; see schema/ids/blocks.py
+            "id_blocks": True,  # it can read them; see rules/ids/blocks.py
             "switches": True,  # it follows a field that becomes a counter; see stages/merge/switches.py
             "awaited": self._awaited,
             "retired": self._is_retired,

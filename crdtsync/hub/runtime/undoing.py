@@ -8,8 +8,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.stored import read_version
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.commit.batches import REFUSED
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.policies import UNDO
@@ -17,9 +20,6 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL
 from crdtsync.hub.store.logs import undo_log
 from crdtsync.hub.store.logs.undo_log import FieldStep, MovementStep, Outcome, Skipped, Step
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.stored import read_version
-from crdtsync.hub.store.records.work import Work
 
 SKIPPED_LISTED = 100
 AFTER_COUNT = 0.001  # s; dates a movement after a count whose system has a fast clock

@@ -21,14 +21,14 @@ from typing import Any
 from msgspec import Struct
 
 from crdtsync.hub.runtime import reconfiguration
-from crdtsync.hub.runtime.tasks.feeds import refresh_seconds
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.outbound.backlog import entities_with_row_readers
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import refresh_seconds
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Steps
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -1,10 +1,10 @@
-"""What the hub knows of the tables in outside databases, and what it changes in them.
+"""Chooses the tables of outside databases, creates them, and keeps them like their models.
 
-| folder       | job                                                           |
-|--------------|---------------------------------------------------------------|
-| `migrations` | notices what migrations do to the tables that are read        |
-| `tables`     | creates a target's tables, and follows the columns of a model |
-| `new_tables` | makes entities of the tables that a source gains              |
-| `triggers`   | guards an application's triggers, so that each acts once      |
-| `ids`        | translates the ids that each database generates               |
+| module or folder | job                                                             |
+|------------------|-----------------------------------------------------------------|
+| `setup`          | writes a hub file from a catalogue: `hub init`                  |
+| `tables`         | creates a target's tables, and follows the columns of a model   |
+| `new_tables`     | makes entities of the tables that a source gains                |
+| `trigger_keeper` | puts guards into an application's triggers, and takes them out  |
+| `dry_run`        | shows a database as a start would leave it, without changing it |
 """

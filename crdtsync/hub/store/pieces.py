@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec import Struct
 
-from crdtsync.hub.store import codec, pii, state
+from crdtsync.hub.kit import codec
+from crdtsync.hub.store import pii, state
 from crdtsync.hub.store.state import Rows
 from crdtsync.support.clock import Clock
 

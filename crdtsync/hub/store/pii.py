@@ -11,8 +11,8 @@ import base64
 import hmac
 from typing import Any
 
+from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.store import codec
 
 PREFIX = "pii:1:"
 MASK = "***"

@@ -14,8 +14,8 @@ import xxhash
 from msgspec import Struct
 
 from crdtsync.errors import BucketLoading, BucketNotHeld, ConfigError
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.store import codec
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ POSITIONS = ROOT + "positions/"  # + system/stream or system/poll
 DISPATCHED = ROOT + "dispatched/"  # + system: the serials of the last parcels that the partitions have stored
 UNREAD = ROOT + "unread/"  # + flow: it has partitions, and the stream has gone on while it was not in the file
 NOTES = ROOT + "notes/"  # + system/digest of a name: what a connector remembers
-IDENTITIES = ROOT + "identities/"  # + system: who answers there; see `safety/identity/known.py`
+IDENTITIES = ROOT + "identities/"  # + system: who answers there; see `rules/identity/known.py`
 DELIVERIES = ROOT + "deliveries/"  # + system/: the numbers of its two-way deliveries; see `logs/delivery_numbers.py`
 BACKFILLS = ROOT + "backfills/"  # + flow
 PROGRESS = ROOT + "progress/"  # + system: how far its first copy is, until that has ended
@@ -74,7 +74,7 @@ CONVERTED = ROOT + "converted/"  # + entity: how far its records of format 1 hav
 TABLES = ROOT + "tables/"  # + digest of flow and resource: what the hub knows of a table that it follows
 SCHEMAS = ROOT + "schemas/"  # + digest of system and model/digest of table: the objects that the hub has copied
 IDS = ROOT + "ids/"  # + entity: the `Origins` of its keys, if it has local ids
-RANGES = ROOT + "ranges/"  # + digest of a sequence's label/system: a `Claim`; see `schema/ids/ranges`
+RANGES = ROOT + "ranges/"  # + digest of a sequence's label/system: a `Claim`; see `rules/ids/ranges`
 PEOPLE = ROOT + "people/"  # + entity/: which record a shop's customer is; see `commerce/customers/people.py`
 LISTS = ROOT + "lists/"  # + digest of link and document: the elements that it had last
 LINES = ROOT + "lines/"  # + digest of entity, field and shipment/key: a line that the shipment has or had

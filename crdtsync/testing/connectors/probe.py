@@ -29,6 +29,7 @@ from crdtsync.hub import (
     WholeRow,
     Write,
 )
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.connector_faults import (
     check_epoch,
     check_events,
@@ -40,7 +41,6 @@ from crdtsync.hub.kit.connector_faults import (
 )
 from crdtsync.hub.kit.row_locks import RowLocks
 from crdtsync.hub.kit.single_requests import SingleRequest
-from crdtsync.hub.store import codec
 
 MAY_DECLINE = ("data_epoch", "identity", "look_up", "read_range", "scan")  # for a flow, by raising NotImplementedError
 BYSTANDERS = ("hub verify/", "hub identity/")  # threads whose calls must not pass for those that a case waits for

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 import pytest
 
 from crdtsync.hub import Connector, WholeRow, Write
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.kit import codec
+from crdtsync.hub.store import state
 from crdtsync.testing.connectors.fixtures import Item, Target, needed, optional
 from crdtsync.testing.connectors.harness import AWKWARD_KEY, AWKWARD_TITLE, Contract, Harness, assert_check_passes
 from crdtsync.testing.connectors.identities import assert_identity_lasts

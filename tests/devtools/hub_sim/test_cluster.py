@@ -12,7 +12,7 @@ from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
 from crdtsync.devtools.hub_sim.nodes import open_node
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.errors import Closed, Unreachable
-from crdtsync.hub.runtime.tasks.steps import Task
+from crdtsync.hub.tasks.steps import Task
 
 
 @pytest.fixture

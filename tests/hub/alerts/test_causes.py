@@ -10,10 +10,10 @@ import crdtsync.hub
 from crdtsync.hub.runtime.alerts import causes as module
 from crdtsync.hub.runtime.alerts.causes import Causes
 from crdtsync.hub.runtime.alerts.messages import WITHHELD, message_about
-from crdtsync.hub.runtime.lifecycle import alerts
 from crdtsync.hub.spec import Notify
 from crdtsync.hub.store.logs.alerts import load_causes
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.support.clock import Clock
 from tests.hub.helpers import flow, system
 from tests.hub.test_operations import KEY

@@ -13,8 +13,8 @@ from crdtsync.hub.operations import health
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.alerts import causes, sender, watcher
-from crdtsync.hub.runtime.lifecycle import alerts
 from crdtsync.hub.store.logs.alerts import load_causes
+from crdtsync.hub.tasks.lifecycle import alerts
 from tests.hub.alerts.receivers import TOKEN
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, system, until

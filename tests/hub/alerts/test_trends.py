@@ -7,11 +7,11 @@ from crdtsync.hub.kit.gauges import Gauge
 from crdtsync.hub.operations import NotFound, Rejected, actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.trends import trends
+from crdtsync.hub.rules.roles import MERGE
 from crdtsync.hub.runtime.alerts import gauges, watcher
 from crdtsync.hub.runtime.alerts.sampler import Sampler
 from crdtsync.hub.runtime.alerts.unusual import unusual_flows
 from crdtsync.hub.runtime.alerts.volumes import STEPS_NEEDED
-from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import trends as stored
 from tests.hub.clock import clock

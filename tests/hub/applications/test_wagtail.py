@@ -6,7 +6,7 @@ import time
 import pytest
 
 from crdtsync.hub.operations import actions
-from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.store import state
 from tests.hub.applications.sites import Program
 from tests.hub.exact_schemas.dumps import dump

@@ -9,14 +9,15 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result, Unavailable
+from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.operations.sides import sides_of
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime import reconfiguration
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.boundaries import Stamp
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
 from tests.hub.changes.support import HOOK, hub_file, put_statuses, read_all, sent, statuses

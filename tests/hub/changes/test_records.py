@@ -9,8 +9,8 @@ import pytest
 from crdtsync.errors import ConfigError
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.operations import actions
-from crdtsync.hub.stages.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.stages.outbound.changes import dues, images
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import ChangeLog

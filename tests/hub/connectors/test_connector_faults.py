@@ -10,6 +10,7 @@ from types import MappingProxyType
 import pytest
 
 from crdtsync.hub import Backlog, Event, Gap, Page, Range, Receipt, Result, Write
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.connector_faults import (
     ConnectorBug,
     check_epoch,
@@ -20,7 +21,6 @@ from crdtsync.hub.kit.connector_faults import (
     check_results,
     describe,
 )
-from crdtsync.hub.store import codec
 
 PERSONAL = "ada@example.com"
 WRITES = [Write("A", {"id": "A"}, {}, {})]

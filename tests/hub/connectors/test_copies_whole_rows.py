@@ -9,7 +9,7 @@ import pytest
 from crdtsync.hub import Mark, Unavailable, Write
 from crdtsync.hub.connectors.opensearch import identity as cluster_identity
 from crdtsync.hub.connectors.redis import identity as cache_identity
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 from tests.hub.connectors import test_neo4j as graphs
 from tests.hub.connectors import test_opensearch as indexes
 from tests.hub.connectors import test_redis as caches

@@ -11,7 +11,8 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.kit import codec
+from crdtsync.hub.store import state
 from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.contract import ENTITY, SECONDS, items
 from tests.system.integration.waiting import until

@@ -14,7 +14,7 @@ from crdtsync.hub import config
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.files import source
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 from tests.files.samples import SHOPIFY, workbook
 
 HUB = """

@@ -9,7 +9,7 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.messaging import (
     FORMATS,

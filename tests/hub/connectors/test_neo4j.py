@@ -18,7 +18,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub import Unavailable, Write, parse
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors import neo4j
-from crdtsync.hub.stages.mapping.sameness import same
+from crdtsync.hub.mapping.sameness import same
 from crdtsync.testing.connectors import SinkContract
 from tests.hub.contract import relayed  # noqa: F401
 from tests.hub.servers.certificate import self_signed

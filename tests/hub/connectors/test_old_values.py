@@ -8,9 +8,9 @@ import pytest
 import crdtsync.hub
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Event
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.hub_objects import REPLICA_IDENTITY_OF
 from crdtsync.hub.kit.packed import PackedEvent, event_from_row, event_row
-from crdtsync.hub.store import compiled
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.databases import Postgres
 

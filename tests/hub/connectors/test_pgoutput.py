@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import codec
 from tests import laws
 
 pytest.importorskip("psycopg2")

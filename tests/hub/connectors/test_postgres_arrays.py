@@ -15,8 +15,7 @@ pytest.importorskip("psycopg2")
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import rowsets
 from crdtsync.hub.connectors.postgres.relations import Column
-from crdtsync.hub.kit import jsontext
-from crdtsync.hub.store import compiled
+from crdtsync.hub.kit import compiled, jsontext
 
 pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 

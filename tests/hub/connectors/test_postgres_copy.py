@@ -20,12 +20,11 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import copying, writer
 from crdtsync.hub.connectors.postgres.database import Transaction
 from crdtsync.hub.connectors.postgres.relations import Column
-from crdtsync.hub.kit import packed
+from crdtsync.hub.kit import codec, compiled, packed
 from crdtsync.hub.kit.json_null import JSON_NULL, JsonText
 from crdtsync.hub.kit.spelling import EMPTY_KEY, joined_key
-from crdtsync.hub.stages.core.pages import Item, PackedItem
-from crdtsync.hub.store import codec, compiled
-from crdtsync.hub.store.records.settled import Settled
+from crdtsync.hub.mapping.pages import Item, PackedItem
+from crdtsync.hub.records.settled import Settled
 
 # ruff: noqa: F811
 

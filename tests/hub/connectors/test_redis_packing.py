@@ -13,8 +13,8 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.redis import cache
 from crdtsync.hub.connectors.redis.client import pack
 from crdtsync.hub.connectors.redis.settings import RedisOptions
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import compiled
 
 pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 

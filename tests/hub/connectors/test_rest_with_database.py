@@ -9,8 +9,8 @@ import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors.http.rest.hints import HINT
-from crdtsync.hub.operations.plan import plan
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.runtime.plan import plan
 from crdtsync.hub.store import state
 from tests.hub.connectors.messaging import RETRY_SOON, connect  # noqa: F401
 from tests.hub.connectors.rest_api import rest  # noqa: F401

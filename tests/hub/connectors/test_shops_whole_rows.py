@@ -10,7 +10,7 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors.woocommerce import whole_rows
 from crdtsync.hub.connectors.woocommerce.api import OWN_LINK
 from crdtsync.hub.connectors.woocommerce.events import translate
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors import shopify_support
 from tests.hub.connectors.test_woocommerce import table

@@ -7,8 +7,8 @@ from typing import Any
 from unittest import mock
 
 import crdtsync.hub
-from crdtsync.hub.operations.plan import plan
-from crdtsync.hub.safety.kept import pages
+from crdtsync.hub.runtime.plan import plan
+from crdtsync.hub.stages.kept import pages
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import rows

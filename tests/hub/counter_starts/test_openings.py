@@ -6,15 +6,16 @@ from decimal import Decimal
 import pytest
 
 import crdtsync
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.start_answers import resolve_all
 from crdtsync.hub.operations.why import why
+from crdtsync.hub.records import joining
+from crdtsync.hub.records.stored import is_settled
 from crdtsync.hub.stages.edits.records import RecordReader
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.streams import PageReader
-from crdtsync.hub.store import compiled, state
-from crdtsync.hub.store.records import joining
-from crdtsync.hub.store.records.stored import is_settled
+from crdtsync.hub.store import state
 from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.counter_starts.sites import all_have, sell

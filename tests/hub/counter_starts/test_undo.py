@@ -4,9 +4,9 @@ import pytest
 
 from crdtsync.hub.operations import undo
 from crdtsync.hub.operations.selection import Selection
-from crdtsync.hub.safety.kept import restorer
+from crdtsync.hub.records.returning import RETURNING
+from crdtsync.hub.stages.kept import restorer
 from crdtsync.hub.stages.outbound.two_way import TwoWay
-from crdtsync.hub.store.records.returning import RETURNING
 from tests.hub.clock import clock
 from tests.hub.counter_starts.sites import all_have, all_keep, sell
 from tests.hub.helpers import rows

@@ -8,9 +8,9 @@ import pytest
 from crdtsync.hub.connector import Page
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime import merging
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store import state
+from crdtsync.hub.tasks.lifecycle import conditions
 from tests.hub.clock import clock
 from tests.hub.derived.queries import entity
 from tests.hub.derived.test_hub import said

@@ -57,7 +57,7 @@ def test_verify_repairs_and_counts_what_differs(damaged, systems):
 
 def test_a_regular_pass_repairs_it_unasked(damaged, monkeypatch):
     monkeypatch.setattr("crdtsync.hub.stages.derived.verification.EVERY", 0)
-    monkeypatch.setattr("crdtsync.hub.safety.verification.budget.SHARE", 1)
+    monkeypatch.setattr("crdtsync.hub.tasks.budget.SHARE", 1)
     until(lambda: stored(damaged) == RIGHT)
 
 

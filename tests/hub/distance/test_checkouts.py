@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtsync.hub.safety.kept.keeper import Keeper
+from crdtsync.hub.stages.kept.keeper import Keeper
 from tests.hub.helpers import until
 
 pytestmark = pytest.mark.long

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from crdtsync.hub.connector import Event, Page
-from crdtsync.hub.runtime.tasks import activity
-from crdtsync.hub.runtime.tasks.activity import Activity, Poll
 from crdtsync.hub.safety.verification import schedule, verifier
+from crdtsync.hub.tasks import activity
+from crdtsync.hub.tasks.activity import Activity, Poll
 from tests.hub.helpers import until
 from tests.hub.whole_databases.databases import has
 

@@ -12,8 +12,8 @@ from crdtsync.hub import Event, Page, Write, config
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.row_locks import Locked, RowLocks, lock_behind
 from crdtsync.hub.kit.single_requests import Call, SingleRequest
-from crdtsync.hub.schema.ids.connecting import connect
-from crdtsync.hub.schema.ids.translator import Translator
+from crdtsync.hub.rules.ids.connecting import connect
+from crdtsync.hub.rules.ids.translator import Translator
 from crdtsync.hub.store.state import State
 from tests.hub.helpers import until
 from tests.hub.ids.databases import letters

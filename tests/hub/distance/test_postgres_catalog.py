@@ -15,7 +15,7 @@ from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.kit.catalogue import tables_named
 from crdtsync.hub.operations import description
 from crdtsync.hub.operations.verify import verify
-from crdtsync.hub.schema.migrations.reading import Reading
+from crdtsync.hub.rules.migrations.reading import Reading
 from tests.hub.helpers import until
 from tests.hub.kinds.test_samples import load_pagila
 

@@ -2,9 +2,9 @@
 
 import pytest
 
+from crdtsync.hub.records.shared_links import SHARED
 from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.two_way import TwoWay
-from crdtsync.hub.store.records.shared_links import SHARED
 from tests.hub.helpers import until
 from tests.hub.whole_databases.comparison import await_equal
 from tests.hub.whole_databases.databases import has, init

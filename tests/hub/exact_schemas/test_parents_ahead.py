@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtsync.hub.safety.gate.claims import CLAIMS
+from crdtsync.hub.records.claims import CLAIMS
 from tests.hub.whole_databases.databases import has, init
 
 pytestmark = pytest.mark.long

@@ -10,9 +10,9 @@ import pytest
 import crdtsync.hub
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations import actions
-from crdtsync.hub.operations.plan import plan
-from crdtsync.hub.schema.ids import blocks
-from crdtsync.hub.schema.ids.pairs import Pairs
+from crdtsync.hub.rules.ids import blocks
+from crdtsync.hub.rules.ids.pairs import Pairs
+from crdtsync.hub.runtime.plan import plan
 from crdtsync.hub.store import state
 from tests.hub.existing_rows.shops import OLD_SALES, SALES, TIME, create, questions, refers, sell, shop, troubles
 from tests.hub.helpers import rows, until

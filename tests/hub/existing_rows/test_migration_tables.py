@@ -3,7 +3,7 @@
 import pytest
 
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
-from crdtsync.hub.operations.setup.migrations import notes_migrations
+from crdtsync.hub.schema.setup.migrations import notes_migrations
 from tests.hub.existing_rows.shops import OLD_SALES, SALES, create, shop
 from tests.hub.whole_databases.databases import has
 

@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 
 import crdtsync.hub
-from crdtsync.hub.operations.plan.scratch import scratch_copy
-from crdtsync.hub.operations.plan.systems import Systems
+from crdtsync.hub.schema.dry_run.scratch import scratch_copy
+from crdtsync.hub.schema.dry_run.systems import Systems
 from tests.hub.whole_databases.databases import SQLite
 
 ORDERS = "id INTEGER PRIMARY KEY, buyer TEXT, total INT, status TEXT"

@@ -1,7 +1,8 @@
 import pytest
 
-from crdtsync.hub.safety.gate import review
-from crdtsync.hub.safety.verification import budget, passes, verifier
+from crdtsync.hub.safety.verification import passes, verifier
+from crdtsync.hub.safety.withheld import review
+from crdtsync.hub.tasks import budget
 from tests.hub.gate.site import Site
 from tests.hub.whole_databases.conftest import database  # noqa: F401
 

@@ -7,9 +7,9 @@ import pytest
 from crdtsync.hub.operations import remembered, views
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.reconcile import Reconciler
-from crdtsync.hub.safety.gate import allowances
 from crdtsync.hub.safety.verification import loads, verifier
 from crdtsync.hub.safety.verification.source_pass import SourcePass
+from crdtsync.hub.stages.gate import allowances
 from tests.hub.clock import clock
 from tests.hub.gate.loads import ITEMS, Shop, rows
 from tests.hub.gate.site import effects

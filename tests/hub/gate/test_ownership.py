@@ -4,7 +4,7 @@ import pytest
 
 from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.selection import Selection
-from crdtsync.hub.safety.gate.claims import Claims
+from crdtsync.hub.records.claims import Claims
 from tests.hub.gate.site import COLUMNS, effects, insert, items
 from tests.hub.helpers import until
 from tests.hub.whole_databases.databases import has

@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtsync.hub.safety.gate.policy import Harm, judge
+from crdtsync.hub.kit.gate_policy import Harm, judge
 from crdtsync.hub.spec import Flow
 
 

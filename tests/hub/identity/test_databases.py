@@ -10,8 +10,8 @@ import pytest
 import crdtsync
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.safety.identity import known
-from crdtsync.hub.safety.identity.restores import RESTORED
+from crdtsync.hub.rules.identity import known
+from crdtsync.hub.stages.core.restores import RESTORED
 from tests.hub.helpers import ready, until
 from tests.hub.identity.support import all_conflicts, confirm, conflicts, questions, until_healthy
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite, errors, hub_file, until_names

@@ -7,7 +7,7 @@ import pytest
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.safety.identity.checks import doubt
+from crdtsync.hub.rules.identity.checks import doubt
 from tests.hub.helpers import flow, ready, until
 from tests.hub.identity.support import all_conflicts, confirm, questions, server, until_healthy
 

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from crdtsync.hub.kit.identities import Identity, Mark
-from crdtsync.hub.safety.identity.judgement import Use, judge
-from crdtsync.hub.safety.identity.known import Known
+from crdtsync.hub.rules.identity.judgement import Use, judge
+from crdtsync.hub.rules.identity.known import Known
 
 SOURCE, TARGET, CACHE = Use(True, False), Use(False, False), Use(False, True)
 

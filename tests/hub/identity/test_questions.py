@@ -2,8 +2,8 @@
 
 import crdtsync
 from crdtsync.hub import Identity, parse
-from crdtsync.hub.safety.identity.questions import Question
-from crdtsync.hub.stages.merge.flow_conflicts import open_conflicts
+from crdtsync.hub.records.flow_conflicts import open_conflicts
+from crdtsync.hub.rules.identity.questions import Question
 from crdtsync.hub.store.state import OPEN_CONFLICTS, State
 
 FILE = """

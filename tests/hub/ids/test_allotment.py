@@ -5,7 +5,7 @@ from itertools import combinations, product
 import pytest
 
 from crdtsync.hub.connectors.series import Series
-from crdtsync.hub.schema.ids.interleaving.allotment import allot
+from crdtsync.hub.rules.ids.interleaving.allotment import allot
 
 UNSET = Series(1, 1)
 

@@ -5,9 +5,9 @@ from itertools import product
 import pytest
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.packed import PackedEvent
-from crdtsync.hub.schema.ids import blocks, columns
-from crdtsync.hub.store import compiled
+from crdtsync.hub.rules.ids import blocks, columns
 from tests.hub.helpers import packed
 
 pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")

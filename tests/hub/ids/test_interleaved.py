@@ -8,7 +8,7 @@ import pytest
 import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations.check import check
-from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.runtime.plan import plan
 from crdtsync.hub.schema.tables import keeper
 from tests.cli.running import call
 from tests.hub.helpers import until
@@ -128,7 +128,7 @@ def test_a_lost_setting_and_an_old_connection_are_named(mariadb, connect, hub, t
         assert running.pipeline.state.rows.get("~hub/stray-ids/" + running.config.flows[-1].system) is None
         old.execute("INSERT INTO posts (title) VALUES ('stray'), ('stray')")
     until(lambda: "A new row of posts" in warnings(running))
-    monkeypatch.setattr("crdtsync.hub.schema.ids.interleaving.strays.WARNING_MINUTES", 0)
+    monkeypatch.setattr("crdtsync.hub.rules.ids.interleaving.strays.WARNING_MINUTES", 0)
     until(lambda: not warnings(running))
     running.stop()
 

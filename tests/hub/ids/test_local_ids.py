@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.schema.ids.tables import Tables
-from crdtsync.hub.schema.ids.writing import Writer
+from crdtsync.hub.rules.ids.tables import Tables
+from crdtsync.hub.rules.ids.writing import Writer
 from tests.hub.helpers import ready, until
 from tests.hub.ids.databases import TABLES, Database, errors, hub_file, letters, until_all, until_names
 

@@ -5,7 +5,7 @@ import pytest
 import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
-from crdtsync.hub.schema.ids.undeclared import undeclared_references
+from crdtsync.hub.rules.ids.undeclared import undeclared_references
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import connect, database
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, has, init, status_of

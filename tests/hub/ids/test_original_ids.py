@@ -3,8 +3,8 @@
 import pytest
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.schema.ids.at_once.translation import Translation
-from crdtsync.hub.schema.ids.writing import Writer
+from crdtsync.hub.rules.ids.at_once.translation import Translation
+from crdtsync.hub.rules.ids.writing import Writer
 from tests.hub.helpers import until
 from tests.hub.ids.databases import Database, MariaDB, hub_file, letters, until_all, until_names
 

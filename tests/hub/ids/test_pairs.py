@@ -7,9 +7,9 @@ import pytest
 
 from crdtsync.hub import parse
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.schema.ids import blocks
-from crdtsync.hub.schema.ids.keys import Spelling
-from crdtsync.hub.schema.ids.pairs import ID_MAX, SET_UP, Pair, Pairs, PairTable
+from crdtsync.hub.rules.ids import blocks
+from crdtsync.hub.rules.ids.keys import Spelling
+from crdtsync.hub.rules.ids.pairs import ID_MAX, SET_UP, Pair, Pairs, PairTable
 from crdtsync.hub.store import state
 from tests.hub.helpers import ready
 from tests.hub.ids.databases import hub_file, until_names

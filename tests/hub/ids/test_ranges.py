@@ -4,8 +4,8 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.hub.operations.check import check
-from crdtsync.hub.operations.plan import plan
-from crdtsync.hub.schema.ids.ranges.division import Claim, Division, Span
+from crdtsync.hub.rules.ids.ranges.division import Claim, Division, Span
+from crdtsync.hub.runtime.plan import plan
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import connect, database
 from tests.hub.whole_databases.databases import has, init, status_of

@@ -8,8 +8,8 @@ import pytest
 from crdtsync.hub.connector import Write
 from crdtsync.hub.operations import actions, verify
 from crdtsync.hub.operations.errors import NotFound
-from crdtsync.hub.safety.kept import pages
-from crdtsync.hub.schema.ids.connecting import connect
+from crdtsync.hub.rules.ids.connecting import connect
+from crdtsync.hub.stages.kept import pages
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until

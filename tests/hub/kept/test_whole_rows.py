@@ -9,7 +9,7 @@ import pytest
 import crdtsync.hub
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Write
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 from tests.hub.kept.support import child
 
 pytestmark = pytest.mark.long

@@ -5,7 +5,7 @@ from uuid import UUID
 
 import pytest
 
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.records.work import Work
 from tests.hub.helpers import until
 from tests.hub.whole_databases.databases import has
 

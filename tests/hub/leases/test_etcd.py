@@ -9,9 +9,9 @@ import pytest
 from crdtsync.devtools.ports import free_port
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.leases.coordinator import Lease
+from crdtsync.hub.connectors.leases.settings import coordinator_for
 from crdtsync.hub.kit.terms import token_after
-from crdtsync.hub.runtime.leases.coordinator import Lease
-from crdtsync.hub.runtime.leases.settings import coordinator_for
 from tests.hub.leases.support import BOTH, NONE, await_roles, finding, flows, hub_file, in_etcd, reported, token, until
 from tests.hub.servers.etcd import Etcd
 from tests.hub.servers.relay import Relay
@@ -67,7 +67,7 @@ def test_nothing_runs_without_etcd_and_tokens_rise_in_a_new_one(etcd, hub, syste
     assert "etcd cannot be used" in reported(running, "problems")
     before = token(running)
     monkeypatch.setattr(
-        "crdtsync.hub.runtime.leases.keeper.token_after", partial(token_after, clock=StoppedWallClock())
+        "crdtsync.hub.connectors.leases.keeper.token_after", partial(token_after, clock=StoppedWallClock())
     )
     etcd.recreate()
     flows(systems, 2)

@@ -5,7 +5,7 @@ import pytest
 from crdtsync.devtools.ports import free_port
 from crdtsync.errors import ConfigError
 from crdtsync.hub import parse
-from crdtsync.hub.runtime.leases.settings import in_pod
+from crdtsync.hub.connectors.leases.settings import in_pod
 from crdtsync.hub.spec import Leases
 from tests.cli.running import call
 from tests.hub.leases.support import hub_file, in_etcd

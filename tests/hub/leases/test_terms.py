@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from crdtsync.hub import parse
+from crdtsync.hub.connectors.leases.coordinator import Session, View
+from crdtsync.hub.rules.roles import MERGE
 from crdtsync.hub.runtime.coordination import ByLeases, ByMajority
-from crdtsync.hub.runtime.leases.coordinator import Session, View
-from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from tests.hub.helpers import until
@@ -27,7 +27,7 @@ def test_a_term_from_before_the_cluster_starts_again_under_its_id(crdtsync_clust
     assert set(rule.terms(running, set())) == running  # while no other hub could take over
     store.rows.put(state.HEARTBEATS + "other", {"time": 1, "stopped": True})
     assert rule.terms(running, set()) == {}
-    monkeypatch.setattr("crdtsync.hub.runtime.roles.heartbeat_interval", lambda _: 0)
+    monkeypatch.setattr("crdtsync.hub.rules.roles.heartbeat_interval", lambda _: 0)
     terms = rule.terms(set(), set())
     assert terms["erp"].name.startswith("c1/")
     assert rule.terms(running, set()) == terms
@@ -40,7 +40,7 @@ def test_a_session_is_renewed_only_while_heartbeats_are_stored(crdtsync_cluster,
     coordinator = SimpleNamespace(renew=renewed.append, look=lambda: view)
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now, time=time.time)
     monkeypatch.setattr("crdtsync.hub.runtime.coordination.coordinator_for", lambda _: coordinator)
-    monkeypatch.setattr("crdtsync.hub.runtime.leases.keeper.time", clock)
+    monkeypatch.setattr("crdtsync.hub.connectors.leases.keeper.time", clock)
     store = Pipeline(node, config).state
     rule = ByLeases(store, config)
 

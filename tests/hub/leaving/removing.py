@@ -8,7 +8,7 @@ from time import sleep
 
 import crdtsync.hub
 from crdtsync.hub.config.editor import FileEditor
-from crdtsync.hub.operations.removal import Removal, Request
+from crdtsync.hub.runtime.removal import Removal, Request
 from tests.hub.servers import program
 from tests.hub.whole_databases.databases import Postgres, SQLite, status_of
 

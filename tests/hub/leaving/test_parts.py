@@ -9,7 +9,7 @@ import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations import NotFound, Rejected
 from crdtsync.hub.operations.pending import Drain
-from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.runtime.plan import plan
 from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.helpers import until

@@ -8,8 +8,8 @@ import crdtsync.hub
 from crdtsync.hub.config.checks import StoredNotes
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.check import check_system
-from crdtsync.hub.operations.plan.planner import plan
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.runtime.plan.planner import plan
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import until

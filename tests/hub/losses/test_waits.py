@@ -7,10 +7,10 @@ from crdtsync.devtools.hub_sim.waits import check_waits
 from crdtsync.errors import WaitTimeout
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.waits import Waiting, WaitTracker
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.waits import Waiting, WaitTracker
 from tests.hub.losses.site import execute, flow, rows
 
 LAMP = "INSERT INTO items VALUES ('a', 'Lamp', 10)"
@@ -123,7 +123,7 @@ def test_a_wait_keeps_its_start_while_its_condition_lasts(site):
 
 
 def test_a_resting_hub_follows_a_pause_without_its_timeout(site, monkeypatch):
-    monkeypatch.setattr("crdtsync.hub.runtime.tasks.worker.REST", 3600)
+    monkeypatch.setattr("crdtsync.hub.stages.core.worker.REST", 3600)
     site.database("erp")
     site.start(flow("erp", "in"))
 

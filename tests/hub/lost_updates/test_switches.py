@@ -5,9 +5,9 @@ import pytest
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations import Rejected
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.records.stored import is_settled
 from crdtsync.hub.runtime import counters
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.stored import is_settled
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.lost_updates.sites import LWW, SUM, Sites

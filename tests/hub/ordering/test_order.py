@@ -7,11 +7,11 @@ import psycopg2
 import pytest
 
 from crdtsync.hub.operations import actions, status
-from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.stages.outbound import dues, first_copy, flows, retries
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.store.logs import cursors
+from crdtsync.hub.tasks.lifecycle import conditions
 from tests.hub.helpers import until
 from tests.hub.ordering.support import ORDERS, await_equal, hub_file, letters, series
 

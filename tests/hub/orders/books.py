@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import crdtsync.hub
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state

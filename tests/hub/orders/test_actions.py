@@ -9,7 +9,7 @@ import pytest
 from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.operations.selection import Selection
-from crdtsync.hub.schema.ids.translator import Translator
+from crdtsync.hub.rules.ids.translator import Translator
 from crdtsync.hub.store import state
 from tests.hub.helpers import rows
 from tests.hub.ids.databases import SQLite

@@ -5,7 +5,7 @@ from decimal import Decimal
 import pytest
 
 import crdtsync.hub
-from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.runtime.plan import plan
 from crdtsync.hub.store.logs.boundaries import OPEN
 from tests.cli.running import call
 from tests.hub.orders.cycle import OPENS_ACCOUNTS, eventually, hub_file, letters

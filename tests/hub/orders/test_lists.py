@@ -9,8 +9,8 @@ import urllib3
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.connector import Event
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.operations import verify
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from tests.hub import fakes

@@ -8,7 +8,7 @@ from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.operations import actions, verify
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.safety.verification import budget
+from crdtsync.hub.tasks import budget
 from tests.hub.helpers import ready
 from tests.hub.orders.books import hub_file, records
 from tests.hub.orders.cycle import eventually

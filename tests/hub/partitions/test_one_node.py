@@ -6,11 +6,12 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.hub.connector import Event, Gap, Page
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations import actions, description, status, verify, why
 from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.stages.partitions.parcels import Parcel
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow, packed, system, until
 
 KEYS = [str(number) for number in range(1, 31)]

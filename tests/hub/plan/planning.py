@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.operations import actions, views
-from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.runtime.plan import plan
 from tests.cli.running import call
 from tests.hub.whole_databases.databases import MariaDB, Postgres, init
 from tests.system.integration.waiting import until

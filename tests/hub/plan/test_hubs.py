@@ -8,7 +8,7 @@ import pytest
 import crdtsync
 import crdtsync.hub
 from crdtsync.errors import ConfigError
-from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.runtime.plan import plan
 from tests.cli.running import call, started
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, settle, system, until

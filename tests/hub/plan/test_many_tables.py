@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 import crdtsync.hub
-from crdtsync.hub.operations.plan.planner import plan
+from crdtsync.hub.runtime.plan.planner import plan
 from tests.hub.whole_databases.databases import SQLite, has, init
 
 FEW, MANY = 4, 16

@@ -5,10 +5,10 @@ import pytest
 from crdtsync.cli.commands.hub.records import _why_lines
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.check import check_system
-from crdtsync.hub.operations.plan import plan
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.why import why
-from crdtsync.hub.safety.kept import pages
+from crdtsync.hub.runtime.plan import plan
+from crdtsync.hub.stages.kept import pages
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.kept.support import reasons, take_back

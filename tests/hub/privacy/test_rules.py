@@ -4,7 +4,7 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
-from crdtsync.hub.safety.privacy.screen import grants
+from crdtsync.hub.rules.privacy.screen import grants
 from tests.hub.helpers import flow, system
 from tests.hub.privacy.shop import KEY
 

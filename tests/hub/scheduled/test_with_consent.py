@@ -6,7 +6,7 @@ import pytest
 
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.safety.privacy import dues
+from crdtsync.hub.stages.outbound import screened_dues as dues
 from tests.hub.clock import clock
 from tests.hub.helpers import system
 from tests.hub.privacy.shop import Shop

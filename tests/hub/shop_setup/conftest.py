@@ -1,6 +1,6 @@
 import pytest
 
-from crdtsync.hub.operations.setup import shops
+from crdtsync.hub.schema.setup import shops
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite

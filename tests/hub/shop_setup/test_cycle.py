@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import pytest
 
-from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.runtime.plan import plan
 from tests.hub.orders.cycle import Erp, eventually, letters
 from tests.hub.shop_setup.site import GUIDE
 

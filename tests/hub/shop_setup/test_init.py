@@ -8,7 +8,7 @@ import pytest
 
 from crdtsync.hub.commerce.preset.section import DEFAULT_PARTS
 from crdtsync.hub.commerce.preset.tables import TABLES
-from crdtsync.hub.operations.setup.shops import shop_address
+from crdtsync.hub.schema.setup.shops import shop_address
 from tests.cli.running import call
 from tests.hub.orders.cycle import eventually
 

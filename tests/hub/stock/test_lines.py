@@ -6,7 +6,7 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.hub import Event
-from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state

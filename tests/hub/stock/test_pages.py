@@ -9,13 +9,14 @@ import crdtsync.hub
 from crdtsync.hub import Event
 from crdtsync.hub.commerce.stock.movements import MovementReader
 from crdtsync.hub.commerce.stock.new_documents import NewDocuments
+from crdtsync.hub.kit import compiled
+from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.stages.commit.batches import Committer
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.merge.merger import Merger
-from crdtsync.hub.store import compiled, state
-from crdtsync.hub.store.records.stored import read_merged
+from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until
 

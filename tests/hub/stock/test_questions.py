@@ -6,7 +6,7 @@ import time
 import pytest
 
 from crdtsync.errors import DiskFull
-from crdtsync.hub.safety.identity.restores import RESTORED
+from crdtsync.hub.stages.core.restores import RESTORED
 from crdtsync.hub.store import state
 from tests.hub.stock.shop import Webshop
 from tests.hub.stock.test_locations import FIELDS, MIRROR, WAREHOUSE, levels

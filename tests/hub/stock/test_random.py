@@ -7,7 +7,7 @@ import time
 import pytest
 
 from crdtsync.hub.commerce.stock.posted import Posted
-from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.store import state
 from tests.hub.helpers import flow, system
 from tests.hub.stock.world import ERP, LAG, shop_flows

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from crdtsync.hub import Event
-from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.store import state
 from tests.hub.stock.world import ERP, shop_flows

@@ -7,15 +7,15 @@ import crdtsync.hub
 from crdtsync.hub import Event, Unavailable
 from crdtsync.hub.commerce.stock.unexplained import Judge
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.operations import actions
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import reconfiguration, requests
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.store.records.work import Work
 from tests.hub.helpers import flow, system
 
 LAG = 60

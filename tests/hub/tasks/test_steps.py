@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from crdtsync.hub.runtime.tasks.steps import Signal, Task, Wait
+from crdtsync.hub.tasks.steps import Signal, Task, Wait
 from crdtsync.support.clock import Clock
 
 

@@ -5,8 +5,8 @@ import threading
 
 import pytest
 
-from crdtsync.hub.runtime.tasks.steps import Signal, Task, Wait
-from crdtsync.hub.runtime.tasks.threads import Threads
+from crdtsync.hub.tasks.steps import Signal, Task, Wait
+from crdtsync.hub.tasks.threads import Threads
 from crdtsync.support.clock import SYSTEM_CLOCK
 
 PATIENCE = 60  # s

@@ -61,7 +61,7 @@ def write_file(tmp_path):
 def start(hub, database, request, monkeypatch):
     """`start(text)` starts a hub, which stops before the databases go."""
     for name in ("LOOK_SECONDS", "REST_SECONDS_MAX", "RETRY_SECONDS"):
-        monkeypatch.setattr(f"crdtsync.hub.schema.triggers.keeper.{name}", 0.3)
+        monkeypatch.setattr(f"crdtsync.hub.schema.trigger_keeper.{name}", 0.3)
 
     def start_hub(text):
         running = hub(text)

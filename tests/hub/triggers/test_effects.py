@@ -199,8 +199,8 @@ def test_a_trigger_that_a_migration_adds_or_replaces_is_guarded_before_the_next_
     database, write_file, start, monkeypatch, kind
 ):
     for name in ("LOOK_SECONDS", "REST_SECONDS_MAX"):
-        monkeypatch.setattr(f"crdtsync.hub.schema.triggers.keeper.{name}", 3600)
-    monkeypatch.setattr("crdtsync.hub.schema.triggers.keeper.WRITE_REST_FACTOR", 0)  # whatever the machine's load
+        monkeypatch.setattr(f"crdtsync.hub.schema.trigger_keeper.{name}", 3600)
+    monkeypatch.setattr("crdtsync.hub.schema.trigger_keeper.WRITE_REST_FACTOR", 0)  # whatever the machine's load
     office, branch = shops(database, kind, kind)
     start(write_file(office, branch))
     has(branch, STOCK, [(100,)])

@@ -11,7 +11,7 @@ from crdtsync.hub.connectors.delta import bucket, storage, table
 from crdtsync.hub.kit.catalogue import SchemaRefused, TableDefinition
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.verify import verify
-from crdtsync.hub.schema.migrations.tracker import Tracker
+from crdtsync.hub.rules.migrations.tracker import Tracker
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until

@@ -15,7 +15,7 @@ from deltalake import write_deltalake
 from crdtsync.errors import ConfigError
 from crdtsync.hub import Column, Transition, Unavailable
 from crdtsync.hub.connectors.delta import columns, rows, table
-from crdtsync.hub.stages.mapping.sameness import same
+from crdtsync.hub.mapping.sameness import same
 from tests.hub.warehouse.lakes import Direct, commit_compaction, deletion, put
 
 HISTORY = 'mode = "history"'

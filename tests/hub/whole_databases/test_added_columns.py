@@ -3,9 +3,9 @@
 import pytest
 
 from crdtsync.hub.connectors.sqlite import SQLite
-from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.schema.tables.keeper import TableKeeper
 from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.tasks.lifecycle import conditions
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.whole_databases.copying import TWO_WAYS, become_equal, is_in_step

@@ -8,8 +8,8 @@ from crdtsync.hub.config.added import followed_in
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql import references
 from crdtsync.hub.operations.check import check
-from crdtsync.hub.operations.plan import plan
-from crdtsync.hub.schema.migrations.holds import load_holds
+from crdtsync.hub.rules.migrations.holds import load_holds
+from crdtsync.hub.runtime.plan import plan
 from crdtsync.hub.store import state
 from tests.cli.running import call
 from tests.hub.helpers import rows, until
@@ -68,9 +68,7 @@ def with_tags(site, kinds=SQLITE, options=TWO_WAY):
     return source, target
 
 
-@pytest.mark.parametrize(
-    "writing", ["", 'all_columns = true\ntable_like = "main"'], ids=["plain", "kept"]
-)
+@pytest.mark.parametrize("writing", ["", 'all_columns = true\ntable_like = "main"'], ids=["plain", "kept"])
 def test_a_copy_that_repeats_a_rename_itself_gets_the_rows_under_the_new_name(hub, tmp_path, writing):
     source, target, running = by_hand(hub, tmp_path, writing=writing)
     for old, new in (("label", "title"), ("title", "label")):

@@ -3,7 +3,7 @@
 import pytest
 
 from crdtsync.hub.operations import actions
-from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.verifications import open_gap
 from tests.hub.clock import clock

@@ -4,7 +4,7 @@ import pytest
 
 from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.kit.json_null import JSON_NULL
-from crdtsync.hub.schema.migrations.values import converted
+from crdtsync.hub.rules.migrations.values import converted
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database

@@ -11,7 +11,7 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.hub.kit.terms import Term
 from crdtsync.hub.operations.check import check
-from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.runtime.plan import plan
 from tests.hub.helpers import until
 from tests.hub.servers.pgbouncer import PgBouncer
 from tests.hub.servers.postgres import PostgresServer, execute

@@ -13,9 +13,9 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.sql.multisets import Multiset
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.verify import verify
-from crdtsync.hub.runtime.lifecycle import conditions
 from crdtsync.hub.spec import ROW
 from crdtsync.hub.stages.outbound.delivery import Delivery
+from crdtsync.hub.tasks.lifecycle import conditions
 from tests.cli.running import call
 from tests.hub.clock import clock
 from tests.hub.helpers import until

@@ -8,7 +8,7 @@ import pytest
 
 from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.operations import actions, remembered, views
-from crdtsync.hub.schema.migrations.values import converted, survives
+from crdtsync.hub.rules.migrations.values import converted, survives
 from crdtsync.hub.store import state
 from tests.hub.helpers import rows, until
 from tests.hub.kinds.conftest import database

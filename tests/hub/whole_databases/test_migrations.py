@@ -5,7 +5,7 @@ import base64
 import pytest
 
 from crdtsync.hub.operations import actions
-from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.store import state
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database

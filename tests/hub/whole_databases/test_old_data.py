@@ -3,8 +3,8 @@
 import crdtsync.hub
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.reading import record_keys
-from crdtsync.hub.operations.removal import Removal, Request
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.runtime.removal import Removal, Request
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.sites import has, site

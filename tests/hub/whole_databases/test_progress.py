@@ -11,7 +11,7 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors.sql import connector as sql_connector
 from crdtsync.hub.operations import actions, totals
 from crdtsync.hub.runtime.progress import Rows, Stage
-from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until

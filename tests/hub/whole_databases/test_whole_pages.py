@@ -5,6 +5,8 @@ from collections import Counter
 import pytest
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit import compiled
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.schema.tables import awaited_keys
 from crdtsync.hub.stages.commit import followers
 from crdtsync.hub.stages.outbound import backlog
@@ -14,8 +16,6 @@ from crdtsync.hub.stages.outbound.ordered import whole_pages
 from crdtsync.hub.stages.outbound.page_creations import PageCreations
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.outbound.writer import Writer
-from crdtsync.hub.store import compiled
-from crdtsync.hub.store.records.stored import load_published
 from tests.hub.helpers import until
 from tests.hub.whole_databases.copying import become_equal, cases, databases, is_in_step  # noqa: F401
 from tests.hub.whole_databases.databases import has, status_of

@@ -10,7 +10,7 @@ import pytest
 from crdtsync.access import guard_of
 from crdtsync.access.policy import Rule
 from crdtsync.hub.operations import views
-from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.store.logs import verifications
 from crdtsync.testing import Cluster
 from crdtsync.web.server import serve_http

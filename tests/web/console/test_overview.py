@@ -7,10 +7,10 @@ import pytest
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.runtime.lifecycle import alerts
 from crdtsync.hub.store.logs import trends
 from crdtsync.hub.store.logs.histogram import Histogram
 from crdtsync.hub.store.logs.trends import FlowStep, Level, Levels
+from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.web.server import serve_http
 from tests.hub.whole_databases.databases import SQLite, has, init
 from tests.web.hub_world import World, until

@@ -111,7 +111,7 @@ def stored_decisions(directory: Path | None, config: HubConfig, entities: Sequen
 
 
 def _states_at(config: HubConfig, directory: Path, stack: ExitStack) -> list[State]:
-    from crdtsync.hub.operations.plan.scratch import states_of
+    from crdtsync.hub.schema.dry_run.scratch import states_of
 
     remote = Remote((str(directory),), REQUEST_SECONDS, "table", token=read_token(None))
     return states_of(opened_copies(directory, stack) or [stack.enter_context(remote.client())], config)
@@ -143,7 +143,7 @@ def has_run(config: HubConfig, store: State) -> bool:
     """Return whether the state is of this file: it has stored the file's path, or a system has its mark."""
     from crdtsync.hub.config.checks import new_connector
     from crdtsync.hub.connector import Unavailable
-    from crdtsync.hub.safety.identity import checks, known
+    from crdtsync.hub.rules.identity import checks, known
     from crdtsync.hub.store.inventory import usage
 
     if usage.is_last_file(config, store):

@@ -36,7 +36,7 @@ def plan(remote: Remote, file: Path, first_start: bool) -> int:
 
     The exit code is 1 if a system could not be read, and otherwise 3 if something would wait for a person.
     """
-    from crdtsync.hub.operations.plan import plan as plan_of
+    from crdtsync.hub.runtime.plan import plan as plan_of
 
     config = load_hub_file(file)
     with ExitStack() as stack:

@@ -50,7 +50,7 @@ def remove(remote: Remote, file: Path, wait: float, yes: bool, **asked: Any) -> 
 
     The exit code is 1 if the removal is not finished.
     """
-    from crdtsync.hub.operations.removal import Removal, Request
+    from crdtsync.hub.runtime.removal import Removal, Request
 
     config = load_hub_file(file)
     request = Request(**asked, insecure=bool(remote.security.get("insecure")))

@@ -22,7 +22,7 @@ from crdtsync.cli.output import Printer, say
 from crdtsync.daemon.escape import safe
 
 if TYPE_CHECKING:
-    from crdtsync.hub.operations.setup.request import Request
+    from crdtsync.hub.schema.setup.request import Request
 
 node_option = click.option(
     "--node", type=click.Path(exists=True, file_okay=False, path_type=Path), metavar="DIR",
@@ -74,7 +74,7 @@ def init(
 
     Without options, it is a commented example. The two SQLite databases that it keeps in step are created beside it.
     """
-    from crdtsync.hub.operations.setup.request import Request
+    from crdtsync.hub.schema.setup.request import Request
 
     if re.match(r"(postgres(ql)?|mysql|mariadb|sqlite|delta(\+s3)?|(\w+\+)?https?):/", str(file)):
         raise click.UsageError("FILE is the hub file to write. Put --from or --to before each URL.")
@@ -93,7 +93,7 @@ def init(
 
 
 def _edit(file: Path, request: Request, node: Path | None) -> None:
-    from crdtsync.hub.operations.setup.revision import edit_hub_file
+    from crdtsync.hub.schema.setup.revision import edit_hub_file
 
     migrations = Migrations(node)
     outcome = edit_hub_file(file, request, migrations.find_namings, partial(stored_decisions, node))
@@ -107,9 +107,9 @@ def _edit(file: Path, request: Request, node: Path | None) -> None:
 
 def _write(file: Path, request: Request | None, node: Path | None, *, force: bool) -> None:
     """Without a request, it writes the starter."""
-    from crdtsync.hub.operations.setup.differences import discarded
-    from crdtsync.hub.operations.setup.draft import write_hub_file
     from crdtsync.hub.operations.starter import write_starter
+    from crdtsync.hub.schema.setup.differences import discarded
+    from crdtsync.hub.schema.setup.draft import write_hub_file
 
     earlier = file.read_text("utf-8-sig", "replace") if force and file.is_file() else ""
     outcome = write_hub_file(file, request, force=force) if request else None
@@ -199,7 +199,7 @@ def check(file: Path, offline: bool, notify: bool, spell_out: bool, node: Path |
 
 
 def _print_shorthands(file: Path) -> int:
-    from crdtsync.hub.operations.setup.shops import spelled_out
+    from crdtsync.hub.schema.setup.shops import spelled_out
 
     if not (text := spelled_out(load_hub_file(file))):
         raise click.UsageError(f"{file} has no [shop] section, so there is nothing to print.")

@@ -10,14 +10,14 @@ from crdtsync.hub.commerce.actions.line_index import LineIndex
 from crdtsync.hub.commerce.orders.shop_ids import shop_id
 from crdtsync.hub.config.ids import path_of
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.pages import Invalid, chunks
+from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.stages.core.pages import Invalid, chunks
 from crdtsync.hub.stages.inbound.quarantine import letter_prefix
-from crdtsync.hub.stages.mapping.fields import Fields
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.store.records.merged import Published
-from crdtsync.hub.store.records.stored import read_published
 from crdtsync.hub.store.state import State
 
 

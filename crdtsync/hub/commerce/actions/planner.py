@@ -22,8 +22,10 @@ from crdtsync.hub.commerce.shops import is_shop
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Write
 from crdtsync.hub.kit import expressions
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.stages.core.pages import Invalid, Item, Plan, chunks
+from crdtsync.hub.mapping.pages import Invalid, Item, Plan, chunks
+from crdtsync.hub.records.merged import Merged, Winner
+from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.outbound.items import item_for
@@ -31,9 +33,7 @@ from crdtsync.hub.stages.outbound.one_way import IN_DOUBT, OneWay, RowSource
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, NEVER
 from crdtsync.hub.store.logs.dead_letters import delivery_id
-from crdtsync.hub.store.records.merged import Merged, Winner
-from crdtsync.hub.store.records.stored import read_merged
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.tasks.lifecycle import conditions
 
 log = logging.getLogger("crdtsync.hub")
 

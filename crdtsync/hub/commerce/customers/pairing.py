@@ -15,16 +15,16 @@ from crdtsync.hub.commerce.customers.people import People, deciding
 from crdtsync.hub.commerce.shops import customer_entities
 from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.connector import Event, Result, Write
-from crdtsync.hub.extension import RowMatcher
-from crdtsync.hub.schema.ids.checks import match_columns
-from crdtsync.hub.schema.ids.keys import as_id
-from crdtsync.hub.schema.ids.pairs import ROWS_AT_ONCE, Pair, Pairs
+from crdtsync.hub.mapping.pages import chunks
+from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.rules.extension import RowMatcher
+from crdtsync.hub.rules.ids.checks import match_columns
+from crdtsync.hub.rules.ids.keys import as_id
+from crdtsync.hub.rules.ids.pairs import ROWS_AT_ONCE, Pair, Pairs
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.stages.core.pages import chunks
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import Cipher
-from crdtsync.hub.store.records.merged import Published
-from crdtsync.hub.store.records.stored import read_published
 from crdtsync.hub.store.state import State
 
 

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from crdtsync.hub.commerce.customers.people import deciding
 from crdtsync.hub.commerce.orders.shop_ids import CustomerMapper, Identity
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.stages.core.pages import Arrival
+from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links.edit import TICK
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.merged import Merged
-from crdtsync.hub.store.records.work import Work
 
 
 class Customers:

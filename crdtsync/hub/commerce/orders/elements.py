@@ -6,9 +6,9 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.expressions import MISSING
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.mapper import Columns, Mapper
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.mapping.mapper import Columns, Mapper
 
 PARENT = "parent"  # under this name an element sees its document, or the element whose list it is in
 VALUE = "value"  # and under this one itself, if it is no object

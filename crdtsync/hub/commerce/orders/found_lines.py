@@ -13,10 +13,10 @@ from crdtsync.hub.commerce.orders.readers import header_of
 from crdtsync.hub.commerce.orders.shop_ids import shop_id
 from crdtsync.hub.commerce.orders.states import Document, Listed, decode_document, document_row
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import Change
-from crdtsync.hub.store.records.work import Work
 
 FOUND = "found"  # in place of a digest, so that it differs from every state of the line
 

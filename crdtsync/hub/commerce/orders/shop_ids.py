@@ -13,10 +13,10 @@ from crdtsync.hub.commerce.customers.people import People
 from crdtsync.hub.commerce.orders.elements import ElementMapper
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.mapper import Columns, Mapper
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core.pages import Invalid
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.mapping.mapper import Columns, Mapper
 
 
 def hub_key(shop: str, id: object) -> str:

@@ -25,17 +25,17 @@ from crdtsync.hub.commerce.stock.accounts import Accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.extension import Reader
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.page_sizes import MOVEMENTS_AT_ONCE, is_movement_table
+from crdtsync.hub.mapping.pages import Arrival, Finding, Invalid, Reading
+from crdtsync.hub.mapping.stage import FlowMapping
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.extension import Reader
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Reading
 from crdtsync.hub.stages.edits.stage import find_edits
-from crdtsync.hub.stages.mapping.stage import FlowMapping
 from crdtsync.hub.stages.merge.tied_movements import END_OF_SECOND
 from crdtsync.hub.store.links.edit import Version
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.work import Work
 
 DOCUMENTS_AT_ONCE = 50  # a page is stored in one batch, so that a kill leaves no half of a document
 RECORDS_IN_ONE_BATCH = 200  # a single document with more may not fit

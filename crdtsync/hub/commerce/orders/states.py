@@ -19,9 +19,10 @@ from typing import Any
 
 from msgspec import Struct
 
+from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core.pages import Arrival
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import Time, Version
 
 STATES_MAX = 16  # of one version

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.commerce import shops
 from crdtsync.hub.commerce.orders.states import Document, digest_of
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import dead_letters
-from crdtsync.hub.store.records.work import Work
 
 Records = Mapping[str, Sequence[Mapping[str, Any]]]  # by the name of a flow, what it has read of one order
 HALF_A_CENT = Decimal("0.005")  # a price of one unit has more decimals, and need not multiply exactly

@@ -14,11 +14,12 @@ from typing import Any
 from crdtsync.hub.commerce.stock.account import SECOND, Account
 from crdtsync.hub.commerce.stock.documents import AMOUNT_MAX
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.kit import codec
+from crdtsync.hub.records.ledger_reads import is_counted
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.ledger_reads import is_counted
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State, accounts_prefix
 
 SETTLING_SECONDS = 3  # after its time, a level that is read has stopped changing under that time

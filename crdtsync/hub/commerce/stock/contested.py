@@ -18,11 +18,11 @@ from itertools import count, takewhile
 from crdtsync.hub.commerce.stock.line_locations import LineLocations
 from crdtsync.hub.commerce.stock.posted import PostedLine, movement_id
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.spec import System
-from crdtsync.hub.stages.core.pages import Arrival
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import heartbeats
-from crdtsync.hub.store.records.work import Post, Work
 
 Entries = dict[str, tuple[int, float]]  # of a ledger: by id, the amount and the time
 

@@ -15,10 +15,10 @@ from crdtsync.hub.commerce.stock.line_locations import LineLocations
 from crdtsync.hub.commerce.stock.line_records import LineRecords, is_deleted
 from crdtsync.hub.commerce.stock.posted import Posted, PostedLine
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.mapping.pages import Arrival, Finding, Invalid, Reading
+from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.spec import Movements
-from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Reading
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.work import Post, Work
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.expressions import MISSING
+from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.mapping.values import converter, to_datetime
 from crdtsync.hub.spec import Field, Movements
-from crdtsync.hub.stages.core.pages import Invalid
-from crdtsync.hub.stages.mapping.mapper import Mapper
-from crdtsync.hub.stages.mapping.values import converter, to_datetime
 from crdtsync.hub.store.links.edit import Time
 
 AMOUNT_MAX = 1 << 53

@@ -8,13 +8,13 @@ from crdtsync.hub.commerce.stock.account import WRITES_MAX, Account
 from crdtsync.hub.commerce.stock.accounts import Accounts, ByField, basis_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
-from crdtsync.hub.extension import Levels
+from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_at_count, level_of
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.extension import Levels
 from crdtsync.hub.store.links.edit import Snapshot
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.ledger_reads import counted_at, is_counted, level_at_count, level_of
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 
 class LevelWrites:

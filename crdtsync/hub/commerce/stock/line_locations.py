@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.mapping.offers import allocate
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Flow, Movements, location_field
-from crdtsync.hub.stages.core.pages import Invalid
-from crdtsync.hub.stages.mapping.offers import allocate
-from crdtsync.hub.store.records.record import Record
 
 
 class LineLocations:

@@ -6,15 +6,15 @@ from collections.abc import Sequence
 
 from crdtsync.hub.commerce.stock.documents import Line
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.departures import key_at, never_left
+from crdtsync.hub.records.merged import is_parking_key
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.stored import is_shown
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.aliases import keys_with_alias
 from crdtsync.hub.store.links.edit import Time
-from crdtsync.hub.store.records.departures import key_at, never_left
-from crdtsync.hub.store.records.merged import is_parking_key
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.spellings import Spellings
-from crdtsync.hub.store.records.stored import is_shown
-from crdtsync.hub.store.records.work import Work
 
 
 class LineRecords:

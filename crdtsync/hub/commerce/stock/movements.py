@@ -24,16 +24,16 @@ from crdtsync.hub.commerce.stock.new_documents import Booking, NewDocuments, tim
 from crdtsync.hub.commerce.stock.posted import Posted, PostedLine, document_key, movement_id
 from crdtsync.hub.commerce.stock.receipts import Receipts
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.extension import BulkReader
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.mapping.pages import Arrival, Finding, Invalid, Reading
+from crdtsync.hub.records.departures import last_departure, present_key
+from crdtsync.hub.records.ledger_reads import counted_at, folded_times
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Post, Work
+from crdtsync.hub.rules.extension import BulkReader
 from crdtsync.hub.spec import HubConfig, Movements
-from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Reading
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import Time
-from crdtsync.hub.store.records.departures import last_departure, present_key
-from crdtsync.hub.store.records.ledger_reads import counted_at, folded_times
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Post, Work
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -15,12 +15,12 @@ from crdtsync.hub.commerce.stock.line_locations import LineLocations
 from crdtsync.hub.commerce.stock.line_records import LineRecords
 from crdtsync.hub.commerce.stock.posted import Posted, PostedLine, document_key, movement_id
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.mapping.pages import Finding, Invalid, Reading
+from crdtsync.hub.records.ledger_reads import LONG_AGO, folded_times
+from crdtsync.hub.records.record import PostedMovement, Record, Source
+from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.spec import Movements
-from crdtsync.hub.stages.core.pages import Finding, Invalid, Reading
-from crdtsync.hub.store.records.ledger_reads import LONG_AGO, folded_times
-from crdtsync.hub.store.records.record import PostedMovement, Record, Source
-from crdtsync.hub.store.records.stored import read_merged
-from crdtsync.hub.store.records.work import Post, Work
 
 
 class Booking(NamedTuple):

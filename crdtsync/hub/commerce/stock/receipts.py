@@ -16,11 +16,11 @@ from collections.abc import Sequence
 
 from crdtsync.hub.commerce.stock.posted import Posted
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.ledger_reads import LONG_AGO
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links.edit import EXISTS, TICK, Time
-from crdtsync.hub.store.records.ledger_reads import LONG_AGO
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 
 class Receipts:

@@ -14,19 +14,20 @@ from crdtsync.hub.commerce.stock.accounts import all_accounts, lapsed_conflict
 from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.safety.identity.restores import is_before_recovery
+from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.offers import allocate
+from crdtsync.hub.records.ledger_reads import counted_at, level_of
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.restores import is_before_recovery
 from crdtsync.hub.stages.inbound.rereads import fetch
 from crdtsync.hub.stages.inbound.source import Source
-from crdtsync.hub.stages.mapping.offers import allocate
 from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.stages.merge.policies import RESOLUTION
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.logs.event_log import Entry, EventLog
-from crdtsync.hub.store.records.ledger_reads import counted_at, level_of
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Post, Work
 
 log = logging.getLogger("crdtsync.hub")
 

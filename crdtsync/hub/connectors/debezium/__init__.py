@@ -21,7 +21,7 @@ from crdtsync.hub.connectors.kafka.group_reader import new_reader
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
 from crdtsync.hub.connectors.kafka.share_reader import SharedTopics
 from crdtsync.hub.connectors.shared_streams import SharedStream, SharesStream
-from crdtsync.hub.runtime.tracing import context
+from crdtsync.hub.kit import trace_context as context
 from crdtsync.hub.spec import Table
 
 HEADER_PREFIX = "x-debezium-"

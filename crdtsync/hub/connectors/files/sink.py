@@ -18,9 +18,8 @@ from crdtsync.encryption import Keys
 from crdtsync.hub.connector import Event, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors.files import columns
 from crdtsync.hub.connectors.files.dataset import BATCH, MANIFEST, REBUILD, Dataset, File, Manifest
-from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit import codec, expressions
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import codec
 
 CURRENT = "current"
 META = {

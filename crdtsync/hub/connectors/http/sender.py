@@ -11,7 +11,7 @@ from crdtsync.hub.connectors.http.api import Api
 from crdtsync.hub.connectors.http.settings import HttpSettings
 from crdtsync.hub.connectors.httpclient import RETRY_AFTER_MAX, Response, without_secrets
 from crdtsync.hub.kit import jsontext
-from crdtsync.hub.runtime.tracing import context
+from crdtsync.hub.kit import trace_context as context
 from crdtsync.hub.spec import Flow
 
 # Statuses that say nothing about the record that was sent, and what to do about them.

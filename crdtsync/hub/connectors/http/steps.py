@@ -22,7 +22,7 @@ from crdtsync.hub.connectors.http.calls import CALL, Call, check_placeholders
 from crdtsync.hub.connectors.http.sender import ADVICE, outcome
 from crdtsync.hub.connectors.httpclient import TIMEOUT_ADVICE
 from crdtsync.hub.kit import jsontext
-from crdtsync.hub.runtime.tracing import context
+from crdtsync.hub.kit import trace_context as context
 from crdtsync.hub.spec import Flow
 from crdtsync.support.threads import ThreadPool
 

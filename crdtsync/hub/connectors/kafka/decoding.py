@@ -11,7 +11,7 @@ from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.kafka.avro import schema_id
 from crdtsync.hub.connectors.kafka.client import ClientSettings
 from crdtsync.hub.connectors.kafka.reader import Record
-from crdtsync.hub.runtime.tracing import context
+from crdtsync.hub.kit import trace_context as context
 
 if TYPE_CHECKING:
     from crdtsync.hub.connectors.kafka.avro.reading import Deserializer

@@ -20,7 +20,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.database import Database, text_literal
 from crdtsync.hub.connectors.mysql.gtids import GtidSet, Intervals
 from crdtsync.hub.connectors.sql.borrower import silence_seconds
-from crdtsync.hub.store import compiled
+from crdtsync.hub.kit import compiled
 
 HEADER = 19  # bytes of an event: its time, kind, server, size, end in the file and flags
 KIND_AT, SIZE_AT, FLAGS_AT = 4, 9, 17

@@ -22,8 +22,8 @@ from crdtsync.hub.connectors.mysql.statements import Migration, Statement
 from crdtsync.hub.connectors.mysql.tables import Name
 from crdtsync.hub.connectors.mysql.transactions import BEGINNINGS, Beginning, Tally, beginning_of
 from crdtsync.hub.connectors.mysql.watch import Watch
+from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.packed import PackedEvent
-from crdtsync.hub.store import codec, compiled
 
 HELD_EVENTS, HELD_BYTES = 10_000, 8 << 20  # of one transaction.  A larger one is passed on before its commit
 PREPARED_MAX = 100  # XA transactions that are kept until their commit, with HELD_EVENTS and HELD_BYTES in all

@@ -15,7 +15,7 @@ from crdtsync.hub.connectors.mysql.rows import RowFormat
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.snapshot import paging_key
 from crdtsync.hub.connectors.mysql.tables import Reference, Relation
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 
 ROWS_MAX = 10_000_000  # a larger table is not indexed
 

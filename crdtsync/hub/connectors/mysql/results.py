@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pymysql
 from pymysql.constants import CR
 
-from crdtsync.hub.store import compiled
+from crdtsync.hub.kit import compiled
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import MySQLColumns

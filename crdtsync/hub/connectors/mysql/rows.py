@@ -17,9 +17,9 @@ from crdtsync.hub.connectors.mysql.charsets import Charsets
 from crdtsync.hub.connectors.mysql.tables import Relation
 from crdtsync.hub.connectors.mysql.values import Parser
 from crdtsync.hub.connectors.sql.table_sources import TableSource
+from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import codec, compiled
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import MySQLColumns

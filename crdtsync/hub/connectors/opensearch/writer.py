@@ -25,7 +25,7 @@ from crdtsync.hub.connectors.opensearch.server import INDEX_ERRORS, PAGE, Server
 from crdtsync.hub.connectors.opensearch.settings import index_of
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.batching import chunks, within_size
-from crdtsync.hub.runtime.tracing.context import batch_headers
+from crdtsync.hub.kit.trace_context import batch_headers
 from crdtsync.hub.spec import Flow
 
 OK = Result()

@@ -14,9 +14,8 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.relations import Column, Relation
 from crdtsync.hub.connectors.sql import quoted
-from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit import compiled, jsontext
 from crdtsync.hub.kit.packed import first_of_new_rows
-from crdtsync.hub.store import compiled
 
 ESCAPES = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 

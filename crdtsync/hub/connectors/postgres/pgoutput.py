@@ -22,8 +22,8 @@ from crdtsync.hub.connectors.postgres.migrations import Logged, present_names
 from crdtsync.hub.connectors.postgres.position import Commit
 from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, NUMBER_MAX, Source, lsn_of, version_at
 from crdtsync.hub.connectors.postgres.shapes import Attribute
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.packed import PackedEvent
-from crdtsync.hub.store import compiled
 
 EPOCH = 946_684_800  # PostgreSQL counts microseconds from 2000
 BEGIN, COMMIT, DELETE, INSERT, MESSAGE, RELATION, TRUNCATE, UPDATE = b"BCDIMRTU"

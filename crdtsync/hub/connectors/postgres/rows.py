@@ -17,9 +17,9 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.relations import Relation
 from crdtsync.hub.connectors.sql.table_sources import TableSource
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import compiled
 
 NUMBER_BITS = 12  # leaves 2 PiB of log within 63 bits
 NUMBER_MAX = (1 << NUMBER_BITS) - 1  # later changes share it, and are `current`, so that each overrides the last

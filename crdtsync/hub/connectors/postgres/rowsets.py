@@ -19,9 +19,8 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.relations import Column, Relation
-from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit import compiled, jsontext
 from crdtsync.hub.kit.json_null import EXACT_FORMS, JSON_NULL
-from crdtsync.hub.store import compiled
 
 Rows = list[Mapping[str, Any]]  # the columns other than the key
 

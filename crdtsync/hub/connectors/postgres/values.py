@@ -16,9 +16,8 @@ from uuid import UUID
 
 import msgspec
 
-from crdtsync.hub.kit import jsontext, stand_ins
+from crdtsync.hub.kit import compiled, jsontext, stand_ins
 from crdtsync.hub.kit.json_null import JSON_NULL, JsonText, parsed
-from crdtsync.hub.store import compiled
 
 Parser = Callable[[str], Any]  # raises ValueError for what must stay text
 Columns = list[tuple[str, Parser | None]]  # the name and the parser of each; text has no parser

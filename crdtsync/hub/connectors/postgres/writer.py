@@ -41,9 +41,9 @@ from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.connectors.sql.expectations import Expectations, with_stale
 from crdtsync.hub.connectors.sql.refusals import OK, Refused, Results, misfits, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.packed import column_values, first_of_new_rows
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import compiled
 
 # Find a batch's keys in the index and join them by hash, whatever the statistics say.  With those of a smaller or empty
 # table, the planner reads all of it for each batch, or compares every row with every key.

@@ -12,9 +12,8 @@ from typing import Any
 from crdtsync.hub.connector import Page, Write
 from crdtsync.hub.connectors.documents import PageSize, stored_event
 from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pack, pairs, refused
-from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit import compiled, jsontext
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import compiled
 
 
 def _around_key(flow: Flow) -> tuple[str, str]:

@@ -11,8 +11,8 @@ from typing import Any
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.redis.client import PAGE, Client, pack, pairs
+from crdtsync.hub.kit import trace_context as context
 from crdtsync.hub.kit.hub_objects import HubObject
-from crdtsync.hub.runtime.tracing import context
 from crdtsync.hub.spec import Flow
 
 KEY_FIELD = "key"

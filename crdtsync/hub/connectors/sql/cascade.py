@@ -17,7 +17,7 @@ from typing import Any
 
 from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, ForeignKey, Row, SqlRows, Unreadable
 from crdtsync.hub.connectors.sql.tables import Address, Table
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 
 PAGE_ROWS, PAGE_BYTES = 500, 256 << 10
 # `place` is the table's, and `owner` the deletion's that has reached the row first.  `referring` lists the columns of

@@ -18,9 +18,9 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql.refusals import OK, Results
 from crdtsync.hub.kit.json_null import parsed
 from crdtsync.hub.kit.stand_ins import non_finite
+from crdtsync.hub.mapping.sameness import same
+from crdtsync.hub.mapping.values import TYPES, converter
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.mapping.sameness import same
-from crdtsync.hub.stages.mapping.values import TYPES, converter
 from crdtsync.hub.store.links.edit import EXACT
 
 EDITED = "The row has an edit that the hub has yet to read."

@@ -31,10 +31,10 @@ from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Row, SqlRows
 from crdtsync.hub.connectors.sql.refusals import Refused, Results
 from crdtsync.hub.connectors.sql.row_forms import RowForms
 from crdtsync.hub.connectors.sql.tables import Table
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import binary_key
 from crdtsync.hub.spec import COPIES, ROW, Flow
-from crdtsync.hub.store import codec
 from crdtsync.hub.store.state import KEY_BYTES_MAX
 
 PAGE_ROWS = 1000

@@ -19,9 +19,9 @@ from crdtsync.hub.connectors.sql.cascade import Cascade
 from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Row, SqlRows, Unreadable
 from crdtsync.hub.connectors.sql.refusals import Refused, Results, narrow_down
 from crdtsync.hub.connectors.sql.tables import Address, Table
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks, within_size
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import codec
 
 INSERT_CHARACTERS = 200_000  # of the rows in one statement
 

@@ -21,11 +21,11 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.runtime.alerts.messages import Failure, outward_lines
 from crdtsync.hub.runtime.alerts.outages import Outages
-from crdtsync.hub.runtime.lifecycle import alerts
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.logs.alerts import CAUSES, GIVEN_UP, Cause, load_causes, save_cause
 from crdtsync.hub.store.state import State, short_digest
+from crdtsync.hub.tasks.lifecycle import alerts
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 
 from crdtsync.hub.kit.json_null import JSON_NULL
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import metrics
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
 from crdtsync.hub.store.logs.stats import Totals
 from crdtsync.hub.store.logs.trends import STEP, FlowStep
-from crdtsync.hub.store.records.stored import load_published
 from crdtsync.hub.store.state import State
 
 CHANGES_SAMPLED = 20  # of one segment of the change log, at each look

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from itertools import pairwise
 
 from crdtsync.hub.kit.gauges import Gauge
-from crdtsync.hub.runtime.lifecycle import alerts
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
-from crdtsync.hub.runtime.lifecycle.conditions import HOUR
 from crdtsync.hub.store.logs.trends import STEP, Level, Levels
+from crdtsync.hub.tasks.lifecycle import alerts
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
+from crdtsync.hub.tasks.lifecycle.conditions import HOUR
 
 DAY = 24 * HOUR
 HORIZONS = {

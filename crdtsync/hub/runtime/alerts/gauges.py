@@ -12,10 +12,10 @@ from crdtsync import errors
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.gauges import Gauge
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.safety.identity.checks import known_connector
+from crdtsync.hub.rules.identity.checks import known_connector
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Steps
 
 FIRST_SECONDS = 45.0  # before the first measurement, to spare the start.  The sampler reads it a little later
 LOOK_SECONDS = 60.0

@@ -10,9 +10,9 @@ from typing import NamedTuple
 from crdtsync.hub.connectors.messengers import Message
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.sentences import listed
-from crdtsync.hub.runtime.lifecycle.alerts import FAILING, Alert
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.logs.alerts import Cause
+from crdtsync.hub.tasks.lifecycle.alerts import FAILING, Alert
 
 LINES_MAX = 5
 NAMES_MAX = 3

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.runtime.alerts.messages import Failure
-from crdtsync.hub.runtime.lifecycle import alerts
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
+from crdtsync.hub.tasks.lifecycle import alerts
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
 
 FOUND_BY_TASKS = (alerts.FAILING, alerts.SETUP, alerts.SLOT, alerts.IDS)  # which need a system that answers
 

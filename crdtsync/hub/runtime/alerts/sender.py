@@ -10,10 +10,10 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.messengers import Messenger
 from crdtsync.hub.runtime.alerts.causes import Causes
 from crdtsync.hub.runtime.alerts.messages import message_about
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.spec import Notify
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store.logs.alerts import Cause
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 APART_SECONDS = 1.0  # between two messages, which is what Slack allows a webhook
 RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 5.0, 300.0

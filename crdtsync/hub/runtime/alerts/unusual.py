@@ -19,12 +19,12 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.cron import zone_named
 from crdtsync.hub.runtime.alerts.emptiness import Emptiness
 from crdtsync.hub.runtime.alerts.volumes import STEPS_NEEDED, Deviation, Volumes
-from crdtsync.hub.runtime.lifecycle import alerts
 from crdtsync.hub.spec import Flow, HubConfig, Unusual
 from crdtsync.hub.store.logs import trends
 from crdtsync.hub.store.logs.alerts import EarlyWarning
 from crdtsync.hub.store.logs.trends import STEP
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import alerts
 
 STALLED_SECONDS = 300  # a step with more lag than this says nothing about its source
 NORMAL_SECONDS = 7 * 86_400

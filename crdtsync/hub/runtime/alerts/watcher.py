@@ -14,12 +14,12 @@ from crdtsync.hub.runtime.alerts.gauges import reported_gauges
 from crdtsync.hub.runtime.alerts.sampler import Sampler
 from crdtsync.hub.runtime.alerts.sender import Attempt, Sender
 from crdtsync.hub.runtime.alerts.unusual import Warnings, unusual_flows
-from crdtsync.hub.runtime.lifecycle.alerts import Alert
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.logs import trends
 from crdtsync.hub.store.logs.alerts import EarlyWarning, load_early_warnings, save_early_warnings
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
+from crdtsync.hub.tasks.steps import Steps
 
 SAMPLE_SECONDS = 60.0
 LOOK_SECONDS = 10.0  # between two readings of the status for notifications

@@ -10,15 +10,15 @@ from crdtsync.errors import ConfigError, CrdtsyncError
 from crdtsync.hub.config.file import UNSET_VARIABLE, Loaded, load_again, parse
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.operations.partitions import in_partition
+from crdtsync.hub.records.counter_forms import sums_of
+from crdtsync.hub.records.stored import has_values
+from crdtsync.hub.rules.ids.origins import check_origins
 from crdtsync.hub.runtime import counters, reconfiguration
 from crdtsync.hub.runtime.coordination import coordination_for
-from crdtsync.hub.schema.ids.origins import check_origins
 from crdtsync.hub.spec import Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.partitions import layout
 from crdtsync.hub.store.pii import Cipher
-from crdtsync.hub.store.records.counter_forms import sums_of
-from crdtsync.hub.store.records.stored import has_values
 from crdtsync.hub.store.state import State
 
 BY_THE_PROGRAM = "The program has to call Hub.reload(config), or start the hub again."

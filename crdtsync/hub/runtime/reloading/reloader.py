@@ -26,12 +26,12 @@ from crdtsync.hub.kit.connector_faults import describe
 from crdtsync.hub.kit.waiting import looks
 from crdtsync.hub.runtime.reloading import checks
 from crdtsync.hub.runtime.reloading.differences import differences, shared_digest
-from crdtsync.hub.runtime.tasks.steps import Scheduler, Signal, Steps, Task, Wait
 from crdtsync.hub.schema.tables.sequences import set_ranges
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.logs import reloads
 from crdtsync.hub.store.logs.reloads import Outcome
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Scheduler, Signal, Steps, Task, Wait
 
 log = logging.getLogger("crdtsync.hub")
 

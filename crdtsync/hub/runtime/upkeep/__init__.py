@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from functools import partial
 
-from crdtsync.hub.runtime.tasks.worker import Job, Worker, WorkerContext
 from crdtsync.hub.runtime.upkeep.escalation import Escalator
 from crdtsync.hub.runtime.upkeep.pieces import remove_unused
 from crdtsync.hub.runtime.upkeep.references import has_references, replay_unblocked
 from crdtsync.hub.runtime.upkeep.retention import Retainer
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Job, Worker, WorkerContext
 from crdtsync.hub.store.logs.metrics import Recorder
 
 

@@ -17,12 +17,12 @@ from crdtsync.hub.connectors.standard_webhooks import sign
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.views import shown_conflict
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import DEFAULTS, Worker, backoff
 from crdtsync.hub.spec import Escalation, HubConfig
 from crdtsync.hub.stages.core.lock import FairLock
+from crdtsync.hub.stages.core.worker import DEFAULTS, Worker, backoff
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Steps
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -11,16 +11,17 @@ from typing import NamedTuple
 
 import zstandard
 
+from crdtsync.hub.kit import codec
 from crdtsync.hub.operations.reading import chunks
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker
-from crdtsync.hub.safety.kept import pages as kept_pages
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.stages.core.worker import Worker
+from crdtsync.hub.stages.kept import pages as kept_pages
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues, undo_log
 from crdtsync.hub.store.logs.change_log import LogPage
 from crdtsync.hub.store.pieces import Head, Pieces, Reference, ids_in
 from crdtsync.hub.store.state import Rows, State
+from crdtsync.hub.tasks.steps import Steps
 
 SLICE = 100  # rows
 INTERVAL_MIN, INTERVAL_MAX = 0.2, 600  # s between searches

@@ -7,14 +7,14 @@ from contextlib import closing
 
 from crdtsync.hub.operations.letters import requeue
 from crdtsync.hub.operations.reading import is_key
-from crdtsync.hub.runtime.tasks.feeds import Changes
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps
-from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.lock import FairLock
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Signal, Steps
 
 log = logging.getLogger("crdtsync.hub")
 

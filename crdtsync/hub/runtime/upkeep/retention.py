@@ -7,19 +7,19 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Any
 
-from crdtsync.hub.extension import extension_of
 from crdtsync.hub.operations.reading import chunks, record_keys
-from crdtsync.hub.runtime.tasks.feeds import refresh_seconds
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Job, Worker
-from crdtsync.hub.safety.kept import jobs, pages
+from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Job, Worker
+from crdtsync.hub.stages.kept import jobs, pages
 from crdtsync.hub.stages.outbound.backlog import entities_with_row_readers
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import refresh_seconds
 from crdtsync.hub.store.logs import cursors, metrics, undo_log
 from crdtsync.hub.store.logs.change_log import SegmentEnd
 from crdtsync.hub.store.logs.event_log import EventLog
-from crdtsync.hub.store.records.stored import read_merged
+from crdtsync.hub.tasks.steps import Steps
 
 log = logging.getLogger("crdtsync.hub")
 

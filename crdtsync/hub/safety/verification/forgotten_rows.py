@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.safety.verification.passes import Job
-from crdtsync.hub.stages.core.pages import Invalid
 
 
 def deleted_since_backup(job: Job) -> Iterator[dict[str, Event]]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from crdtsync.hub.safety.gate.policy import FEW, SHARES
+from crdtsync.hub.kit.gate_policy import FEW, SHARES
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.logs.allowance import EMPTYINGS, LOADS, Allowance, Kind
 from crdtsync.hub.store.logs.verifications import OpenGap, Report, Rollback

@@ -9,7 +9,6 @@ from crdtsync.hub.connector import Connector
 from crdtsync.hub.operations.comparison import Comparison, Mismatch
 from crdtsync.hub.operations.listing import Known, Listed
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.runtime.tasks.steps import Steps
 from crdtsync.hub.safety.verification.attempts import Attempts, is_worth_a_repair
 from crdtsync.hub.safety.verification.repairs import Repairs
 from crdtsync.hub.safety.verification.tally import Tally
@@ -17,6 +16,7 @@ from crdtsync.hub.safety.verification.timing import Timing
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report
+from crdtsync.hub.tasks.steps import Steps
 
 COMMIT_SLACK = 1.0  # s from the version that a record is given to its commit
 

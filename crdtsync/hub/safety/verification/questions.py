@@ -14,14 +14,14 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit.effects import Effect
+from crdtsync.hub.kit.gate_policy import Cause, Harm, Verdict, judge
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.safety.gate import allowances, cascades
-from crdtsync.hub.safety.gate.effects import Effect
-from crdtsync.hub.safety.gate.policy import Cause, Harm, Verdict, judge
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.safety.verification.loads import Load
 from crdtsync.hub.spec import STORE, HubConfig
-from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.stages.gate import allowances, cascades
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report, Rollback

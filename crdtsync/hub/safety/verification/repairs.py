@@ -11,12 +11,12 @@ from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.work import Work
 
 RECORDS_AT_ONCE = 250  # under the pipeline's lock
 

@@ -19,9 +19,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Any, Literal, NamedTuple
 
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations.comparison import Comparison, Mismatch
-from crdtsync.hub.stages.core.pages import Invalid
-from crdtsync.hub.stages.mapping.sameness import same
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs.change_log import Change, Entry
 from crdtsync.hub.store.logs.verifications import OpenGap, Rollback

@@ -11,16 +11,16 @@ from crdtsync.hub.config.ids import holds_rows, is_local
 from crdtsync.hub.connector import Event, Write
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
-from crdtsync.hub.runtime.tasks.steps import Steps
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.safety.verification.forgotten_rows import deleted_since_backup
 from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass, may_be_under_way
 from crdtsync.hub.safety.verification.questions import Questions
 from crdtsync.hub.safety.verification.rollbacks import LoadedTable
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.logs.verifications import Question
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.spellings import Spellings
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.tasks.steps import Steps
 
 WAITING_PAGES_MAX = 8  # whose mismatches wait for the stream, before the pass waits too
 DEFERRED_MAX = 500  # missed edits that wait for the end of the listing, which shows whether their keys are unique
@@ -151,7 +151,7 @@ class SourcePass(Pass):
     def _may_have_reused_ids(self, mismatches: list[Mismatch]) -> bool:
         """Whether a row was listed under the key of a lost record, and the stream has since found it to be a new one.
 
-        A restore or a load sets a counter back, and only the log shows the insert.  See `schema/ids/restores.py`.
+        A restore or a load sets a counter back, and only the log shows the insert.  See `rules/ids/restores.py`.
         """
         gap, config = self._job.gap, self._job.pipeline.config
         if not (gap and gap.may_have_gone_back and is_local(config, self._flow.entity)):

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from crdtsync.hub.mapping.pages import chunks
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.safety.gate.claims import Claims
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.safety.verification.passes import Job, Pass, may_be_under_way
-from crdtsync.hub.stages.core.pages import chunks
-from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.tasks.steps import Steps
 
 DELETIONS_MAX = 20_000  # that wait for the end of the listing, so that the gate judges them together
 

@@ -6,14 +6,14 @@ import math
 from collections.abc import Callable
 
 from crdtsync.hub.operations.reading import backlog
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.safety.verification.budget import Pace
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store.logs import queues
+from crdtsync.hub.tasks.budget import Pace
+from crdtsync.hub.tasks.steps import Steps
 
 
 class Timing:

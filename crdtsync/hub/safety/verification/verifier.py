@@ -13,13 +13,7 @@ from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
-from crdtsync.hub.runtime.tasks.activity import Poll
-from crdtsync.hub.runtime.tasks.feeds import Changes
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
-from crdtsync.hub.safety.gate import allowances
-from crdtsync.hub.safety.identity.restores import why_writes_wait
-from crdtsync.hub.safety.verification.budget import Budget, Pace
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.safety.verification.passes import Abandoned, Job
 from crdtsync.hub.safety.verification.schedule import Purpose, Schedule
 from crdtsync.hub.safety.verification.source_pass import SourcePass
@@ -28,14 +22,20 @@ from crdtsync.hub.safety.verification.target_pass import TargetPass
 from crdtsync.hub.safety.verification.timing import Timing
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.restores import why_writes_wait
+from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
+from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.inbound.source import Source
-from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.logs.stats import CHANGES
 from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report
+from crdtsync.hub.tasks.activity import Poll
+from crdtsync.hub.tasks.budget import Budget, Pace
+from crdtsync.hub.tasks.steps import Signal, Steps
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -1,6 +1,6 @@
 """Follows what migrations add to a source with `new_tables`.  See docs/guide/hub-migrations.md.
 
-It applies the rules of `operations/setup`, and stores the result as *additions* to the hub file.  `config/added.py`
+It applies the rules of `schema/setup`, and stores the result as *additions* to the hub file.  `config/added.py`
 gives the file with them, and every hub starts its tasks again when they change.  Nothing here writes to a database.
 
 | module          | job                                                                    |

@@ -21,15 +21,15 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config import added
 from crdtsync.hub.config.ids import is_local
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.schema.migrations.holds import Holds
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.rules.migrations.holds import Holds
 from crdtsync.hub.schema.new_tables.proposal import Tables
 from crdtsync.hub.schema.tables.copies import SUCCESSIONS, is_own_table, successions
 from crdtsync.hub.schema.tables.erasures import row_key_of
 from crdtsync.hub.schema.tables.questions import load_cases
 from crdtsync.hub.spec import Addition, Ending, Field, Flow, HubConfig
-from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import conditions
 
 QUIET_SECONDS = 3.0  # for which a new or returning table must not change
 VANISHED_SECONDS = 10.0  # for which a table may be missing or without its key, as in the middle of a migration

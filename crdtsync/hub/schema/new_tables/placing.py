@@ -8,10 +8,10 @@ from crdtsync.hub.config.additions import Document
 from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.kit.catalogue import TableDefinition
-from crdtsync.hub.operations.setup import migrations, text
-from crdtsync.hub.operations.setup.addresses import Address
-from crdtsync.hub.operations.setup.entities import Subject
-from crdtsync.hub.operations.setup.targets import Placement, Target, target_of
+from crdtsync.hub.schema.setup import migrations, text
+from crdtsync.hub.schema.setup.addresses import Address
+from crdtsync.hub.schema.setup.entities import Subject
+from crdtsync.hub.schema.setup.targets import Placement, Target, target_of
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.state import State

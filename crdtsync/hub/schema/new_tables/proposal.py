@@ -24,12 +24,12 @@ from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class, sql
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
-from crdtsync.hub.operations.setup import entities, interleaving, references, text
-from crdtsync.hub.operations.setup.entities import Subject
-from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names
-from crdtsync.hub.operations.setup.targets import Target
-from crdtsync.hub.schema.migrations.helper_tables import is_helper
+from crdtsync.hub.rules.migrations.helper_tables import is_helper
 from crdtsync.hub.schema.new_tables.placing import IsQuiet, Placer, flow_keys
+from crdtsync.hub.schema.setup import entities, interleaving, references, text
+from crdtsync.hub.schema.setup.entities import Subject
+from crdtsync.hub.schema.setup.names import NAME_LENGTH_MAX, Names
+from crdtsync.hub.schema.setup.targets import Target
 from crdtsync.hub.spec import Addition, Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
@@ -218,7 +218,7 @@ class LaterTables:
 
     def _compare_rows(self, old: list[Subject], new: list[Subject], targets: list[Target]) -> None:
         """Choose the ids of the tables that a target has already.  A table that returns keeps those that it had."""
-        from crdtsync.hub.operations.setup.existing_rows import choose_ids  # it loads `plan`, which loads this module
+        from crdtsync.hub.schema.setup.existing_rows import choose_ids  # it loads `plan`, which loads this module
 
         def load() -> HubConfig:
             return with_these(self._config, [self._addition(subject, targets) for subject in new])

@@ -14,9 +14,9 @@ from typing import NamedTuple
 from crdtsync.hub.config import added
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.catalogue import TableDefinition
-from crdtsync.hub.safety.identity.checks import known_connector
-from crdtsync.hub.schema.migrations.holds import load_holds
-from crdtsync.hub.schema.migrations.models import load_models
+from crdtsync.hub.rules.identity.checks import known_connector
+from crdtsync.hub.rules.migrations.holds import load_holds
+from crdtsync.hub.rules.migrations.models import load_models
 from crdtsync.hub.schema.new_tables.endings import QUIET_SECONDS, Endings
 from crdtsync.hub.schema.new_tables.placing import IsQuiet
 from crdtsync.hub.schema.new_tables.proposal import LaterTables, Proposal, Replaced, Tables

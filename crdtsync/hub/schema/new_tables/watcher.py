@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from crdtsync.hub.kit.catalogue import TableDefinition
-from crdtsync.hub.runtime.tasks.activity import Poll
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.schema.new_tables.endings import QUIET_SECONDS
 from crdtsync.hub.schema.new_tables.review import Review
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
+from crdtsync.hub.tasks.activity import Poll
+from crdtsync.hub.tasks.steps import Steps
 
 LOOK_SECONDS = 1.0  # between two looks, or longer if they are slow or there are many tables
 LOOK_SECONDS_MAX = 60.0

@@ -17,7 +17,6 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `copier`           | creates those objects, and follows their changes                 |
 | `closest`          | the indexes, checks and enums of a table that is no exact copy   |
 | `awaited_keys`     | the keys that a large table gets only after its first copy       |
-| `uncopied`         | warns of data that no flow carries, such as large objects        |
 | `renaming`         | gives a copy the new names of its model                          |
 | `keys`             | drops the foreign and unique keys that a model has given up      |
 | `leftovers`        | the other rules that an exact copy has to lose, and renamed ones |

@@ -20,13 +20,13 @@ from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.sql import key_columns
 from crdtsync.hub.connectors.sql.ddl import is_in_a_key
 from crdtsync.hub.kit.catalogue import ForeignKey, SchemaRefused, TableDefinition
-from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.keys import key_id
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, foreign_keys_for
 from crdtsync.hub.schema.tables.retries import Retries
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store.first_copies import has_had_first_copy
 from crdtsync.hub.store.state import State
 
 ROWS_MIN = 10_000  # in the model.  A smaller table gains next to nothing, and so has its keys from the start

@@ -18,12 +18,12 @@ from crdtsync.hub.connectors.sql.ddl import name_of
 from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, Column, SchemaRefused, TableDefinition
 from crdtsync.hub.kit.rules import Rule
-from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
 from crdtsync.hub.schema.tables.keys import key_id
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
+from crdtsync.hub.store.first_copies import has_had_first_copy
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")

@@ -25,17 +25,17 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.alterations import PastValuesUnfit
 from crdtsync.hub.kit.catalogue import Column, ObjectId, SchemaRefused, TableDefinition
-from crdtsync.hub.safety.gate.effects import Effect
-from crdtsync.hub.schema.migrations.changes import holds_all_of
-from crdtsync.hub.schema.migrations.values import survives
+from crdtsync.hub.kit.effects import Effect
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations.changes import holds_all_of
+from crdtsync.hub.rules.migrations.values import survives
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.inbound.log_waits import LogWait
-from crdtsync.hub.store.records.work import Work
 
 log = logging.getLogger("crdtsync.hub")
 

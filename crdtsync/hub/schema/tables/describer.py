@@ -14,12 +14,12 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.counters import note_references
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition, one_look
-from crdtsync.hub.runtime.tasks.activity import Poll
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.schema.tables import uncopied
+from crdtsync.hub.rules import uncopied
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.state import LINKS, State
+from crdtsync.hub.tasks.activity import Poll
+from crdtsync.hub.tasks.steps import Steps
 from crdtsync.query.descriptions import DESCRIPTIONS, FORMER, NAMES
 
 LOOK_SECONDS = 60.0  # a new column needs no look: it is there as soon as a record has it

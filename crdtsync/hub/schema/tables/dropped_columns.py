@@ -12,8 +12,8 @@ from __future__ import annotations
 import logging
 
 from crdtsync.hub.kit.catalogue import TableDefinition
-from crdtsync.hub.safety.gate.effects import Effect
-from crdtsync.hub.schema.migrations.models import load_model
+from crdtsync.hub.kit.effects import Effect
+from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.schema.tables import remembered_drops
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges

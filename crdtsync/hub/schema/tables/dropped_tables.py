@@ -11,8 +11,8 @@ import logging
 from msgspec.structs import replace
 
 from crdtsync.hub.kit.catalogue import SchemaRefused, TableDefinition
-from crdtsync.hub.safety.gate.effects import Effect
-from crdtsync.hub.schema.migrations.models import load_model, store_models
+from crdtsync.hub.kit.effects import Effect
+from crdtsync.hub.rules.migrations.models import load_model, store_models
 from crdtsync.hub.schema.tables import keys, remembered_drops
 from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.questions import Case

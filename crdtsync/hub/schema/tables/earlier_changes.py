@@ -10,8 +10,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from crdtsync.hub.kit.catalogue import ObjectId
-from crdtsync.hub.runtime.tasks.worker import WorkerContext
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.worker import WorkerContext
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import cursors, verifications
 

@@ -22,21 +22,21 @@ from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.spelling import split_key
-from crdtsync.hub.runtime.lifecycle.copies import has_had_first_copy
-from crdtsync.hub.runtime.tasks.worker import Worker
-from crdtsync.hub.safety.gate.claims import Claims
-from crdtsync.hub.safety.identity.checks import known_connector
-from crdtsync.hub.safety.privacy.screen import Level, Screen
-from crdtsync.hub.schema.ids.keys import Spelling
-from crdtsync.hub.schema.ids.origins import origins_of
-from crdtsync.hub.schema.ids.pairs import SET_UP, Pairs, PairTable
+from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.records.stored import load_published, read_merged, read_published
+from crdtsync.hub.rules.identity.checks import known_connector
+from crdtsync.hub.rules.ids.keys import Spelling
+from crdtsync.hub.rules.ids.origins import origins_of
+from crdtsync.hub.rules.ids.pairs import SET_UP, Pairs, PairTable
+from crdtsync.hub.rules.privacy.screen import Level, Screen
 from crdtsync.hub.schema.tables.withdrawals import OldRecords, outlines_for
 from crdtsync.hub.spec import Flow, HubConfig, LocalIds, RowKey
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store import state
+from crdtsync.hub.store.first_copies import has_had_first_copy
 from crdtsync.hub.store.inventory import retained
 from crdtsync.hub.store.inventory.retained import RetainedTable
-from crdtsync.hub.store.records.stored import load_published, read_merged, read_published
 from crdtsync.hub.store.state import State
 
 KEYS_AT_ONCE = 500

@@ -30,16 +30,9 @@ from crdtsync.hub.kit.catalogue import (
 )
 from crdtsync.hub.kit.data_versions import data_version
 from crdtsync.hub.operations import actions
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.runtime.lifecycle.copies import COPIED, INCOMPLETE, REFUSED_KEYS, has_had_first_copy
-from crdtsync.hub.runtime.tasks.activity import Poll
-from crdtsync.hub.runtime.tasks.feeds import Changes
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.safety.identity.checks import require_known
-from crdtsync.hub.schema.migrations.changes import holds_all_of
-from crdtsync.hub.schema.migrations.holds import HOLDS, HoldReader
+from crdtsync.hub.rules.identity.checks import require_known
+from crdtsync.hub.rules.migrations.changes import holds_all_of
+from crdtsync.hub.rules.migrations.holds import HOLDS, HoldReader
 from crdtsync.hub.schema.tables import declared, dropped_columns, dropped_tables
 from crdtsync.hub.schema.tables.awaited_keys import (
     AwaitedKeys,
@@ -66,8 +59,15 @@ from crdtsync.hub.schema.tables.retries import RETRY_SECONDS_MAX
 from crdtsync.hub.schema.tables.sequences import interleave_new_tables, set_new_sequences, skip_ids_of_model
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
+from crdtsync.hub.store.first_copies import COPIED, INCOMPLETE, REFUSED_KEYS, has_had_first_copy
 from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.tasks.activity import Poll
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -10,7 +10,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.kit.cycles import cycles_in_need
-from crdtsync.hub.safety.privacy.columns import blanked_fields
+from crdtsync.hub.rules.privacy.columns import blanked_fields
 from crdtsync.hub.spec import Field, Flow, HubConfig
 
 KINDS: dict[str, ColumnKind] = {  # by the type of a field

@@ -13,19 +13,19 @@ from msgspec.structs import replace
 from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
+from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.operations.reading import record_keys
-from crdtsync.hub.safety.gate.effects import Effect
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.schema.tables import dropped_tables
 from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.questions import Case, Cases
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.records.stored import load_published
-from crdtsync.hub.store.records.work import Work
 
 KEYS_AT_ONCE = 1000
 

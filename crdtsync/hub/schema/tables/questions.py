@@ -9,10 +9,10 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub.safety.gate import allowances
-from crdtsync.hub.safety.gate.effects import Effect
+from crdtsync.hub.kit.effects import Effect
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.state import State

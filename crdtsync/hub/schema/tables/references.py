@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import suppress
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.runtime.tasks.activity import Poll
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.schema.ids.checks import searched_flows, undeclared_problems
+from crdtsync.hub.rules.ids.checks import searched_flows, undeclared_problems
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
+from crdtsync.hub.tasks.activity import Poll
+from crdtsync.hub.tasks.steps import Steps
 
 LOOK_SECONDS = 15.0
 SECONDS_PER_TABLE = 0.2  # or longer if there are many tables

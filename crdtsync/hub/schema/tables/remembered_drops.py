@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from crdtsync.hub.schema.migrations.models import load_model
+from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.earlier_changes import has_read_until
 from crdtsync.hub.schema.tables.questions import Case

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, SchemaRefused, TableDefinition
-from crdtsync.hub.schema.migrations.models import load_model
-from crdtsync.hub.schema.migrations.tracker import Tracker
+from crdtsync.hub.rules.migrations.models import load_model
+from crdtsync.hub.rules.migrations.tracker import Tracker
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.spec import Flow, HubConfig, Naming

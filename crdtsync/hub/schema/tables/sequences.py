@@ -17,21 +17,21 @@ from crdtsync.hub.connectors.sequences import Busy, HasSequences
 from crdtsync.hub.connectors.series import ServerSeries
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import Catalogue
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.runtime.tasks.activity import Poll, rest_after
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, WorkerContext
-from crdtsync.hub.safety.identity.checks import known_connector
-from crdtsync.hub.schema.ids.interleaving.servers import ServerWatch
-from crdtsync.hub.schema.ids.interleaving.stepper import Stepper, stepped_flows
-from crdtsync.hub.schema.ids.new_copies import count_past_model
-from crdtsync.hub.schema.ids.ranges.claims import Claims
-from crdtsync.hub.schema.ids.ranges.copies import Follower, copied_flows
-from crdtsync.hub.schema.ids.ranges.setter import Setter, ranged_flows
+from crdtsync.hub.rules.identity.checks import known_connector
+from crdtsync.hub.rules.ids.interleaving.servers import ServerWatch
+from crdtsync.hub.rules.ids.interleaving.stepper import Stepper, stepped_flows
+from crdtsync.hub.rules.ids.new_copies import count_past_model
+from crdtsync.hub.rules.ids.ranges.claims import Claims
+from crdtsync.hub.rules.ids.ranges.copies import Follower, copied_flows
+from crdtsync.hub.rules.ids.ranges.setter import Setter, ranged_flows
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.activity import Poll, rest_after
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
+from crdtsync.hub.tasks.steps import Steps
 
 if TYPE_CHECKING:
     from crdtsync import Node

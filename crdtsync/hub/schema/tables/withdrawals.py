@@ -13,11 +13,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from crdtsync.hub.config.ids import is_local
-from crdtsync.hub.safety.privacy.joins import KEY, Join, Row, key_fields, row_of, stored_rows
-from crdtsync.hub.safety.privacy.lineage import Lineage, closure
-from crdtsync.hub.schema.ids.origins import origins_of
+from crdtsync.hub.config.lineage import Lineage, closure
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.rules.ids.origins import origins_of
+from crdtsync.hub.rules.privacy.joins import KEY, Join, Row, key_fields, row_of, stored_rows
 from crdtsync.hub.spec import Entity, Flow, HubConfig, Outline
-from crdtsync.hub.store.records.stored import load_published
 from crdtsync.hub.store.state import State
 
 IsWithheld = Callable[[str, str], bool]  # by entity and key

@@ -9,18 +9,19 @@ from itertools import chain, repeat
 from typing import TYPE_CHECKING, TypeVar
 
 from crdtsync import errors
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.deep_values import MAY_NEST, for_map
 from crdtsync.hub.kit.terms import require_current_term
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.commit.followers import FlowFollower, MapFollower, PageRoom
 from crdtsync.hub.stages.commit.rows import SETTLED_AT_ONCE, PackedRows, Part, Updates, parts_of
 from crdtsync.hub.stages.merge.ledgers import add_entries
 from crdtsync.hub.stages.merge.posts import write_posts
-from crdtsync.hub.store import compiled, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.boundaries import Boundaries
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog, PackedChange
 from crdtsync.hub.store.logs.copies import Copies
 from crdtsync.hub.store.pieces import ids_in
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:

@@ -10,9 +10,9 @@ from collections.abc import Collection, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from crdtsync.hub.runtime.tasks.steps import Signal
+from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.stages.commit.rows import Part
-from crdtsync.hub.store.records.work import EntityWork, Work
+from crdtsync.hub.tasks.steps import Signal
 
 if TYPE_CHECKING:
     from crdtsync import Consumer

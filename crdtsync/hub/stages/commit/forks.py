@@ -13,13 +13,13 @@ from contextlib import AbstractContextManager
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.records import rivals
+from crdtsync.hub.records.rivals import Rivals
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.commit.batches import REFUSED
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.reunion import reunite
 from crdtsync.hub.store.logs.copies import Copies, Head
-from crdtsync.hub.store.records import rivals
-from crdtsync.hub.store.records.rivals import Rivals
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")

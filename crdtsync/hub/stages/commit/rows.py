@@ -7,15 +7,16 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Raw, Struct
 
+from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.store import codec, compiled, pieces, state
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
+from crdtsync.hub.records.settling import settle
+from crdtsync.hub.records.work import EntityWork, Work
+from crdtsync.hub.store import pieces, state
 from crdtsync.hub.store.links.edit import EchoedEdit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.copies import Copy
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.settled import SETTLED_BYTES_MAX
-from crdtsync.hub.store.records.settling import settle
-from crdtsync.hub.store.records.work import EntityWork, Work
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import CreatedBatch

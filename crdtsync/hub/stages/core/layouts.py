@@ -8,11 +8,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.settled import COUNTERS_FORMAT
+from crdtsync.hub.records.work import Layout, merged_links
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.settled import COUNTERS_FORMAT
-from crdtsync.hub.store.records.work import Layout, merged_links
 from crdtsync.hub.store.state import LinkInfo, State
 
 

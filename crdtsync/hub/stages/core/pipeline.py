@@ -17,7 +17,7 @@ An edit passes through these stages, a page at a time.  `pages.py` has what they
 Between them is the store: `outbound/dues.py` finds there which records a flow has to deliver.
 
 Every record can take this way, and one that a shop has always does.  For the ordinary changes of a settled record, as
-between two databases, stages 3 and 4 and the two-way planning have compiled shortcuts; see `store/records/`.
+between two databases, stages 3 and 4 and the two-way planning have compiled shortcuts; see `records/`.
 """
 
 from __future__ import annotations
@@ -31,9 +31,12 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route, compile_routes
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.extension import extension_of
 from crdtsync.hub.kit.terms import require_current_term
-from crdtsync.hub.runtime.tracing.context import HISTORY_MAX
+from crdtsync.hub.kit.trace_context import HISTORY_MAX
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Conversion, EntityWork, Work, merged_links
+from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.commit.batches import Committer
 from crdtsync.hub.stages.commit.forks import Forks
@@ -41,7 +44,6 @@ from crdtsync.hub.stages.core.applications import Applications
 from crdtsync.hub.stages.core.layouts import Layouts
 from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.stages.core.signals import WritesInFlight
-from crdtsync.hub.stages.mapping.fields import Fields
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.switches import Switch
@@ -50,13 +52,11 @@ from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.copies import Head
 from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.store.pii import Cipher
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Conversion, EntityWork, Work, merged_links
 from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
     from crdtsync import Node
-    from crdtsync.hub.runtime.tracing.inbound import InboundSpans
+    from crdtsync.hub.stages.tracing.inbound import InboundSpans
 
 
 class Pipeline:

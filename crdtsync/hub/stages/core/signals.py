@@ -6,10 +6,10 @@ from collections import defaultdict
 from collections.abc import Iterable
 from itertools import chain
 
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Task, Wait
-from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links.intent import Creations
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.tasks.steps import Signal, Steps, Task, Wait
 
 CRITICAL_WAIT_MAX = 1.0  # s for which other work stands back at a time
 CRITICAL_LOOK = 0.001  # s

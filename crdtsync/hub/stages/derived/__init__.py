@@ -15,6 +15,7 @@ new query are all the same case, and none of them can lose a change.
 | `derivation`   | takes the changes in, and writes what they affect            |
 | `verification` | compares all records with the query again, now and then      |
 | `deriver`      | the task                                                     |
+| `consent`      | keeps records without consent out of the query               |
 
 `config/derived.py` checks the query, and `crdtsync/query/views/` finds and computes what a change affects.
 """

@@ -7,10 +7,10 @@ import logging
 from collections.abc import Callable
 
 from crdtsync.hub.config.derived import definition_of
-from crdtsync.hub.safety.gate.policy import CHANGED_QUERY
-from crdtsync.hub.safety.privacy.derived import source_for
+from crdtsync.hub.kit.gate_policy import CHANGED_QUERY
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.derived import records
+from crdtsync.hub.stages.derived.consent import source_for
 from crdtsync.hub.stages.derived.partitioned import PartitionedSources
 from crdtsync.hub.stages.derived.sources import RECORDS_AT_ONCE, Records, Source
 from crdtsync.hub.stages.partitions.exchange import Exchange

@@ -8,13 +8,8 @@ from typing import Any
 
 from crdtsync.errors import QueryError
 from crdtsync.hub.config.derived import fingerprint
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.copies import COMPUTED, was_computed
-from crdtsync.hub.runtime.tasks.feeds import Changes
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.safety.verification.budget import Budget
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.derived.derivation import Derivation
 from crdtsync.hub.stages.derived.outlet import PartitionUnavailable
 from crdtsync.hub.stages.derived.sources import LogLost
@@ -23,6 +18,11 @@ from crdtsync.hub.stages.derived.waiting import wait_for_sources
 from crdtsync.hub.stages.outbound.old_files import mark_of_sources
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
+from crdtsync.hub.store.first_copies import COMPUTED, was_computed
+from crdtsync.hub.tasks.budget import Budget
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 BEHIND_SECONDS = 5  # with work left all the time, after which the status says so
 LINGER = 0.005  # s for which changes gather after the task has been idle

@@ -6,14 +6,15 @@ import threading
 from contextlib import ExitStack, closing, suppress
 
 from crdtsync import errors
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.kit import codec
 from crdtsync.hub.stages.core.layouts import Layouts
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.derived.outlet import PartitionUnavailable
 from crdtsync.hub.stages.partitions.cuts import STILL_SECONDS, Cuts
 from crdtsync.hub.stages.partitions.exchange import reachable_holders
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Steps
 
 HOLD_SECONDS = 5.0  # after which a stream goes on, since the node that holds it may have died
 

@@ -13,19 +13,19 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.config.derived import partitioned_sources, sources_of
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Check
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.derived.sources import RECORDS_AT_ONCE, LogLost, Position, Records, Source
 from crdtsync.hub.stages.derived.waiting import completeness, until, wait_out
-from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.stages.partitions import remote
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Check
+from crdtsync.hub.tasks.steps import Steps
 
 
 class Question(NamedTuple):

@@ -9,19 +9,20 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.merged import Merged, next_version
+from crdtsync.hub.records.settled import SETTLED_BYTES_MAX, Settled, SettledLink
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.work import EntityWork
 from crdtsync.hub.spec import QUERY, SAGA
 from crdtsync.hub.stages.commit.batches import REFUSED
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.mapping.fields import Fields
 from crdtsync.hub.stages.merge.service_edits import comparable
-from crdtsync.hub.store import codec, pieces, state
+from crdtsync.hub.store import pieces, state
 from crdtsync.hub.store.links.edit import UNKNOWN
 from crdtsync.hub.store.logs.change_log import Change, ChangeKind
-from crdtsync.hub.store.records.merged import Merged, next_version
-from crdtsync.hub.store.records.settled import SETTLED_BYTES_MAX, Settled, SettledLink
-from crdtsync.hub.store.records.stored import read_published
-from crdtsync.hub.store.records.work import EntityWork
 from crdtsync.support.clock import Clock
 
 Values = dict[str, Any]

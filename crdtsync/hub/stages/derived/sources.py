@@ -10,13 +10,13 @@ from typing import Any
 from crdtsync.hub.config import described
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.json_null import as_none
+from crdtsync.hub.records.merged import is_parking_key
+from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.cursors import Cursor, PageMissing
 from crdtsync.hub.store.pieces import MARK, whole_value
-from crdtsync.hub.store.records.merged import is_parking_key
-from crdtsync.hub.store.records.stored import read_published
 from crdtsync.hub.store.state import State
 from crdtsync.query.descriptions import Description
 

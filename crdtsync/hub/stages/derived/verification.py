@@ -13,7 +13,6 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from crdtsync.hub.config.derived import fingerprint, verified_as
-from crdtsync.hub.safety.verification.budget import Budget, Pace
 from crdtsync.hub.spec import Entity
 from crdtsync.hub.stages.derived.derivation import Derivation
 from crdtsync.hub.stages.derived.outlet import PartitionUnavailable
@@ -21,6 +20,7 @@ from crdtsync.hub.stages.derived.sources import keys_under, stored_keys
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.budget import Budget, Pace
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterator
 from crdtsync.hub.config import described
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.derived import sources_of
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason
-from crdtsync.hub.runtime.lifecycle.copies import is_read
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
+from crdtsync.hub.stages.core.worker import WAKE, Worker
+from crdtsync.hub.store.first_copies import is_read
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Check, Reason
+from crdtsync.hub.tasks.steps import Steps
 
 
 def wait_for_sources(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None]:

@@ -7,9 +7,9 @@ from typing import Any
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.alias_scopes import ITSELF, split_scope
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.work import Work
 
 KEYS_MAX = 4000  # under one alias; a Shopify product has up to 2,048 variants
 

@@ -12,14 +12,14 @@ from contextlib import suppress
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import expressions
-from crdtsync.hub.stages.core.pages import Arrival
+from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.records import returning
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.echoes import still_awaiting
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs.verifications import OpenGap
-from crdtsync.hub.store.records import returning
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 
 class Counters:

@@ -22,15 +22,15 @@ from typing import Any
 from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.catalogue import Column
-from crdtsync.hub.schema.migrations.models import model_in
+from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.mapping.sameness import is_stamp, same
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core.pages import Arrival
-from crdtsync.hub.stages.mapping.sameness import is_stamp, same
 from crdtsync.hub.store.links.edit import BEFORE_INITIAL, DEFAULTED, EXISTS, INITIAL, NEVER, TICK, Time, time_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 BOOLEANS = {"TRUE": True, "FALSE": False}
 CLOCKS = ("CURRENT_TIMESTAMP", "CURRENT_DATE")

@@ -24,6 +24,8 @@ from itertools import chain
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links.edit import (
     BEFORE_INITIAL,
     BLANK,
@@ -43,8 +45,6 @@ from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog, Span
 from crdtsync.hub.store.logs.verifications import OpenGap
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 LOOK_BACK = 3600  # s before a gap was noticed, from which the change log is searched for the hub's values
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import expressions
-from crdtsync.hub.stages.core.pages import Arrival, Reading
+from crdtsync.hub.mapping.pages import Arrival, Reading
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 
 def columns_of(where: str) -> set[str]:

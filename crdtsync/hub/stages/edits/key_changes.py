@@ -13,14 +13,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.stages.core.pages import Arrival, Invalid, Reading
+from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
+from crdtsync.hub.records.merged import is_parking_key, parking_key
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.overlaps import note_survivor
 from crdtsync.hub.stages.merge.renaming import Renamer
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.merged import is_parking_key, parking_key
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.work import Work
 
 log = logging.getLogger("crdtsync.hub")
 

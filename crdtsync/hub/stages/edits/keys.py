@@ -1,7 +1,7 @@
 """Finds the records that an event is about, and whether it has changed the key of one.
 
 An event has the system's key.  That can be another spelling of the record's key, or a key that the record has left in
-the hub; see `store/records/spellings.py` and `store/records/places.py`.  Where the hub cannot rename a record, it
+the hub; see `records/spellings.py` and `records/places.py`.  Where the hub cannot rename a record, it
 deletes the old key and creates the new one.
 """
 
@@ -11,16 +11,16 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.spelling import plain_form
-from crdtsync.hub.stages.core.pages import Arrival, Invalid, Reading
+from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
+from crdtsync.hub.records.merged import WHOLE_RECORD
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits import aliases, echoes
 from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.overlaps import Overlaps, has_survived, is_news, likeliest
 from crdtsync.hub.store.links.edit import EXISTS, Version
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.merged import WHOLE_RECORD
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.spellings import Spellings
-from crdtsync.hub.store.records.work import Work
 
 
 class KeyReader:

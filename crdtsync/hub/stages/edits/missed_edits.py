@@ -7,10 +7,10 @@ win against a later one in another system.  `merge/undated.py` asks a person ins
 from __future__ import annotations
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.records.work import Work
 
 
 def may_be_hidden(work: Work, route: Route) -> bool:

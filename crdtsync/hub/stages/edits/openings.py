@@ -1,7 +1,7 @@
 """Separates the value that a sum had in a system at the start from the system's changes of it.
 
 With `start = "added"`, a first value counts unless it is the record's total.  With `start = "shared"`, only the first
-system's counts, and `merge/starts.py` compares the others with it.  `store/records/joining.py` has their state.
+system's counts, and `merge/starts.py` compares the others with it.  `records/joining.py` has their state.
 
 While a database joins, its backfill stays behind its log.  So the first sight of a row is either an update, which has
 the opening as its old value, or a row that nobody has changed.
@@ -16,13 +16,13 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.stages.core.pages import Arrival, Invalid
+from crdtsync.hub.mapping.pages import Arrival, Invalid
+from crdtsync.hub.records.joining import AMOUNTS, OPENINGS, Joining, Opening, row_key, row_of, shared_counters
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.defaults import is_filled_in
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, INITIAL, NEVER, UNKNOWN, Edit, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.joining import AMOUNTS, OPENINGS, Joining, Opening, row_key, row_of, shared_counters
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 
 def counters_before(route: Route, event: Event) -> dict[str, Any]:

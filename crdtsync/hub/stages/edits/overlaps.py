@@ -10,12 +10,12 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.stages.core.pages import Arrival, Invalid, Reading
+from crdtsync.hub.mapping.pages import Arrival, Invalid, Reading
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 ROWS_MAX = 4  # that are remembered under one key, beside the newest
 

@@ -11,8 +11,14 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.safety.privacy.screen import Screen
-from crdtsync.hub.stages.core.pages import Arrival, Finding, Invalid, Origin, Outcome, Reading
+from crdtsync.hub.mapping.pages import Arrival, Finding, Invalid, Origin, Outcome, Reading
+from crdtsync.hub.mapping.sameness import same
+from crdtsync.hub.mapping.validation import Validator
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.privacy.screen import Screen
 from crdtsync.hub.stages.edits import echoes, missed_edits, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
@@ -24,17 +30,11 @@ from crdtsync.hub.stages.edits.overlaps import Overlaps
 from crdtsync.hub.stages.edits.reinsertions import Reinsertions
 from crdtsync.hub.stages.edits.restores import Restores
 from crdtsync.hub.stages.edits.settled import SettledEdits
-from crdtsync.hub.stages.mapping.sameness import same
-from crdtsync.hub.stages.mapping.validation import Validator
 from crdtsync.hub.store.links.edit import COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Rules, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.store.pii import masked
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.spellings import Spellings
-from crdtsync.hub.store.records.work import Work
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import SettledReader

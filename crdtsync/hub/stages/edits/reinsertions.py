@@ -10,7 +10,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.stages.core.pages import Arrival
+from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     EXISTS,
@@ -25,8 +27,6 @@ from crdtsync.hub.store.links.edit import (
 )
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 ONLY_CHANGES_COUNT = (*ACCUMULATING, "ledger")
 

@@ -15,15 +15,15 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.stages.core.pages import Arrival, Invalid, Item
+from crdtsync.hub.mapping.pages import Arrival, Invalid, Item
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot, fields_of
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.verifications import OpenGap
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 REUSED = state.ROOT + "reused/"  # + digest of link and key: a new row has taken the key of a record that was lost
 EARLIER_VALUES_MAX = 1_000_000  # that are remembered, the latest first

@@ -8,12 +8,12 @@ again.  Links say nothing of a key that its record has left, or whose record was
 from __future__ import annotations
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.stages.core.pages import Arrival
+from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.links.edit import EXISTS, NEVER
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 
 def note_free_key(work: Work, route: Route, record: Record, arrival: Arrival) -> None:

@@ -10,18 +10,18 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.runtime.tracing import context
-from crdtsync.hub.stages.core.pages import Finding, Invalid
+from crdtsync.hub.kit import compiled
+from crdtsync.hub.kit import trace_context as context
+from crdtsync.hub.mapping.pages import Finding, Invalid
+from crdtsync.hub.mapping.validation import Validator
+from crdtsync.hub.records.merged import next_version
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.stages.edits import echoes, missed_edits, restores
-from crdtsync.hub.stages.mapping.validation import Validator
 from crdtsync.hub.stages.merge.policies import is_plain
-from crdtsync.hub.store import compiled
 from crdtsync.hub.store.links.edit import IGNORED, moved
 from crdtsync.hub.store.logs.change_log import PackedChange, PackedCreation
-from crdtsync.hub.store.records.merged import next_version
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.spellings import Spellings
-from crdtsync.hub.store.records.work import EntityWork, Work
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import SettledReader

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
 
-from crdtsync.hub.stages.core.pages import Replaced
+from crdtsync.hub.mapping.pages import Replaced
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot
 from crdtsync.hub.store.links.intent import Intent
 

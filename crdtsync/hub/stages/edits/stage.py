@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.extension import BulkReader, Reader, Shortcut, extension_of
+from crdtsync.hub.mapping.pages import Finding, Invalid, Reading
+from crdtsync.hub.mapping.validation import Validator
+from crdtsync.hub.records.work import EntityWork, Work
+from crdtsync.hub.rules.extension import BulkReader, Reader, Shortcut, extension_of
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.stages.core.pages import Finding, Invalid, Reading
 from crdtsync.hub.stages.edits.filters import Filter
 from crdtsync.hub.stages.edits.records import RecordReader
-from crdtsync.hub.stages.mapping.validation import Validator
-from crdtsync.hub.store.records.work import EntityWork, Work
 
 
 def reader_for(config: HubConfig, route: Route, all_routes: Mapping[str, Route], connector: Connector) -> Reader:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from crdtsync.hub.connector import Event
-from crdtsync.hub.stages.core.pages import Arrival, Origin
+from crdtsync.hub.mapping.pages import Arrival, Origin
 from crdtsync.hub.store.links.edit import Version
 
 CLOCK_AHEAD_MAX = 300  # s.  An edit dated far in the future would win against every later one

@@ -16,17 +16,17 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.kit.cycles import parents_first
 from crdtsync.hub.kit.page_sizes import events_at_once
-from crdtsync.hub.runtime.lifecycle.copies import is_read
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.records.joining import Joining
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.log_waits import LogWait
 from crdtsync.hub.stages.partitions.keys import own_events
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.joining import Joining
+from crdtsync.hub.store.first_copies import is_read
+from crdtsync.hub.tasks.steps import Signal, Steps
 
 log = logging.getLogger("crdtsync.hub")
 

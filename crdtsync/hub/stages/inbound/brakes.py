@@ -19,17 +19,17 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.alias_scopes import split_scope
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.safety.gate import allowances
-from crdtsync.hub.safety.gate.policy import BRAKE_ROWS_MIN, Harm, judge
-from crdtsync.hub.schema.ids.connecting import connect
+from crdtsync.hub.kit.gate_policy import BRAKE_ROWS_MIN, Harm, judge
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.ids.connecting import connect
 from crdtsync.hub.spec import COPIES, HubConfig
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.edits.aliases import keys_under
 from crdtsync.hub.stages.edits.filters import columns_of
+from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.stages.inbound.routine_deletions import RoutineDeletions
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.records.stored import load_published
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import BRAKES, State
 
 WINDOW_SECONDS = 60

@@ -15,20 +15,21 @@ from typing import TYPE_CHECKING, NamedTuple
 import xxhash
 
 from crdtsync.hub.connector import Event
-from crdtsync.hub.extension import Reader
+from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.packed import PackedEvent
+from crdtsync.hub.mapping.pages import Origin, Outcome
+from crdtsync.hub.mapping.stage import FlowMapping
+from crdtsync.hub.records import shared_links
+from crdtsync.hub.records.merged import VERSION_STEP
+from crdtsync.hub.records.shared_links import Page
+from crdtsync.hub.records.work import EntityWork, Work
+from crdtsync.hub.rules.extension import Reader
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.commit.batches import BATCH_BYTES
-from crdtsync.hub.stages.core.pages import Origin, Outcome
 from crdtsync.hub.stages.edits.records import RecordReader
 from crdtsync.hub.stages.inbound.arrivals import CLOCK_AHEAD_MAX
-from crdtsync.hub.stages.mapping.stage import FlowMapping
-from crdtsync.hub.store import codec, compiled, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import PAGE_BYTES_MAX
-from crdtsync.hub.store.records import shared_links
-from crdtsync.hub.store.records.merged import VERSION_STEP
-from crdtsync.hub.store.records.shared_links import Page
-from crdtsync.hub.store.records.work import EntityWork, Work
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import ColumnReader

@@ -9,11 +9,11 @@ from collections.abc import Collection, Sequence
 from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Gap
-from crdtsync.hub.safety.gate.addresses import awaits_preview
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.lock import FairLock
+from crdtsync.hub.stages.gate.addresses import awaits_preview
 from crdtsync.hub.stages.inbound.brakes import Brake
-from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.store.logs import heartbeats, verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.state import State
@@ -37,7 +37,7 @@ class Gaps:
             if (route.flow.explicit_deletes_max or route.flow.explicit_deletes_share) and route.flow.name in verified
         ]
         self._weighing = threading.Lock()  # not the pipeline's, since a brake may ask the system
-        # The flows that `safety/gate/preview.py` has yet to accept.
+        # The flows that `safety/withheld/preview.py` has yet to accept.
         self.unaccepted = [flow for flow in self._flows if awaits_preview(self._store, flow)]
         self.unread = self._find_unread()
         self._truncations: dict[str, str] = {}  # by resource, the transaction that has emptied it and may refill it

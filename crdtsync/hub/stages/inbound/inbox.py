@@ -9,18 +9,18 @@ from typing import Any
 from msgspec.structs import replace
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.connector_faults import check_events
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps
-from crdtsync.hub.runtime.tasks.worker import Worker
-from crdtsync.hub.stages.core.pages import Origin
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.core.signals import Backpressure
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.rereads import confirm_deletions
-from crdtsync.hub.store import codec
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Signal, Steps
 
 BURST = 400  # events from the inbox at a time
 BURST_PAUSE = 9  # during a burst, times as long as applying them took

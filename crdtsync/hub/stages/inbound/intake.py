@@ -11,11 +11,13 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Event
-from crdtsync.hub.extension import extension_of
-from crdtsync.hub.safety.identity.restores import lost_since
+from crdtsync.hub.mapping.pages import EXTREME, Origin
+from crdtsync.hub.mapping.stage import FlowMapping, map_page
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.commit.batches import REFUSED
-from crdtsync.hub.stages.core.pages import EXTREME, Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.restores import lost_since
 from crdtsync.hub.stages.edits.slow_reads import SlowReads
 from crdtsync.hub.stages.edits.stage import find_edits, reader_for
 from crdtsync.hub.stages.inbound.arrivals import arrivals_of, date_lost_changes
@@ -26,10 +28,8 @@ from crdtsync.hub.stages.inbound.own_effects import AddedNulls, MoveEffects
 from crdtsync.hub.stages.inbound.quarantine import Quarantine
 from crdtsync.hub.stages.inbound.reporting import Reporter, summarise
 from crdtsync.hub.stages.inbound.resumption import Resumption
-from crdtsync.hub.stages.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import REREADS
 
 EVENTS_AT_ONCE = 1000  # under the pipeline's lock

@@ -14,9 +14,9 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.alias_scopes import PARTS, split_scope
+from crdtsync.hub.mapping.pages import EXTREME, Invalid
+from crdtsync.hub.mapping.validation import Violation
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core.pages import EXTREME, Invalid
-from crdtsync.hub.stages.mapping.validation import Violation
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import Version
 from crdtsync.hub.store.state import State

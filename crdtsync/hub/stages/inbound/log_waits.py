@@ -6,11 +6,11 @@ import math
 from collections.abc import Iterable
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Reason
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.signals import Progress
 from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
 
 class LogWait:

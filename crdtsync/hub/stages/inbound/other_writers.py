@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.stages.core.pages import Finding
+from crdtsync.hub.mapping.pages import Finding
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import dead_letters
-from crdtsync.hub.store.records.work import Work
 
 REASON = (
     "{system} has written {table}, which only {writer} should write. The changes are kept and passed on. Check the "

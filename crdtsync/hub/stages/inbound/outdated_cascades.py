@@ -13,14 +13,14 @@ from collections.abc import Iterator
 from crdtsync.hub.config.flow_groups import DATABASES
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.schema.migrations.lost_keys import OutdatedCascade
-from crdtsync.hub.schema.migrations.tracker import Tracker
+from crdtsync.hub.rules.migrations.lost_keys import OutdatedCascade
+from crdtsync.hub.rules.migrations.tracker import Tracker
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.gaps import Gaps
 from crdtsync.hub.stages.inbound.routine_deletions import transaction_of
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.steps import Steps
 
 STARTING_SECONDS = 15.0  # after the hub's start, until which such deletions wait for a look at the other databases
 

@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.mapping.pages import Arrival, Reading
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.stages.core.pages import Arrival, Reading
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.records.stored import read_published
-from crdtsync.hub.store.records.work import Work
 
 
 class MoveEffects:

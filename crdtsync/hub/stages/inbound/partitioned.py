@@ -10,10 +10,9 @@ from typing import Any
 
 from crdtsync import errors
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.schema.migrations.partitions import PartitionTracker
+from crdtsync.hub.rules.migrations.partitions import PartitionTracker
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.streams import PageReader
@@ -22,6 +21,7 @@ from crdtsync.hub.stages.partitions.fetchers import is_shared, outlet_name
 from crdtsync.hub.stages.partitions.inlet import Inlet
 from crdtsync.hub.stages.partitions.parcels import Parcel
 from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Steps
 
 SILENCE_SECONDS = 2.0  # after which the main hub's stream is taken to be failing
 

@@ -10,14 +10,14 @@ from functools import cached_property
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.mapping.pages import EXTREME, Arrival, Finding, Invalid, Origin
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.stages.core.pages import EXTREME, Arrival, Finding, Invalid, Origin
 from crdtsync.hub.stages.inbound.arrivals import version_of
 from crdtsync.hub.stages.inbound.letter_index import LetterIndex
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import dead_letters, queues
 from crdtsync.hub.store.pii import Cipher
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")

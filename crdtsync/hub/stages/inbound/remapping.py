@@ -15,19 +15,19 @@ from msgspec import Struct
 from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.schema.ids import new_references
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.ids import new_references
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.mapping.fields import Fields
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import COPIED, INITIAL, Rules
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
-from crdtsync.hub.store.records.merged import Merged
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 SLICE = 250

@@ -14,18 +14,18 @@ from typing import Any
 from crdtsync.hub.config.renames import naming_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.schema.migrations.documents import as_kept
-from crdtsync.hub.schema.migrations.values import as_altered
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations.documents import as_kept
+from crdtsync.hub.rules.migrations.values import as_altered
 from crdtsync.hub.spec import Alteration
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.remapping import linked_keys
 from crdtsync.hub.stages.inbound.returned_counters import ReturnedCounter
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import INITIAL, TICK, Rules, next_edit
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 RENEWED = state.ROOT + "renewed/"  # + digest of the link: the returns and alterations to which the links are adapted
 # + digest of the link: by field, the time of its last alteration and the last key whose link is adapted to that

@@ -12,13 +12,13 @@ from operator import is_
 import xxhash
 
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.mapping.pages import Arrival, Finding, Origin, Outcome
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.stages.core.pages import Arrival, Finding, Origin, Outcome
 from crdtsync.hub.stages.inbound.arrivals import TEXT_MAX
 from crdtsync.hub.stages.inbound.express import FlowCounts, Taken
 from crdtsync.hub.stages.partitions.layout import personal_resources
-from crdtsync.hub.store import codec
 from crdtsync.hub.store.logs.event_log import PAYLOAD_BYTES_MAX, Entry, EventLog
 from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.store.pii import Cipher

@@ -6,13 +6,13 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from crdtsync.hub.connector import Connector, Event
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.connector_faults import check_events
+from crdtsync.hub.mapping.pages import Origin, chunks
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.lock import FairLock
-from crdtsync.hub.stages.core.pages import Origin, chunks
 from crdtsync.hub.stages.inbound.intake import Intake
-from crdtsync.hub.store import codec
 from crdtsync.hub.store.logs import heartbeats
 from crdtsync.hub.store.state import CONTESTED, REREADS, State
 

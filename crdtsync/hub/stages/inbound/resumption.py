@@ -19,22 +19,22 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import chunks, grouped
 from crdtsync.hub.kit.json_null import JSON_NULL
-from crdtsync.hub.schema.ids.former_copies import History, is_alike
-from crdtsync.hub.stages.core.pages import Invalid, Reading
+from crdtsync.hub.mapping.pages import Invalid, Reading
+from crdtsync.hub.mapping.sameness import is_stored_form, same
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.ids.former_copies import History, is_alike
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import missed_edits
 from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
-from crdtsync.hub.stages.mapping.sameness import is_stored_form, same
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.inventory.decisions import Copy
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Snapshot
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 MISSED = "The hub file has left it out for some time, and its changes from that time are in no log."
 

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from crdtsync.hub.config.renames import naming_of, stored_namings
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.schema.migrations.models import load_model
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import BLANK, INITIAL, NEVER, TICK, Edit, Rules, next_edit
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 # + entity/digest of the field: the number of a return, whether it has emptied all records, and else the last key
 EMPTIED = state.ROOT + "emptied-counters/"

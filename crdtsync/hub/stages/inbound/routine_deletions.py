@@ -11,9 +11,9 @@ from contextlib import suppress
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 SINGLE_ROWS_MAX = 5

@@ -12,13 +12,10 @@ from itertools import chain
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.stages.inbound.inbox import InboxReader
@@ -35,6 +32,9 @@ from crdtsync.hub.stages.partitions.fetchers import is_shared
 from crdtsync.hub.stages.partitions.layout import partitioned_readers
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.runs import Runs
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
+from crdtsync.hub.tasks.steps import Steps
 
 PREPARE_LOOK = 0.005  # s
 COMMAND_SECONDS = 5.0  # for which the stream keeps looking at the end of the log for a command

@@ -14,16 +14,14 @@ from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.kit.migrations import Migrating, on_migration
 from crdtsync.hub.kit.waiting import takes_look
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.tasks.activity import Poll
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.schema.ids.interleaving.strays import StrayFinder
-from crdtsync.hub.schema.migrations.holds import Hold
-from crdtsync.hub.schema.migrations.tracker import SETTLE_SECONDS
+from crdtsync.hub.mapping.pages import Origin
+from crdtsync.hub.records.generated_keys import note_generated_keys
+from crdtsync.hub.rules.ids.interleaving.strays import StrayFinder
+from crdtsync.hub.rules.migrations.holds import Hold
+from crdtsync.hub.rules.migrations.tracker import SETTLE_SECONDS
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.inbound.backfills import Backfills
 from crdtsync.hub.stages.inbound.intake import Intake
 from crdtsync.hub.stages.inbound.outdated_cascades import OutdatedCascades
@@ -34,7 +32,9 @@ from crdtsync.hub.stages.partitions.dispatcher import Dispatcher
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.runs import Runs
 from crdtsync.hub.store.logs.standbys import await_standby
-from crdtsync.hub.store.records.generated_keys import note_generated_keys
+from crdtsync.hub.tasks.activity import Poll
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.hub.connector import Event, Page
+from crdtsync.hub.mapping.pages import Origin
 from crdtsync.hub.stages.core.lock import FairLock
-from crdtsync.hub.stages.core.pages import Origin
 from crdtsync.hub.stages.inbound.intake import Intake, Rows
 from crdtsync.hub.store.logs.boundaries import Boundaries
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from crdtsync.hub.records.merged import Merged, Winner
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store.links.edit import BLANK, COPIED, EXISTS, NEVER, Edit
-from crdtsync.hub.store.records.merged import Merged, Winner
-from crdtsync.hub.store.records.record import Record
 
 
 class Editor(NamedTuple):

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from crdtsync.hub.records.merged import ConflictMark
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import COPIED, INITIAL
 from crdtsync.hub.store.logs.stats import Stats
-from crdtsync.hub.store.records.merged import ConflictMark
-from crdtsync.hub.store.records.record import Record
 from crdtsync.hub.store.state import State
 
 

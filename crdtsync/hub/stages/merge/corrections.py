@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.store.links.edit import NEVER, Time, next_edit
-from crdtsync.hub.store.records.record import Record
 
 
 def correct(record: Record, name: str, old: Any, new: Any, time: Time, seen: Time = NEVER, policy: str = "sum") -> None:

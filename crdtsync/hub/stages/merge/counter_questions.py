@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import logging
 
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.stages.merge import flow_conflicts
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.work import Work
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -19,9 +19,14 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.units import Seconds
-from crdtsync.hub.schema.ids.keys import as_id
+from crdtsync.hub.mapping.sameness import same
+from crdtsync.hub.records.generated_keys import has_generated_key
+from crdtsync.hub.records.joining import shared_counters
+from crdtsync.hub.records.merged import WHOLE_RECORD, ConflictMark
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.ids.keys import as_id
 from crdtsync.hub.spec import Field
-from crdtsync.hub.stages.mapping.sameness import same
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.store import state
@@ -38,11 +43,6 @@ from crdtsync.hub.store.links.edit import (
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.pii import masked
-from crdtsync.hub.store.records.generated_keys import has_generated_key
-from crdtsync.hub.store.records.joining import shared_counters
-from crdtsync.hub.store.records.merged import WHOLE_RECORD, ConflictMark
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 KIND = "creation"
 URGENT = Field(merge="manual", deadline=Seconds(0))  # it is overdue at once, since rows that refer to it are in doubt

@@ -11,14 +11,14 @@ import logging
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.ledger_reads import counted_at, level_at
+from crdtsync.hub.records.merged import ConflictMark, doubt_name
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.level_conflicts import Row
 from crdtsync.hub.stages.merge.policies import Candidate
-from crdtsync.hub.store.records.ledger_reads import counted_at, level_at
-from crdtsync.hub.store.records.merged import ConflictMark, doubt_name
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -15,8 +15,13 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.records.departures import present_key
+from crdtsync.hub.records.ledger_reads import LONG_AGO, counted_at, is_counted, level_of
+from crdtsync.hub.records.merged import Winner, doubt_name, is_parking_key
+from crdtsync.hub.records.record import FirstCount, PostedMovement, Record, Source
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.stages.mapping.fields import Fields
 from crdtsync.hub.stages.merge import tied_movements
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.stages.merge.conflicts import Conflicts
@@ -24,11 +29,6 @@ from crdtsync.hub.stages.merge.doubted_counts import DoubtedCounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN
 from crdtsync.hub.store.logs.change_log import Movement
-from crdtsync.hub.store.records.departures import present_key
-from crdtsync.hub.store.records.ledger_reads import LONG_AGO, counted_at, is_counted, level_of
-from crdtsync.hub.store.records.merged import Winner, doubt_name, is_parking_key
-from crdtsync.hub.store.records.record import FirstCount, PostedMovement, Record, Source
-from crdtsync.hub.store.records.work import Work
 
 if TYPE_CHECKING:
     from crdtsync import Ledger

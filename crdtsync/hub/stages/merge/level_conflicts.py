@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE, Field
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 KIND = "unexplained"
 Row = dict[str, Any]

@@ -13,16 +13,16 @@ from typing import Any
 
 from crdtsync.hub.config.counters import answer_for, is_reference, may_be_counter
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.mapping.sameness import same
+from crdtsync.hub.records.record import Record, Step
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE, Field, HubConfig
-from crdtsync.hub.stages.mapping.sameness import same
 from crdtsync.hub.stages.merge import counter_questions
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import COPIED, moved, total
-from crdtsync.hub.store.records.record import Record, Step
-from crdtsync.hub.store.records.work import Work
 
 LOST = state.ROOT + "lost/"  # + entity/key: by field, the amount that its value lacks
 COUNTS = state.ROOT + "concurrent/"  # + entity: by field, the number of merges that have met concurrent edits

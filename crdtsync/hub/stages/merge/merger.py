@@ -6,10 +6,13 @@ import logging
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.validation import threshold
+from crdtsync.hub.mapping.values import plain
+from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import POLICIES, STORE, HubConfig
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.mapping.validation import threshold
-from crdtsync.hub.stages.mapping.values import plain
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.corrections import correct
@@ -24,9 +27,6 @@ from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
 from crdtsync.hub.stages.merge.undated import UNDATED, UndatedEdits
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
-from crdtsync.hub.store.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import LinkInfo
 
 log = logging.getLogger("crdtsync.hub")

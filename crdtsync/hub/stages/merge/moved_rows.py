@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from crdtsync.hub.stages.mapping.fields import Fields
+from crdtsync.hub.kit import codec, compiled
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.records.merged import VERSION_STEP, next_version
+from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.stages.merge.ledgers import COUNT_SLACK
-from crdtsync.hub.store import codec, compiled
 from crdtsync.hub.store.logs.change_log import PackedChange
-from crdtsync.hub.store.records.merged import VERSION_STEP, next_version
-from crdtsync.hub.store.records.work import EntityWork, Work
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import LedgerRows

@@ -10,12 +10,12 @@ import logging
 from collections.abc import Iterable
 from typing import Any
 
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import UNKNOWN, Snapshot
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 log = logging.getLogger("crdtsync.hub")
 

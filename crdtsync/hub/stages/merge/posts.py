@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.hub.store import codec
-from crdtsync.hub.store.records.work import Post, Work
+from crdtsync.hub.kit import codec
+from crdtsync.hub.records.work import Post, Work
 
 if TYPE_CHECKING:
     from crdtsync import Consumer

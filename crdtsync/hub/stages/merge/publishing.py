@@ -10,12 +10,12 @@ from collections import defaultdict
 from collections.abc import Container, Sequence
 from typing import Any, NamedTuple
 
+from crdtsync.hub.records.merged import next_version
+from crdtsync.hub.records.record import Record, Source
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge.ledgers import LevelChange
 from crdtsync.hub.store.links.edit import EXISTS, UNKNOWN
 from crdtsync.hub.store.logs.change_log import Change, ChangeKind
-from crdtsync.hub.store.records.merged import next_version
-from crdtsync.hub.store.records.record import Record, Source
 
 Values = dict[str, Any]
 

@@ -12,23 +12,24 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.extension import extension_of
-from crdtsync.hub.runtime.lifecycle.copies import has_read_all_rows
-from crdtsync.hub.stages.core.pages import Arrival
+from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.records.departures import Departure, note_departure
+from crdtsync.hub.records.merged import PARKING, Merged, Moved, Winner, is_parking_key, next_version
+from crdtsync.hub.records.places import Places, may_have_row
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.extension import extension_of
 from crdtsync.hub.stages.merge import oversold
 from crdtsync.hub.stages.merge.lost_updates import lost_amounts, set_lost_amounts
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
+from crdtsync.hub.store.first_copies import has_read_all_rows
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.links.edit import EXISTS, NEVER, Edit, Rules
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.store.logs.change_log import Change, ChangeKind
 from crdtsync.hub.store.pii import is_sealed
-from crdtsync.hub.store.records.departures import Departure, note_departure
-from crdtsync.hub.store.records.merged import PARKING, Merged, Moved, Winner, is_parking_key, next_version
-from crdtsync.hub.store.records.places import Places, may_have_row
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 T = TypeVar("T", Link, Merged)
 

@@ -17,17 +17,17 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from crdtsync.hub.kit.json_null import as_none
+from crdtsync.hub.records import stored
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.rivals import Rival
+from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.publishing import Earlier, publish
 from crdtsync.hub.stages.merge.service_edits import comparable
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import UNKNOWN, Rules, time_of
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records import stored
-from crdtsync.hub.store.records.merged import Merged
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.rivals import Rival
-from crdtsync.hub.store.records.work import EntityWork, Work
 
 AS_IT_IS = Rules({}, history=False)  # for storing a link that some side has stored before, so that it fits its row
 NO_LINK = Link()

@@ -10,15 +10,15 @@ from typing import Any
 
 from crdtsync.hub.kit.deep_values import is_text_of
 from crdtsync.hub.kit.json_null import EXACT_FORMS, parsed
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.mapping.values import plain
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.stages.core.pages import Invalid
-from crdtsync.hub.stages.mapping.fields import Fields
-from crdtsync.hub.stages.mapping.values import plain
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.policies import Policies
 from crdtsync.hub.store.links.edit import EXISTS, next_edit
-from crdtsync.hub.store.records.merged import Merged
-from crdtsync.hub.store.records.record import Record
 
 log = logging.getLogger("crdtsync.hub")
 CLOCK_TOLERANCE = 1.0  # seconds by which a write must precede a deletion to count as the earlier of the two

@@ -12,6 +12,10 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.joining import AMOUNTS, OPENINGS, Join, Joining, Opening, row_key, row_of
+from crdtsync.hub.records.merged import ConflictMark, Merged, doubt_name
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Entity
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.conflicts import Conflicts, sides_of
@@ -19,10 +23,6 @@ from crdtsync.hub.stages.merge.corrections import correct
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import BLANK, INITIAL, NEVER, TICK, moved, total
-from crdtsync.hub.store.records.joining import AMOUNTS, OPENINGS, Join, Joining, Opening, row_key, row_of
-from crdtsync.hub.store.records.merged import ConflictMark, Merged, doubt_name
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 KIND = "start"
 REASON = (

@@ -16,16 +16,16 @@ from typing import Any
 from msgspec.structs import replace
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.records.counter_forms import Forms, load_forms, store_forms, sums_of
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.settled import Settled
+from crdtsync.hub.records.stored import is_settled
+from crdtsync.hub.records.work import Layout, Work
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.lost_updates import is_number
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.reunion import AS_IT_IS
 from crdtsync.hub.store.links.edit import COPIED, INITIAL, total
-from crdtsync.hub.store.records.counter_forms import Forms, load_forms, store_forms, sums_of
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.settled import Settled
-from crdtsync.hub.store.records.stored import is_settled
-from crdtsync.hub.store.records.work import Layout, Work
 from crdtsync.hub.store.state import State
 
 

@@ -9,15 +9,15 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
+from crdtsync.hub.records.ledger_reads import LONG_AGO
+from crdtsync.hub.records.merged import doubt_name
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import TICK
-from crdtsync.hub.store.records.ledger_reads import LONG_AGO
-from crdtsync.hub.store.records.merged import doubt_name
-from crdtsync.hub.store.records.record import Record
 
 if TYPE_CHECKING:
     from crdtsync import Ledger

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
+from crdtsync.hub.records.ledger_reads import LONG_AGO, NOBODY, is_counted, level_of
+from crdtsync.hub.records.merged import Winner
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.ledgers import Ledgers, LevelChange, add_entries, post_count
 from crdtsync.hub.store.links.edit import INITIAL, NEVER
-from crdtsync.hub.store.records.ledger_reads import LONG_AGO, NOBODY, is_counted, level_of
-from crdtsync.hub.store.records.merged import Winner
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.work import Work
 
 
 class Total:

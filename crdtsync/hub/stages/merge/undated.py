@@ -10,12 +10,12 @@ Neither has one that the log shows between a gap and that pass; see `edits/misse
 from __future__ import annotations
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.store.links.edit import COPIED, NEVER, Edit
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.records.record import Record
 
 UNDATED = "The hub has missed an edit or was restored, and cannot tell which of these values is the later one."
 

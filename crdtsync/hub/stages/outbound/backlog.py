@@ -16,15 +16,16 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from crdtsync.hub.config.routes import Route, consumer_name
-from crdtsync.hub.runtime.tasks.steps import Signal
+from crdtsync.hub.kit import compiled
+from crdtsync.hub.records.stored import read_version
 from crdtsync.hub.stages.commit.followers import FlowFollower, Page
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.store import compiled, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.logs.change_log import ChangedRecord, SegmentEnd
 from crdtsync.hub.store.logs.cursors import Cursor, Ends, PageMissing, Position, UnreadPage
-from crdtsync.hub.store.records.stored import read_version
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Signal
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -13,13 +13,13 @@ from typing import Protocol
 
 from crdtsync.hub.connector import Connector, Result
 from crdtsync.hub.kit.single_requests import DeferredLook
-from crdtsync.hub.runtime.lifecycle.conditions import CASCADE, COPY_SCHEMA, MIGRATION, MustWait, Reason, reason_behind
-from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.stages.outbound.delivery import Delivery, Postponement
 from crdtsync.hub.stages.outbound.dues import Due
 from crdtsync.hub.stages.outbound.giving_way import GivingWay
 from crdtsync.hub.stages.outbound.one_way import RowSource
 from crdtsync.hub.stages.outbound.retries import Retries
+from crdtsync.hub.tasks.lifecycle.conditions import CASCADE, COPY_SCHEMA, MIGRATION, MustWait, Reason, reason_behind
 
 Dues = dict[Delivery, Due]
 Reasons = dict[Delivery, Reason]

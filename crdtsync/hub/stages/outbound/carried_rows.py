@@ -2,7 +2,7 @@
 
 If a table's key holds its parent's key, `ON UPDATE CASCADE` *carries* its rows to new keys.  A write that such a row
 still awaits would go to the old key and miss it, so a deleted row would stay.  Each of these rows therefore gets a move
-of its own before the parent's is sent.  Their flow then takes them from where they are; see `store/records/places.py`.
+of its own before the parent's is sent.  Their flow then takes them from where they are; see `records/places.py`.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from msgspec.structs import replace
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import joined_key, split_key
+from crdtsync.hub.records.merged import is_parking_key
+from crdtsync.hub.records.places import Move, Places, may_have_row
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.records.merged import is_parking_key
-from crdtsync.hub.store.records.places import Move, Places, may_have_row
-from crdtsync.hub.store.records.work import Work
 
 Positions = tuple[int, ...]  # of the parts of a parent's key, within the key of a row below it
 Moves = Mapping[str, str]  # the new keys, by the old ones

@@ -12,14 +12,13 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason, first_reason
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, backoff
-from crdtsync.hub.safety.gate.gate import WITHHELD, Gate
-from crdtsync.hub.safety.gate.survey import Surveyor
-from crdtsync.hub.stages.core.pages import Item, Plan
+from crdtsync.hub.mapping.pages import Item, Plan
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker, backoff
+from crdtsync.hub.stages.gate.gate import WITHHELD, Gate
+from crdtsync.hub.stages.gate.survey import Surveyor
 from crdtsync.hub.stages.inbound.rereads import fetch
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, Positions
@@ -36,11 +35,12 @@ from crdtsync.hub.stages.outbound.weights import fitting, fitting_one_call
 from crdtsync.hub.stages.outbound.writer import Writer
 from crdtsync.hub.store.logs.runs import Runs
 from crdtsync.hub.store.pii import masked
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Check, Reason, first_reason
+from crdtsync.hub.tasks.steps import Signal, Steps
 
 if TYPE_CHECKING:
-    from crdtsync.hub.runtime.tracing.outbound import DeliverySpans
+    from crdtsync.hub.stages.tracing.outbound import DeliverySpans
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -451,6 +451,6 @@ class Delivery:
 def _spans_of(pipeline: Pipeline, route: Route) -> DeliverySpans | None:
     if pipeline.spans is None or route.flow.dry_run:
         return None
-    from crdtsync.hub.runtime.tracing.outbound import DeliverySpans
+    from crdtsync.hub.stages.tracing.outbound import DeliverySpans
 
     return DeliverySpans(pipeline.spans.tracer, pipeline.state, route.flow)

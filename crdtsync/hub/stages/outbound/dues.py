@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.runtime.tasks.feeds import Changes
-from crdtsync.hub.runtime.tasks.steps import Signal
-from crdtsync.hub.safety.gate.claims import Claims
+from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.backlog import Backlog, ChangedRows, cursor_before_records
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs import cursors, queues
 from crdtsync.hub.store.logs.change_log import ends_prefix
 from crdtsync.hub.store.logs.cursors import Cursor
+from crdtsync.hub.tasks.steps import Signal
 
 if TYPE_CHECKING:
     from crdtsync.hub.stages.outbound.carried_rows import CarriedRows

@@ -8,15 +8,15 @@ from collections.abc import Iterator
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
-from crdtsync.hub.safety.gate.gate import WITHHELD
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.stages.core.pages import Item
-from crdtsync.hub.stages.mapping.fields import Fields
+from crdtsync.hub.stages.gate.gate import WITHHELD
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import Snapshot
 from crdtsync.hub.store.logs import dead_letters
-from crdtsync.hub.store.records.stored import load_published
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.runtime.lifecycle.copies import BEGUN, COPIED, is_read, was_computed
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store.first_copies import BEGUN, COPIED, is_read, was_computed
 from crdtsync.hub.store.state import State
 
 

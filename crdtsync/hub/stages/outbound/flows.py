@@ -20,16 +20,11 @@ from crdtsync import errors
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Check, Reason, reason_behind
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
-from crdtsync.hub.safety.identity.restores import why_writes_wait
-from crdtsync.hub.safety.privacy.changes import ScreenedChanges
-from crdtsync.hub.safety.privacy.dependents import Dependents
-from crdtsync.hub.safety.privacy.dues import ScreenedRecords
+from crdtsync.hub.rules.privacy.dependents import Dependents
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.restores import why_writes_wait
+from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.backlog import flows_with_position
 from crdtsync.hub.stages.outbound.batches import Batches, BeforeWrite
@@ -46,10 +41,15 @@ from crdtsync.hub.stages.outbound.ordered.rounds import RoundLoop
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds
 from crdtsync.hub.stages.outbound.retries import Retries
 from crdtsync.hub.stages.outbound.scheduled import ScheduledLoop
+from crdtsync.hub.stages.outbound.screened_changes import ScreenedChanges
+from crdtsync.hub.stages.outbound.screened_dues import ScreenedRecords
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.layout import joint_flows
 from crdtsync.hub.store.logs import queues
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Check, Reason, reason_behind
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 LANES_MAX = 4  # for the loops of one system and tier
 APART_LANES = 2  # for the flows of one system that are set apart

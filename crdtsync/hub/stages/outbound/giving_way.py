@@ -21,9 +21,9 @@ from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavai
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.row_locks import Locked, RowLocks, RowName, lock_behind
 from crdtsync.hub.kit.single_requests import Call, SingleRequest
-from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.held_rows import HeldRow
 
 INSISTS_AFTER = 8  # attempts

@@ -6,7 +6,7 @@ import logging
 import math
 
 from crdtsync.hub.kit.row_locks import Holders, RowLocks
-from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.stages.core.worker import Worker
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -14,8 +14,8 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import expressions
-from crdtsync.hub.stages.mapping.own_forms import is_own_form
-from crdtsync.hub.stages.mapping.sameness import is_stamp
+from crdtsync.hub.mapping.own_forms import is_own_form
+from crdtsync.hub.mapping.sameness import is_stamp
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, IGNORED, NULLS_ONLY, UNKNOWN, Snapshot, Time
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.store.links.link import Link

@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub.connector import Write
+from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.packed import PackedWrite
 from crdtsync.hub.kit.spelling import EMPTY_KEY
-from crdtsync.hub.stages.core.pages import Invalid, Item, PackedItem
-from crdtsync.hub.stages.mapping.mapper import Mapper
-from crdtsync.hub.store import codec, compiled
+from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.mapping.pages import Invalid, Item, PackedItem
+from crdtsync.hub.records.merged import Published
 from crdtsync.hub.store.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.store.logs import undo_log
-from crdtsync.hub.store.records.merged import Published
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import ItemBuilder

@@ -16,15 +16,15 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 
-from crdtsync.hub.runtime.tasks.feeds import Changes, idle_refresh_seconds, refresh_seconds
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.outbound.batches import Batch, Batches, BeforeWrite, Dues, Piece, is_for_migration
 from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted, Postponement
 from crdtsync.hub.stages.outbound.dues import Due, WholePages
 from crdtsync.hub.stages.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes, idle_refresh_seconds, refresh_seconds
 from crdtsync.hub.store.logs.boundaries import OPEN
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 LINGER = 0.02  # s for which the normal tier lets changes gather
 LARGE_BATCH = 1000  # records.  Changes have gathered while so many were written, so the next batch follows at once

@@ -11,10 +11,10 @@ from collections.abc import Callable
 from operator import attrgetter
 
 from crdtsync.hub.connector import Result
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.store.links.edit import EXISTS, Version
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
 REMEMBERED_MAX = 10_000  # rows, besides those of the last batch.  One that is forgotten costs another wait
 

@@ -1,4 +1,4 @@
-"""Moves a system's rows to the new keys of their records; see `store/records/places.py`.
+"""Moves a system's rows to the new keys of their records; see `records/places.py`.
 
 A row moves only to a key that is free, and no key takes part twice in one batch.  Each move is stored before it is sent
 and confirmed before either key is used again.  A repeat therefore finds the old key empty, and changes nothing.
@@ -19,11 +19,14 @@ from msgspec.structs import replace
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.kit.row_locks import RowLocks, lock_behind
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker
-from crdtsync.hub.safety.gate.gate import Gate
-from crdtsync.hub.stages.core.pages import Invalid, Item
+from crdtsync.hub.mapping.pages import Invalid, Item
+from crdtsync.hub.records.merged import is_parking_key
+from crdtsync.hub.records.places import Move, Places, Refusal
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker
+from crdtsync.hub.stages.gate.gate import Gate
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound import spare_keys
 from crdtsync.hub.stages.outbound.carried_rows import CarriedRows, hand_over
@@ -35,10 +38,7 @@ from crdtsync.hub.stages.outbound.writer import Writer
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs import dead_letters
-from crdtsync.hub.store.records.merged import is_parking_key
-from crdtsync.hub.store.records.places import Move, Places, Refusal
-from crdtsync.hub.store.records.spellings import Spellings
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.tasks.steps import Steps
 
 KEYS_AT_ONCE = 200  # whose places fit into one batch of the store
 REVIEW_SECONDS = 5.0  # between looks at all places, which also repeat the moves that were refused

@@ -5,7 +5,7 @@
   numbers to it.  No earlier transaction can commit after that.
 - The replaced numbers show which deliveries were applied.  Their flows wait until the log is read up to the fence.
 - A number that has gone back, or is of an unknown term, opens a gap.  That waits for the log too, since the stream
-  and `safety/identity` notice most restores, and know more about them.
+  and `rules/identity` notice most restores, and know more about them.
 
 A system that cannot store numbers has no fence, and any write to it that lacks a result may have been applied.
 """
@@ -21,14 +21,15 @@ from typing import NamedTuple
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.connector import Connector, Gap
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, Fenced, Sender
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.runtime.tasks.worker import Worker
-from crdtsync.hub.safety.identity import known, restores
+from crdtsync.hub.rules.identity import known
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core import restores
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store.logs.delivery_numbers import PER_TERM, StoredNumbers
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
 
 RETRY_SECONDS = 60.0  # after which a database that could not store numbers is asked again
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State

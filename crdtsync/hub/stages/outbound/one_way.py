@@ -12,22 +12,23 @@ from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.spelling import EMPTY_KEY, plain_form
-from crdtsync.hub.safety.privacy.dependents import Dependents
-from crdtsync.hub.stages.core.pages import Invalid, Item, Plan
+from crdtsync.hub.mapping.pages import Invalid, Item, Plan
+from crdtsync.hub.records.merged import FORMER_MARK, VERSION_STEP, Merged, Published
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.settled import MARK
+from crdtsync.hub.records.stored import read_merged, read_published
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.privacy.dependents import Dependents
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.items import compiled_builder, item_for
 from crdtsync.hub.stages.outbound.resends import Resends
-from crdtsync.hub.store import compiled, pieces, state
+from crdtsync.hub.store import pieces, state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.logs import cursors
 from crdtsync.hub.store.logs.change_log import LogPage
-from crdtsync.hub.store.records.merged import FORMER_MARK, VERSION_STEP, Merged, Published
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.settled import MARK
-from crdtsync.hub.store.records.stored import read_merged, read_published
-from crdtsync.hub.store.records.work import Work
 
 IN_DOUBT = "?"  # in place of the digest of what was sent, while the target may hold either version
 FIRST_IN_DOUBT = "?1"  # the same, until it has confirmed a first write

@@ -14,16 +14,16 @@ from xxhash import xxh3_64_hexdigest
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Write
+from crdtsync.hub.kit import compiled
+from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.stages.commit.followers import Page
-from crdtsync.hub.stages.core.pages import Item
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.items import compiled_builder
 from crdtsync.hub.stages.outbound.settled import SettledWrites
 from crdtsync.hub.stages.outbound.stored_forms import StoredForms
-from crdtsync.hub.store import compiled
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.links.intent import Creations
-from crdtsync.hub.store.records.spellings import Spellings
 
 
 @dataclass

@@ -14,11 +14,11 @@ from collections.abc import Generator, Iterable
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.tasks.worker import Worker
-from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.store.logs.standbys import await_standby
+from crdtsync.hub.tasks.lifecycle import conditions
 
 
 class Replication:

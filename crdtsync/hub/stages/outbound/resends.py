@@ -10,11 +10,11 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
-from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.outbound import ignored_values
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.store.records.work import Work
 
 
 class Resends:

@@ -10,12 +10,12 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator, Sequence
 
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.stored import read_published
-from crdtsync.hub.store.records.work import Work
 
 KEYS_MIN = 50  # of each flow in a batch
 KEYS_MAX = 800

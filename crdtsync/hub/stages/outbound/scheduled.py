@@ -11,15 +11,15 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import closing
 
-from crdtsync.hub.runtime.tasks.feeds import Changes
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.batches import Batches, BeforeWrite, Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.runs import Runs
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 REST_MIN = 0.5  # s between two looks at the requests
 REST_MAX = 30.0  # s.  A rest is measured by the monotonic clock, and the time of day may jump

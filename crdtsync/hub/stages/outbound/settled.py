@@ -13,16 +13,16 @@ from xxhash import xxh3_64_hexdigest
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.kit import compiled
 from crdtsync.hub.kit.spelling import EMPTY_KEY
-from crdtsync.hub.stages.core.pages import Invalid, Item
-from crdtsync.hub.stages.mapping.large import LargeRecord
+from crdtsync.hub.mapping.large import LargeRecord
+from crdtsync.hub.mapping.pages import Invalid, Item
+from crdtsync.hub.records.settled import Settled
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.work import EntityWork
 from crdtsync.hub.stages.outbound.items import compiled_builder, item_for_intent
-from crdtsync.hub.store import compiled
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.links.intent import Creations, Intent
-from crdtsync.hub.store.records.settled import Settled
-from crdtsync.hub.store.records.stored import read_published
-from crdtsync.hub.store.records.work import EntityWork
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import SettledWriter

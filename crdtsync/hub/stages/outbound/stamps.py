@@ -13,7 +13,7 @@ from collections.abc import Collection
 from typing import Any
 
 from crdtsync.hub.kit.triggers import ANY_COLUMN
-from crdtsync.hub.stages.mapping.sameness import is_stored_form, same
+from crdtsync.hub.mapping.sameness import is_stored_form, same
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, TICK, UNKNOWN, Edit, Rules, Snapshot, Time, time_of
 from crdtsync.hub.store.links.intent import Intent, StampedWrite
 from crdtsync.hub.store.links.link import Link, Written

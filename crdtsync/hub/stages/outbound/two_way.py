@@ -9,10 +9,16 @@ from operator import attrgetter
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result, Write
-from crdtsync.hub.extension import Levels, extension_of
-from crdtsync.hub.safety.privacy.dependents import Dependents
-from crdtsync.hub.safety.privacy.screen import Level, Withheld
-from crdtsync.hub.stages.core.pages import Invalid, Item, Plan
+from crdtsync.hub.mapping.pages import Invalid, Item, Plan
+from crdtsync.hub.records.generated_keys import guards_creations
+from crdtsync.hub.records.merged import Merged, is_parking_key
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.extension import Levels, extension_of
+from crdtsync.hub.rules.privacy.dependents import Dependents
+from crdtsync.hub.rules.privacy.screen import Level, Withheld
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits.aliases import note_aliases
 from crdtsync.hub.stages.edits.restores import note_unseen_fields
@@ -31,12 +37,6 @@ from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN,
 from crdtsync.hub.store.links.intent import Creations, Intent
 from crdtsync.hub.store.links.link import TRY_AGAIN, Link
 from crdtsync.hub.store.logs import verifications
-from crdtsync.hub.store.records.generated_keys import guards_creations
-from crdtsync.hub.store.records.merged import Merged, is_parking_key
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.record import Record
-from crdtsync.hub.store.records.spellings import Spellings
-from crdtsync.hub.store.records.work import Work
 
 
 class TwoWay:

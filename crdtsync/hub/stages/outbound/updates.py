@@ -17,14 +17,14 @@ from msgspec.structs import replace
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.records.generated_keys import reads_all_rows
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.links.edit import EXISTS, IGNORED, UNKNOWN, Snapshot, Version, moved
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.store.logs import queues
-from crdtsync.hub.store.records.generated_keys import reads_all_rows
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Steps
 
 REMEMBERED_MAX = 100_000  # records.  Verification finds one that is forgotten, unless the log brings its edit
 RELEASED_AT_ONCE = 1000

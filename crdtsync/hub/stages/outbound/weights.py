@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pieces import MARK, Reference
-from crdtsync.hub.store.records.stored import read_published
 from crdtsync.hub.store.state import Rows
 
 LARGE_BYTES_MAX = 8 << 20  # of the large values in one batch

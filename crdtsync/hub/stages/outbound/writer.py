@@ -14,17 +14,17 @@ from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.connector_faults import check_results, describe
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.kit.terms import require_current_term
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import MustWait
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import Worker, explain
-from crdtsync.hub.safety.gate.gate import Gate
-from crdtsync.hub.safety.privacy.screen import Level, Screen
+from crdtsync.hub.mapping.pages import Item
+from crdtsync.hub.rules.privacy.screen import Level, Screen
 from crdtsync.hub.spec import COPIES
-from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.stages.core.worker import Worker, explain
+from crdtsync.hub.stages.gate.gate import Gate
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.store.inventory import retained
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import MustWait
+from crdtsync.hub.tasks.steps import Steps
 
 KEEPING_VERSIONS = ("files", "delta")  # types of system
 ITEM_ERRORS = (TypeError, ValueError, LookupError, ArithmeticError, AttributeError)  # a connector chokes on an item

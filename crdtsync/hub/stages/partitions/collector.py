@@ -17,7 +17,7 @@ from typing import Any
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Page, Unavailable
 from crdtsync.hub.connectors.shared_streams import Places
-from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.partitions.divider import DividedPage
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.fetchers import DividedStream, outlet_name

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 
 OPEN_SECONDS = 30.0  # for which the rest of a source's transaction is awaited
 STILL_SECONDS = 5.0  # for which a reader waits for a cut, before it lets the streams go on

@@ -21,16 +21,17 @@ from typing import Any, Literal
 import msgspec
 
 from crdtsync.hub.connector import Gap, Page, Unavailable
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.partitions.divider import Divider
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.parcels import Parcel
 from crdtsync.hub.stages.partitions.remote import Receiver
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import conditions
 
 PARCELS_AHEAD = 12  # that may wait for a partition while the stream is read on
 PATIENCE_SECONDS = 10.0  # for which a partition may be starting or moving before that counts as a failure

@@ -7,13 +7,14 @@ from contextlib import AbstractContextManager, closing, contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.partitions import remote
 from crdtsync.hub.stages.partitions.cuts import Cuts
 from crdtsync.hub.stages.partitions.fetchers import Fetchers
 from crdtsync.hub.stages.partitions.inlet import WAIT_SECONDS, Inlet
 from crdtsync.hub.stages.partitions.seat import Seat
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 
 if TYPE_CHECKING:
     from crdtsync import Node

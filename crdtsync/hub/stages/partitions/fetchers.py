@@ -17,8 +17,8 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.shared_streams import Places, SharedStream, SharesStream
 from crdtsync.hub.kit.connector_faults import check_page
-from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.partitions.divider import DividedPage, Divider
 from crdtsync.hub.stages.partitions.inlet import WAIT_SECONDS
 from crdtsync.hub.stages.partitions.layout import main_part

@@ -10,12 +10,12 @@ from xxhash import xxh3_64_hexdigest
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.kit.shares import partition_of
-from crdtsync.hub.stages.core.pages import EXTREME, Invalid, Origin
-from crdtsync.hub.stages.mapping.mapper import Mapper
-from crdtsync.hub.stages.mapping.stage import FlowMapping
-from crdtsync.hub.store import codec, compiled
+from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.mapping.pages import EXTREME, Invalid, Origin
+from crdtsync.hub.mapping.stage import FlowMapping
 
 
 def own_events(route: Route, events: list[Event]) -> list[Event]:

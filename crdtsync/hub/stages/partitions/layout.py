@@ -76,7 +76,7 @@ def part_of(config: HubConfig, number: int) -> HubConfig:
 
 
 def with_stored_namings(part: HubConfig, store: state.State) -> HubConfig:
-    """A partition's part with the namings and counters in its own bucket; see `schema/migrations/partitions.py`."""
+    """A partition's part with the namings and counters in its own bucket; see `rules/migrations/partitions.py`."""
     file = part.whole
     namings = [each for system in file.systems for each in stored_namings(store, system)]
     own = with_counters(file if namings == file.namings else extended(file, file.additions, namings), store)

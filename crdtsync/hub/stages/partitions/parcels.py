@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.connector import Backlog, Event, Gap, Page
 from crdtsync.hub.connectors.shared_streams import Places
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import event_from_row, event_row
 from crdtsync.hub.stages.partitions.divider import DividedPage
-from crdtsync.hub.store import codec
 
 UNPACKABLE = (TypeError, ValueError, RecursionError)  # what `codec.pack` raises
 JOINED_EVENTS_MAX = 4000  # in a parcel that is joined from several

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync import errors
 from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.packed import event_from_row, event_row
 from crdtsync.hub.stages.partitions.inlet import Inlet
 from crdtsync.hub.stages.partitions.parcels import UNPACKABLE, Parcel
 from crdtsync.hub.stages.partitions.seat import Outcome, Request, Seat
-from crdtsync.hub.store import codec
 
 if TYPE_CHECKING:
     from crdtsync import Node

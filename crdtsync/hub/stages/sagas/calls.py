@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.hub.config.routes import Route, consumer_name
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.http.steps import parse_step_call
-from crdtsync.hub.runtime.tasks.steps import Signal
-from crdtsync.hub.stages.core.pages import Item, Plan
+from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.pages import Item, Plan
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.delivery import FlowParts
 from crdtsync.hub.stages.outbound.dues import Due, Requests
@@ -24,10 +25,9 @@ from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.sagas import letters
 from crdtsync.hub.stages.sagas.runs import Call, Run
 from crdtsync.hub.stages.sagas.storage import Answer, SagaRows
-from crdtsync.hub.store import codec
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.cursors import Cursor
-from crdtsync.hub.store.records.work import Work
+from crdtsync.hub.tasks.steps import Signal
 
 if TYPE_CHECKING:
     from crdtsync import Consumer

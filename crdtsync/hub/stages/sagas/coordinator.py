@@ -12,16 +12,15 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.kit.terms import require_current_term
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.runtime.lifecycle.conditions import Reason
-from crdtsync.hub.runtime.tasks.feeds import Changes
-from crdtsync.hub.runtime.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
-from crdtsync.hub.safety.identity.restores import why_writes_wait
-from crdtsync.hub.stages.core.pages import Invalid, chunks
+from crdtsync.hub.mapping.pages import Invalid, chunks
+from crdtsync.hub.records.merged import Merged, is_parking_key
+from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.restores import why_writes_wait
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.derived import records
 from crdtsync.hub.stages.derived.waiting import completeness
 from crdtsync.hub.stages.sagas import letters
@@ -32,9 +31,11 @@ from crdtsync.hub.stages.sagas.pruning import Pruner
 from crdtsync.hub.stages.sagas.runs import DELETED, Call, Run
 from crdtsync.hub.stages.sagas.storage import Answer, SagaRows, latest
 from crdtsync.hub.stages.sagas.triggers import Trigger, Verdict
-from crdtsync.hub.store import codec, state
-from crdtsync.hub.store.records.merged import Merged, is_parking_key
-from crdtsync.hub.store.records.stored import read_merged
+from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 
 if TYPE_CHECKING:
     from crdtsync import Consumer

@@ -10,9 +10,9 @@ from collections.abc import Iterable
 
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.stages.sagas.storage import FIELDS
-from crdtsync.hub.store.records.merged import Merged
 from crdtsync.hub.store.state import State
 
 

@@ -6,11 +6,11 @@ record is only held.  The deletions are kept in memory, since the two changes ar
 
 from __future__ import annotations
 
+from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.sagas.known_fields import key_fields
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EXISTS
-from crdtsync.hub.store.records.merged import Merged
 
 APART_MAX = 60.0  # s between the deletion and the creation
 DELETIONS_MAX = 10_000

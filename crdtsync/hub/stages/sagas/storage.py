@@ -15,8 +15,9 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from crdtsync.hub.kit import codec
 from crdtsync.hub.stages.sagas.runs import Call, Run
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 RUNS = state.ROOT + "saga-runs/"  # + saga/key of the record

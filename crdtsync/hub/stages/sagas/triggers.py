@@ -24,19 +24,19 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from crdtsync.hub.config.checks import connector_can
-from crdtsync.hub.kit import expressions
-from crdtsync.hub.runtime.lifecycle.copies import was_ever_read
-from crdtsync.hub.safety.identity.restores import is_before_recovery
+from crdtsync.hub.kit import codec, expressions
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.merged import Merged, Winner
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.stages.core.pages import Invalid
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.restores import is_before_recovery
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.sagas.pruning import may_be_pruned
 from crdtsync.hub.stages.sagas.runs import Run
 from crdtsync.hub.stages.sagas.storage import TRIGGERS
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
+from crdtsync.hub.store.first_copies import was_ever_read
 from crdtsync.hub.store.links.edit import EXISTS, NEVER
-from crdtsync.hub.store.records.merged import Merged, Winner
 from crdtsync.hub.store.state import State
 
 DURING_SURVEY = "This record was created or edited while the hub was finding out which ones are old, so it may be old."

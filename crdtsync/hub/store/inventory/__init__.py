@@ -1,7 +1,7 @@
 """What the hub has put into outside systems, and the decisions that have to outlast a change of its file.
 
 Before a connector creates or alters anything but records, it notes that in its `stored_inventory`, with the former
-state.  `operations/removal/` has it undo that.  Nothing here holds a secret.
+state.  `runtime/removal/` has it undo that.  Nothing here holds a secret.
 
 | module          | job                                                                      |
 |-----------------|--------------------------------------------------------------------------|

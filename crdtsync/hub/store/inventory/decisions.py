@@ -2,7 +2,7 @@
 
 `runtime/continuity.py` brings these rows up to date at every start.  An entity that has none, as in the state of
 release 0.4.0, gets them from the description of the file with which the hub has last run.  Whose ids are an entity's
-plain keys is stored apart, where that release reads it; see `schema/ids/origins.py`.
+plain keys is stored apart, where that release reads it; see `rules/ids/origins.py`.
 """
 
 from __future__ import annotations

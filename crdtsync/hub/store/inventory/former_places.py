@@ -24,7 +24,7 @@ class FormerPlace(Struct, frozen=True):
     system: str
     address: str
     usage: Usage  # at the time of the move.  `is_removed` concerns this place
-    known: dict[str, Any]  # the `Known` of `safety/identity/` by which the database is recognised
+    known: dict[str, Any]  # the `Known` of `rules/identity/` by which the database is recognised
 
     @property
     def id(self) -> str:

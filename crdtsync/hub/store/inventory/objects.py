@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.hub_objects import HubObject, Inventory
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 OBJECTS = state.ROOT + "inventory/objects/"  # + system/ and the `_name_of` a `HubObject`: that, as a dict

@@ -16,7 +16,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
     EXISTS,

@@ -10,9 +10,9 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from crdtsync.hub.runtime.lifecycle.alerts import RECEIVER, Alert
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle.alerts import RECEIVER, Alert
 
 EARLY_WARNINGS = state.ROOT + "alerts/early"
 CAUSES = state.ROOT + "alerts/causes/"  # + id

@@ -1,4 +1,4 @@
-"""What an answer with `--always` allows.  A question offers it, and `safety/gate/allowances.py` keeps it."""
+"""What an answer with `--always` allows.  A question offers it, and `stages/gate/allowances.py` keeps it."""
 
 from __future__ import annotations
 

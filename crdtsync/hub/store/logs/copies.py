@@ -17,8 +17,9 @@ import zstandard
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import packed_to_fit
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import EchoedEdit
 from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 

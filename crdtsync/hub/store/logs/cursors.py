@@ -12,7 +12,8 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.kit import codec
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import ChangeLog, LogPage, SegmentEnd
 from crdtsync.hub.store.state import State
 

@@ -12,8 +12,9 @@ from itertools import compress
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks, packed_to_fit
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 DAY = 86_400

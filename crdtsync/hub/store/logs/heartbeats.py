@@ -9,8 +9,9 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from crdtsync.hub.kit import codec
 from crdtsync.hub.spec import System
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.store.state import State
 

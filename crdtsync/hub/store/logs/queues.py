@@ -16,12 +16,13 @@ from operator import attrgetter
 from typing import Any
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import within_size
-from crdtsync.hub.runtime.tasks.steps import Signal
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.pieces import Missing, Pieces, Reference
 from crdtsync.hub.store.pii import Cipher, is_sealed
 from crdtsync.hub.store.state import ROW_BYTES_MAX, State
+from crdtsync.hub.tasks.steps import Signal
 
 MERGE = "merge"
 ENTRY_BYTES = 200_000

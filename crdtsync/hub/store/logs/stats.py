@@ -8,8 +8,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.hub.runtime.tasks.steps import Signal
 from crdtsync.hub.store.logs.histogram import Histogram
+from crdtsync.hub.tasks.steps import Signal
 
 CHANGES = (("in", "applied"), ("out", "delivered"))  # the directions and outcomes that change a record
 

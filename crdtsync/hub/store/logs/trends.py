@@ -11,8 +11,8 @@ from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.store import codec
 from crdtsync.hub.store.state import State
 
 LEVELS = "trends/levels/"  # + step

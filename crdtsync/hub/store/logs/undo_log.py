@@ -12,7 +12,8 @@ from typing import Any, Literal
 import zstandard
 from msgspec import Struct
 
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.kit import codec
+from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import Time
 from crdtsync.hub.store.state import State
 

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub.safety.gate.policy import Cause
+from crdtsync.hub.kit.gate_policy import Cause
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.state import State

@@ -14,8 +14,8 @@ from crdtsync.hub.connectors.mysql.charsets import Charsets
 from crdtsync.hub.connectors.mysql.row_events import BODY_AT, PLAIN, RowReader
 from crdtsync.hub.connectors.mysql.rows import compiled_columns
 from crdtsync.hub.connectors.mysql.table_maps import LoggedColumn, Type
+from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.packed import PackedEvent
-from crdtsync.hub.store import codec, compiled
 from tests.hub.connectors.mysql.support import ITEMS, flow, scan
 from tests.hub.connectors.mysql.test_values import OF_MARIADB, OF_MYSQL, VALUES, exactly
 

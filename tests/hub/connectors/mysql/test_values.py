@@ -9,7 +9,7 @@ import pytest
 
 from crdtsync.hub import Write
 from crdtsync.hub.kit.json_null import JSON_NULL
-from crdtsync.hub.stages.mapping.sameness import same
+from crdtsync.hub.mapping.sameness import same
 from tests.hub.connectors.mysql.support import flow, put, scan
 
 DOCUMENT = {"a": [1, -70_000, 2**63, -(2**40), 0.1, 1e20, True, None, "é\U0001f6d2"], "": {}, "long": "x" * 300}

@@ -4,8 +4,8 @@ import pytest
 
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors.postgres import values
+from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.packed import PackedEvent, event_row
-from crdtsync.hub.store import codec, compiled
 
 pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines pack rows")
 

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.store import codec
+from crdtsync.hub.kit import codec
 from tests.hub.connectors.test_postgres import AS_HISTORY, HISTORY, LONG_TEXT, put
 from tests.hub.servers.pgbouncer import PgBouncer
 from tests.hub.servers.postgres import execute

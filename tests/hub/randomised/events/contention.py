@@ -3,7 +3,7 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from crdtsync.hub.runtime.lifecycle.conditions import COPY_SCHEMA
+from crdtsync.hub.tasks.lifecycle.conditions import COPY_SCHEMA
 from tests.hub.randomised import commands
 from tests.hub.randomised.dialects import quoted
 from tests.hub.randomised.events.registry import event

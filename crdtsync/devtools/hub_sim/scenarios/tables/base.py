@@ -20,8 +20,8 @@ from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.connectors.numbering import pair_table_name
 from crdtsync.hub.operations import status, views
+from crdtsync.hub.rules.ids.pairs import SET_UP
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
-from crdtsync.hub.schema.ids.pairs import SET_UP
 from crdtsync.hub.store.state import State
 
 CONNECTION_FAULTS = ("lost response", "failed commit", "outage")

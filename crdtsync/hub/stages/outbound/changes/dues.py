@@ -15,11 +15,12 @@ from dataclasses import dataclass, field
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
-from crdtsync.hub.runtime.tasks.feeds import Changes
-from crdtsync.hub.runtime.tasks.steps import Signal
-from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.kit import codec
+from crdtsync.hub.mapping.pages import Item, Plan
+from crdtsync.hub.records.merged import VERSION_STEP
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.stages.core.lock import FairLock
-from crdtsync.hub.stages.core.pages import Item, Plan
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.changes.items import ChangeItems
 from crdtsync.hub.stages.outbound.changes.progress import Progress, Refusal
 from crdtsync.hub.stages.outbound.changes.reader import ChangeReader, Entry, Step
@@ -27,14 +28,14 @@ from crdtsync.hub.stages.outbound.delivery import Interrupted
 from crdtsync.hub.stages.outbound.dues import Due, Requests
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.outbound.weights import LARGE_BYTES_MAX
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
+from crdtsync.hub.store.feeds import Changes
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.change_log import ChangeLog, ends_prefix
 from crdtsync.hub.store.logs.change_starts import ERASURES
 from crdtsync.hub.store.logs.cursors import Cursor, PageMissing, Position
 from crdtsync.hub.store.pieces import Reference
-from crdtsync.hub.store.records.merged import VERSION_STEP
-from crdtsync.hub.store.records.stored import load_published
+from crdtsync.hub.tasks.steps import Signal
 
 READ_MIN = 200  # changes at a time, however small the flow's batches are
 VERSIONS_REQUESTS_MAX = 25  # at a time, for a table of versions.  Its batches are long, and each names up to 1,000 keys

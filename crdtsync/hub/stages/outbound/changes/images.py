@@ -17,11 +17,11 @@ from typing import Any, NamedTuple
 import zstandard
 from msgspec import Struct
 
+from crdtsync.hub.records.merged import is_parking_key, parking_key
+from crdtsync.hub.records.stored import read_merged, read_published
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
 from crdtsync.hub.store.logs.cursors import Cursor, UnreadPage
-from crdtsync.hub.store.records.merged import is_parking_key, parking_key
-from crdtsync.hub.store.records.stored import read_merged, read_published
 from crdtsync.hub.store.state import State
 
 KEYS_MAX = 100_000

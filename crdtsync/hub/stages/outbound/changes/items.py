@@ -7,8 +7,8 @@ from typing import Any, Literal
 from crdtsync.hub.connector import Transition, Write
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.json_null import as_none
-from crdtsync.hub.stages.core.pages import Invalid, Item
-from crdtsync.hub.stages.mapping.mapper import Mapper
+from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.mapping.pages import Invalid, Item
 from crdtsync.hub.stages.outbound.changes.images import Values
 from crdtsync.hub.stages.outbound.changes.reader import Step
 from crdtsync.hub.store import state

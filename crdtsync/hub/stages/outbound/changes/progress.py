@@ -14,9 +14,10 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit import codec
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.stages.outbound.changes.reader import Step
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import change_starts, cursors, dead_letters, queues
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.change_starts import Start

@@ -8,10 +8,10 @@ from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
+from crdtsync.hub.records.merged import VERSION_STEP
 from crdtsync.hub.stages.outbound.changes.images import Images, Lookahead, Values, changes_to_send
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog, change_id
 from crdtsync.hub.store.logs.cursors import Cursor, Ends, Position, UnreadPage
-from crdtsync.hub.store.records.merged import VERSION_STEP
 from crdtsync.hub.store.state import State
 
 OVERTAKEN = "It reached this node after later changes of its record had been sent, as happens after a failover."

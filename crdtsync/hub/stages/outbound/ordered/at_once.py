@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.row_locks import Locked
 from crdtsync.hub.kit.single_requests import Call, DeferredLook
-from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.ordered.locking import Locking
 from crdtsync.hub.stages.outbound.ordered.moving_parents import MovingParents

@@ -16,7 +16,7 @@ from functools import cached_property
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.whole_rows import WholeRow
-from crdtsync.hub.stages.core.pages import Invalid, Item
+from crdtsync.hub.mapping.pages import Invalid, Item
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import Delivery

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 
 from crdtsync.hub.kit.cycles import cycles_of
-from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.stages.outbound.ordered.tables import Tables, texts_of
 
 Group = list[tuple[str, Item]]  # each with its flow

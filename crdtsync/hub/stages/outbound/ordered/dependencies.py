@@ -5,12 +5,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence, Set
 
-from crdtsync.hub.runtime.lifecycle import conditions
-from crdtsync.hub.stages.merge import flow_conflicts
+from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.stages.outbound.batches import Reasons
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered.tables import Tables, first_copy_awaited_by
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds
+from crdtsync.hub.tasks.lifecycle import conditions
 
 log = logging.getLogger("crdtsync.hub")
 

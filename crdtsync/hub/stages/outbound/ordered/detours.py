@@ -17,7 +17,7 @@ from typing import Any
 from uuid import UUID
 
 from crdtsync.hub.connector import Result
-from crdtsync.hub.stages.core.pages import Item
+from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.stages.outbound import spare_keys
 from crdtsync.hub.stages.outbound.ordered.tables import Table, Tables
 

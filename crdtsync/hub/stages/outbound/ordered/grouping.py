@@ -8,8 +8,9 @@ from collections.abc import Iterator, Sequence, Set
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.runtime.tasks.worker import Worker
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Batches, Dues, Piece, Reasons
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered.cascades import Cascades
@@ -22,7 +23,6 @@ from crdtsync.hub.stages.outbound.ordered.tables import Tables
 from crdtsync.hub.stages.outbound.ordered.transaction import Compounds, Transaction
 from crdtsync.hub.stages.outbound.retries import Retries
 from crdtsync.hub.store import state
-from crdtsync.hub.store.records.stored import load_published
 
 BUSY_FILE_RECORDS = 1_000  # in one transaction.  SQLite has one lock, for which most applications wait only 5 s
 CATALOGUE_SECONDS = 60.0  # after which a write has the catalogue read again

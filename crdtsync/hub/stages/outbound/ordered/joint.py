@@ -14,8 +14,8 @@ from crdtsync import errors
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable
 from crdtsync.hub.kit.delivery_numbers import DeliveryNumber, Sender
 from crdtsync.hub.kit.row_locks import Locked
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.stages.core.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.stages.outbound.batches import BeforeWrite
 from crdtsync.hub.stages.outbound.writer import ITEM_ERRORS
 from crdtsync.hub.stages.partitions.dispatcher import PATIENCE_SECONDS

@@ -14,8 +14,8 @@ from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.row_locks import Locked, Purpose, RowLocks
 from crdtsync.hub.kit.single_requests import Call, SingleRequest
 from crdtsync.hub.kit.spelling import joined_key
-from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.batches import Part
 from crdtsync.hub.stages.outbound.delivery import FlowUnavailable
 from crdtsync.hub.stages.outbound.giving_way import GivingWay

@@ -12,13 +12,13 @@ from contextlib import suppress
 from functools import cached_property
 
 from crdtsync.hub.connector import Result
-from crdtsync.hub.stages.core.pages import Invalid, Item
+from crdtsync.hub.mapping.pages import Invalid, Item
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.outbound.batches import Dues, Piece
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered.tables import Reference, Tables
-from crdtsync.hub.store.records.places import Places
-from crdtsync.hub.store.records.stored import load_published
-from crdtsync.hub.store.records.work import Work
 from crdtsync.hub.store.state import State
 
 

@@ -14,8 +14,8 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterator
 
 from crdtsync.hub.kit.row_locks import Locked
-from crdtsync.hub.runtime.tasks.worker import Worker
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.worker import Worker
 from crdtsync.hub.stages.outbound.batches import Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.giving_way import GivingWay

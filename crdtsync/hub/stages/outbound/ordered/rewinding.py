@@ -10,14 +10,14 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.hub.safety.identity.restores import is_before_recovery
+from crdtsync.hub.records.merged import FORMER_MARK, VERSION_STEP, Merged
+from crdtsync.hub.records.stored import changed_since, read_merged, read_published
+from crdtsync.hub.stages.core.restores import is_before_recovery
 from crdtsync.hub.stages.outbound.ordered.window import Share, surviving_pages
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import UNKNOWN
 from crdtsync.hub.store.logs.change_log import Change, ChangeLog
 from crdtsync.hub.store.logs.cursors import UnreadPage
-from crdtsync.hub.store.records.merged import FORMER_MARK, VERSION_STEP, Merged
-from crdtsync.hub.store.records.stored import changed_since, read_merged, read_published
 from crdtsync.hub.store.state import State
 
 Rows = list[bytes | None]

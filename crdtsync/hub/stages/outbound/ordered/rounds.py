@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from crdtsync.hub.runtime.tasks.steps import Steps
-from crdtsync.hub.runtime.tasks.worker import WAKE, Worker
+from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.outbound.batches import Batch, BeforeWrite, Dues
 from crdtsync.hub.stages.outbound.delivery import Delivery, Interrupted
 from crdtsync.hub.stages.outbound.loop import DeliveryLoop
 from crdtsync.hub.stages.outbound.ordered.grouping import Grouping
 from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.partitions.seat import JointConnector, Round, Seat
+from crdtsync.hub.tasks.steps import Steps
 
 
 class RoundLoop(DeliveryLoop):

@@ -12,8 +12,8 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import TableDefinition, one_look
 from crdtsync.hub.kit.cycles import cycles_in_need
 from crdtsync.hub.kit.spelling import key_text
+from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.stages.core.pages import Item
 
 
 @dataclass(frozen=True)

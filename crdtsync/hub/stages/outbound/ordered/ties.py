@@ -19,11 +19,11 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.connector import Write
 from crdtsync.hub.kit.row_locks import RowLocks, RowName
-from crdtsync.hub.stages.core.pages import Invalid
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.ordered.tables import Tables, texts_of
 from crdtsync.hub.store.logs.change_log import Change, LogPage
-from crdtsync.hub.store.records.stored import load_published
 from crdtsync.hub.store.state import State
 
 Tie = tuple[object, ...]

@@ -22,7 +22,7 @@ from typing import Protocol
 
 from crdtsync.hub.connector import BrokenReference, Connector, Result, TransactionRefused, Unavailable
 from crdtsync.hub.kit.row_locks import lock_behind
-from crdtsync.hub.stages.core.pages import Invalid, Item
+from crdtsync.hub.mapping.pages import Invalid, Item
 from crdtsync.hub.stages.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.stages.outbound.giving_way import forbid_waits, send_or_queue

@@ -1,0 +1,25 @@
+"""The sync state of records, as the stages load and change it.
+
+A record is stored in one of two forms.  *Expanded*, it has a row for its merged state and a row for each link, and
+every rule applies to it.  *Settled*, it has one small row, on which the stages carry out ordinary changes directly.
+Whatever that row cannot express expands the record, and it settles again once it fits.  Both give the same results.
+
+| module           | job                                                                          |
+|------------------|------------------------------------------------------------------------------|
+| `merged`         | the merged state: the values that the hub publishes, and where they are from |
+| `record`         | an expanded record while a page is processed                                 |
+| `settled`        | the row of a settled record                                                  |
+| `settling`       | converts between the two forms                                               |
+| `stored`         | reads a record's row, in whichever form and format it is                     |
+| `shared_links`   | the links that a bulk creation stores once for a page of records             |
+| `rivals`         | what nodes have written concurrently for a record, as around a failover      |
+| `places`         | under which key a system has a record, while a rename has not reached it     |
+| `spellings`      | a system's own spellings of keys                                             |
+| `departures`     | where the records went that have left a key, for late movements              |
+| `joining`        | what counters had at the start, while a database is read for the first time  |
+| `counter_forms`  | for which fields the stored edits are parts of a sum                         |
+| `work`           | the records of one page: read once, changed in memory, committed once        |
+| `ledger_reads`   | a record's ledgers as the store has them now                                 |
+| `claims`         | the rows that are not the hub's, or whose writes wait                        |
+| `flow_conflicts` | the questions about a whole flow                                             |
+"""

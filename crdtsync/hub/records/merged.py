@@ -1,0 +1,166 @@
+"""The merged state of one record: the values that the hub publishes, and how it arrived at them.
+
+The structs are stored as lists of their fields, so only append.
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from typing import Any
+
+from msgspec import Struct
+
+from crdtsync.hub.kit import codec
+from crdtsync.hub.kit.trace_context import TraceMark
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import NEVER, Edit, Time
+
+VERSION_STEP = 1000  # the numbers in between are for deliveries that an operator asks for
+HOLDING = ("manual", "review", "error", "creation")  # kinds of open conflict that freeze a field
+WHOLE_RECORD = "*"  # in place of a field, for a conflict about all of them
+PARKING = "~moving-"  # starts the key of a parked record; see `stages/merge/renaming.py`
+FORMER_MARK = b"~former"  # shows without decoding that a row may have a `Former`
+
+
+def next_version(version: int, now: float) -> int:
+    """Microseconds since 1970, in steps, and always growing."""
+    return max(version + VERSION_STEP, int(now * 1e6) // VERSION_STEP * VERSION_STEP)
+
+
+def doubt_name(field: str, link: str) -> str:
+    """In place of a field, for a conflict about whether one link's level is a count.  It holds no other link."""
+    return f"{field}@{link}"
+
+
+def parking_key(key: str, version: int) -> str:
+    return PARKING + state.digest(key, version)[:16]
+
+
+def is_parking_key(key: str) -> bool:
+    return key.startswith(PARKING)
+
+
+class Moved(Struct, array_like=True, frozen=True):
+    """Under a key that a record has left: where it went.  Of a parked record: where it was, and who parked it."""
+
+    key: str
+    version: int
+    link: str = ""  # its prefix
+
+
+class Former(Struct, array_like=True, frozen=True):
+    """What a record had when it was deleted."""
+
+    version: int  # of the deletion
+    names: list[str]  # of its fields
+    mark: bytes = FORMER_MARK
+
+
+class Winner(Struct, array_like=True, gc=False):
+    """The edit that a field has its value from."""
+
+    system: str
+    time: Time
+
+
+class ConflictMark(Struct, array_like=True):
+    """A field's latest conflict."""
+
+    id: str
+    kind: str  # empty unless it is open
+    since: Time | None = None  # of one in the review queue: the time of its earlier side
+
+
+class Decision(Struct, array_like=True):
+    """A person's choice of a field's value."""
+
+    edit: Edit
+    system: str  # whose rank it has
+    replaced: dict[str, Time]  # by link, the time of the edit that it replaces
+
+
+class Published(Struct, array_like=True):
+    """What flows deliver.  The rows of both forms of a record start with these fields."""
+
+    version: int = 0  # 0: the hub has never had the record
+    time: Time = 0  # of the last change, in its source
+    correlation: str = ""
+    exists: bool = False  # as stored, false for a record that is withdrawn
+    erased: bool = False
+    values: dict[str, Any] = {}
+
+
+class Provenance(Struct, array_like=True):
+    """The fields of `Merged` that only merging needs.  They are packed by themselves, so that flows can skip them."""
+
+    winners: dict[str, Winner]
+    deleted_at: Time
+    store_edits: dict[str, Edit]
+    conflicts: dict[str, ConflictMark]
+    decisions: dict[str, Decision]
+    inputs: dict[str, str]
+    mirrored: dict[str, Edit] | None
+    last_settled: bytes | None = None
+    moved: Moved | None = None
+    withdrawn: bool = False
+    former: Former | None = None
+
+
+_provenance_of = attrgetter(*Provenance.__struct_fields__)
+
+
+class Merged(Published):
+    winners: dict[str, Winner] = {}  # by field
+    deleted_at: Time = NEVER  # edits up to this time belong to a record that was deleted
+    store_edits: dict[str, Edit] = {}  # made through the ordinary API
+    conflicts: dict[str, ConflictMark] = {}
+    decisions: dict[str, Decision] = {}
+    inputs: dict[str, str] = {}  # by link, its `Link.unmerged` at the last merge
+    traces: list[TraceMark] = []  # of the last edits, while tracing is on
+    # Only the node that runs a system writes the row of its link.  Until it has, the link is derived from one of these.
+    mirrored: dict[str, Edit] | None = None  # the edits of a link in the short form of format 1
+    last_settled: bytes | None = None  # the record's row before it expanded
+    moved: Moved | None = None
+    withdrawn: bool = False  # it exists, but its row has left a flow's filter, so one-way flows take it for deleted
+    former: Former | None = None
+
+    @property
+    def dropped_fields(self) -> list[str]:
+        """Those that it had before it was deleted and created again.  A system that missed the deletion has them."""
+        return [name for name in self.former.names if name not in self.values] if self.former else []
+
+    def open_conflict(self, name: str) -> str:
+        """The kind of the open conflict about a field, or ""."""
+        return self.conflicts[name].kind if name in self.conflicts else ""
+
+    def held(self, name: str) -> bool:
+        """Whether a field waits for a person.  Two-way systems keep their own values meanwhile."""
+        return bool(self.conflicts and self.holding(name))
+
+    def held_in(self, link: str, name: str) -> bool:
+        """Like `held`, and also while a person has to say whether this link's level is a count."""
+        return bool(self.conflicts and (self.holding(name) or self.open_conflict(doubt_name(name, link))))
+
+    def holding(self, name: str) -> str:
+        """The id of the conflict that a field waits for, or ""."""
+        return next(
+            (self.conflicts[each].id for each in (WHOLE_RECORD, name) if self.open_conflict(each) in HOLDING), ""
+        )
+
+    def time_of(self, name: str) -> Time:
+        """Of the edit that a field has its value from."""
+        return self.winners[name].time if name in self.winners else NEVER
+
+    def current_traces(self) -> list[TraceMark]:
+        """None, once an edit without a trace has followed."""
+        return self.traces if self.traces and self.traces[-1].version == self.version else []
+
+    def pack(self) -> bytes:
+        """The row of an expanded record: the fields of `Published`, the packed `Provenance`, and any traces."""
+        provenance = _provenance_of(self)
+        # A hub of format 1 refuses the last three fields.
+        packed = codec.pack(provenance if self.moved or self.withdrawn or self.former else provenance[:-3])
+        is_shown = self.exists and not self.withdrawn
+        row = [self.version, self.time, self.correlation, is_shown, self.erased, self.values, packed]
+        traces = self.current_traces()
+        return codec.pack([*row, traces] if traces else row)

@@ -1,0 +1,277 @@
+"""Under which key a system has a record, while that is not the record's key.
+
+A rename moves a record in the hub at once, and leaves a note for each system that still has it under the old key.  The
+system's events under that key then go to the record, and ordinary writes of both keys wait.
+`stages/outbound/moves.py` moves the row, and the note goes.  A system that is only read keeps it until it renames the
+row itself.
+
+- Notes follow the record, so a chain of renames is one move.  Each has the time of its rename, so that the later of two
+  concurrent renames wins.
+- A key that a row has left keeps the version of that event, and an event up to a log's last change of key is a repeat.
+  Otherwise a page that is read again would rename twice, or edit the wrong record.
+- The commit that ends a move gives the link the echo's version, so that the deletion of the key's former row is not
+  read again.
+- A row in the way is deleted only if the hub still owes the target that deletion.
+- The verification of a gap finishes the moves whose rows have left, and starts again if a differing record is renamed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit import codec
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.records.merged import is_parking_key
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import Time, Version
+from crdtsync.hub.store.logs import cursors, dead_letters
+from crdtsync.hub.store.state import State
+
+
+class Move(Struct, array_like=True, frozen=True):
+    """The hub's change of a row's key.  It is stored before it is sent, and repeated until it is answered."""
+
+    to: str  # empty: the row is being deleted
+    answered: float = 0  # when.  In a system that is read, the move lasts until its events show it
+    version: Version = None  # of the row after the move
+
+
+class Refusal(Struct, array_like=True, frozen=True):
+    letter: str  # the id of its dead letter
+    reason: str
+    time: float
+
+
+class Place(Struct, array_like=True, frozen=True):
+    """What is out of the ordinary about one key.  It is stored as a list of these fields, so only append."""
+
+    # About the system's row under this key.
+    records: tuple[str, ...] = ()  # the records that it belongs to, earliest first.  Several rows can share a key
+    doomed: bool = False  # its record was deleted, and another has that record's key now
+    move: Move | None = None
+    awaits: str = ""  # the key of a row that is being moved here
+    refusal: Refusal | None = None
+    claimed: bool = False  # the system has put the row here, but another record has this key in the hub
+    # About the hub's record with this key.
+    location: str = ""  # the system's key for it
+    change: str = ""  # identifies the last change.  The key is delivered after that, and then the place is removed
+    # About the system's row again.
+    carried: bool = False  # a change of its parent's key brings it here; see `stages/outbound/carried_rows.py`
+    # About the record again.
+    renamed_at: Time = 0  # while it has a `location`: when another system gave it this key
+
+    @property
+    def is_taken(self) -> bool:
+        """Whether no other row can be moved to this key."""
+        return bool(self.records or self.doomed or self.awaits or self.move)
+
+    @property
+    def is_moving(self) -> bool:
+        return self.is_taken or bool(self.location)
+
+
+ORDINARY = Place()
+_decode = codec.decoder(Place)
+
+
+class Places:
+    """Of one link or one-way flow, in one unit of work.  A unit that changes them has to be atomic."""
+
+    def __init__(self, work: Work, route: Route) -> None:
+        self._work, self._route = work, route
+        self._count = state.PLACES + route.places  # the row has the number of places
+        self._prefix = self._count + "/"
+        self._last_change = state.KEYS_CHANGED + route.places
+
+    # -- reading
+
+    @property
+    def any(self) -> bool:
+        return bool(self._work.cached(self._count))
+
+    def get(self, key: str) -> Place:
+        place: Place | None = self._work.cached(self._prefix + key, _decode) if self.any else None
+        return place or ORDINARY
+
+    def all_keys(self, beginning: str = "") -> Iterator[str]:
+        return (row.removeprefix(self._prefix) for row in self._work.state.bucket.keys(self._prefix + beginning))
+
+    def among(self, keys: Sequence[str]) -> list[str]:
+        """Those of the keys that have a place in the store."""
+        if not self.any:
+            return []
+        rows = self._work.state.rows.packed(self._prefix, keys)
+        return [key for key, row in zip(keys, rows, strict=True) if row is not None]
+
+    def writable(self, keys: Sequence[str]) -> tuple[Sequence[str], list[str]]:
+        """(the keys that ordinary writes may use, the keys that have a place)."""
+        placed = self.among(keys)
+        moving = {key for key in placed if self.is_moving(key)}
+        return [key for key in keys if key not in moving] if moving else keys, placed
+
+    def is_moving(self, key: str) -> bool:
+        """Whether the record with this key, and the system's row with this key, may be different things."""
+        return self.get(key).is_moving
+
+    def records_at(self, key: str) -> list[str]:
+        """The records that the system's rows under a key belong to."""
+        place = self.get(key)
+        if place.records or place.doomed or place.awaits or place.location or is_parking_key(key):
+            return list(place.records)
+        return [key]
+
+    def record_key(self, spelled: str) -> str | None:
+        """The record that a row belongs to, by the key that was read from the row.  None if it belongs to none."""
+        records = self.records_at(Spellings(self._work, self._route).key_of(spelled))
+        return records[-1] if records else None
+
+    def system_key(self, key: str) -> str | None:
+        """Where the system has a record, or would get it.  None while another row is in that place."""
+        return self.get(key).location or (key if key in self.records_at(key) else None)
+
+    @property
+    def last_change(self) -> Version:
+        """The version in the system's log in which a row last left its key, or None."""
+        return self._work.cached(self._last_change)
+
+    # -- changing
+
+    def note_change(self, version: Version) -> None:
+        if self.last_change is None or version > self.last_change:
+            self._work.late[self._last_change] = version
+
+    def put(self, key: str, place: Place) -> None:
+        if place.records == (key,):
+            place = replace(place, records=(), claimed=False)
+        if place.carried and not place.is_taken:
+            place = replace(place, carried=False)
+        if place == self.get(key):
+            return
+        if self._route.moves_rows:
+            self._store(key, replace(place, change=self._work.clock.unique_id()))
+        else:
+            self._store(key, place if place.is_moving else ORDINARY)
+
+    def delivered(self, key: str, change: str) -> None:
+        """Remove a place that only says that its key is due, unless it has changed again."""
+        if self.get(key).change == change:
+            self._store(key, ORDINARY)
+
+    def _store(self, key: str, place: Place) -> None:
+        count = (self._work.cached(self._count) or 0) + (place != ORDINARY) - (self.get(key) != ORDINARY)
+        self._work.late[self._prefix + key] = None if place == ORDINARY else place
+        self._work.late[self._count] = count or None
+
+    def follow(self, key: str, new_key: str, time: Time) -> None:
+        """A record has a new key in the hub.  Its row stays where it is.  `time` is that of the rename."""
+        location = self.system_key(key)
+        if location is None:
+            return
+        records = tuple(new_key if each == key else each for each in self.records_at(location))
+        self._set_location(key, "")
+        self.put(location, replace(self.without_refusal(location), records=records))
+        self._set_location(new_key, location, time)
+
+    def relocate(self, key: str, location: str) -> None:
+        """The system has a record under another key now."""
+        renamed_at = self.get(key).renamed_at
+        self.release(key)
+        place = self.get(location)
+        self.put(location, replace(place, records=(*place.records, key)))
+        self._set_location(key, location, renamed_at)
+
+    def release(self, key: str) -> None:
+        """The system no longer has a row for a record."""
+        if (location := self.system_key(key)) is not None:
+            others = tuple(each for each in self.get(location).records if each != key)
+            self.abandon_move(location)
+            self.put(location, replace(self.without_refusal(location), records=others, claimed=False))
+            self._set_location(key, "")
+
+    def doom(self, key: str) -> None:
+        """Have the row of a deleted record removed, since the record's key is needed for another."""
+        if (location := self.system_key(key)) is not None:
+            others = tuple(each for each in self.get(location).records if each != key)
+            self._set_location(key, "")
+            self.put(location, replace(self.without_refusal(location), records=others, doomed=not others))
+
+    def start_move(self, location: str, to: str, *, carried: bool = False) -> None:
+        self.put(location, replace(self.get(location), move=Move(to)))
+        if to:
+            self.put(to, replace(self.get(to), awaits=location, carried=carried))
+
+    def abandon_move(self, location: str) -> None:
+        if (move := self.get(location).move) is not None:
+            self.put(location, replace(self.get(location), move=None))
+            if move.to:
+                self.put(move.to, replace(self.get(move.to), awaits=""))
+
+    def finish_move(self, location: str, to: str) -> None:
+        """Whatever was under a key is under `to` now, or has been deleted if that is empty."""
+        doomed, records = self.get(location).doomed, self.records_at(location)
+        carried = bool(to) and self.get(to).carried
+        self.abandon_move(location)
+        for key in records:
+            if to:
+                self.relocate(key, to)
+            else:
+                self.release(key)
+        if doomed:
+            self.put(location, replace(self.without_refusal(location), doomed=False))
+        if doomed and to:
+            self.put(to, replace(self.get(to), doomed=True))
+        if carried:
+            self.put(to, replace(self.get(to), carried=True))
+
+    def without_refusal(self, location: str) -> Place:
+        """The place without its refusal, whose dead letter is removed."""
+        place = self.get(location)
+        if place.refusal is not None:
+            self._work.late[state.DEAD_LETTERS + place.refusal.letter] = None
+        return replace(place, refusal=None)
+
+    def _set_location(self, key: str, location: str, renamed_at: Time = 0) -> None:
+        if location == key:
+            location, renamed_at = "", 0
+        self.put(key, replace(self.get(key), location=location, renamed_at=renamed_at))
+
+
+def copy_places(store: State, name: str, to: str) -> None:
+    """Replace the places of one `Route.places` with those of another.  No task may be using either."""
+    drop_places(store, to)
+    prefix, count = f"{state.PLACES}{name}/", 0
+    for some in chunks(store.bucket.items(prefix)):
+        store.rows.put_packed({f"{state.PLACES}{to}/{row.key.removeprefix(prefix)}": row.value for row in some})
+        count += len(some)
+    if count:
+        store.rows.put(state.PLACES + to, count)
+
+
+def drop_places(store: State, name: str) -> None:
+    """`name` is a `Route.places`."""
+    if store.rows.get(state.PLACES + name) is not None:
+        store.rows.delete(state.PLACES + name)
+    store.rows.delete_all(list(store.bucket.keys(f"{state.PLACES}{name}/")))
+
+
+def may_have_row(work: Work, route: Route, record: Record) -> bool:
+    """Whether a one-way flow has yet to deliver a record's last change.
+
+    Once it has delivered a deletion, a row with the key is the target's own.
+    """
+    merged, flow, place = record.merged, route.flow, Places(work, route).get(record.key)
+    if place.location:
+        return True
+    if not merged.version or merged.moved is not None:
+        return False
+    if place.change or work.get(state.DEAD_LETTERS + dead_letters.delivery_id(flow, record.key)):
+        return True
+    cursor = cursors.load(work.state, flow.name, route.fingerprint)
+    return cursor is None or cursors.may_lack(work.state, cursor, merged.version)

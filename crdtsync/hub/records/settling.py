@@ -1,0 +1,186 @@
+"""Converts a record between its expanded and its settled form.
+
+`settle` checks its result by expanding it again, so a state that the settled form cannot express stays expanded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from crdtsync.hub.records.merged import Merged, Winner
+from crdtsync.hub.records.settled import Creation, Settled, SettledLink
+from crdtsync.hub.spec import STORE
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, UNKNOWN, Edit, Time, fields_of
+from crdtsync.hub.store.links.link import Link, Written
+
+
+def system_of(link_name: str) -> str:
+    return link_name.partition(".")[0]
+
+
+# -- expanding
+
+
+def expand(settled: Settled) -> tuple[Merged, dict[str, Link]]:
+    """The merged state, and the links by name.  They share no container with `settled`."""
+    links = {link.name: _expanded_link(settled, index) for index, link in enumerate(settled.links)}
+    systems = [system_of(link.name) for link in settled.links]
+    winners = {name: Winner(systems[settled.winners.get(name, 0)], settled.time_of(name)) for name in settled.values}
+    winners[EXISTS] = Winner(systems[0], settled.created)
+    merged = Merged(settled.version, settled.time, settled.correlation, True, False, dict(settled.values), winners)
+    merged.store_edits = links.pop(STORE, Link()).edits
+    merged.conflicts = {name: replace(mark) for name, mark in settled.conflicts.items()}
+    merged.traces = list(settled.traces)
+    return merged, links
+
+
+def _expanded_link(settled: Settled, index: int) -> Link:
+    short, values = settled.links[index], settled.values
+    link = Link(short.version, ref=short.ref, synced=short.synced)
+    if short.creation not in (Creation.SENT, Creation.ANSWERED):
+        link.known = {**short.known(values), EXISTS: True}
+    original = [name for name in values if name not in settled.winners and name not in short.lacks]
+    if short.created is not None:
+        link.edits = {name: _first_edit(values[name], short.created) for name in original}
+        link.edits[EXISTS] = _first_edit(True, short.created)
+    for name, edit in short.edits.items():
+        has_records_value = settled.winners.get(name) == index and edit.value is None
+        link.edits[name] = replace(edit, value=values[name] if has_records_value else edit.value)
+    if short.creation is not Creation.NONE:
+        _expand_creation(settled, short.creation, original, link)
+    for name, seen in short.seen.items():
+        link.written[name] = _arrived(link.known.get(name), seen)
+    for name, pending in short.pending.items():
+        link.written[name] = Written(pending.value, pending.value, pending.time, link.written[name].seen)
+        link.pending[name] = pending.value
+        if pending.version is not None:
+            link.pending_versions[name] = pending.version
+    return link
+
+
+def _expand_creation(settled: Settled, creation: Creation, original: list[str], link: Link) -> None:
+    """Add what the hub's creation of the record has written."""
+    values, echoed = settled.values, creation in (Creation.ECHOED, Creation.DONE)
+    if creation is Creation.DONE:
+        link.written = {name: _arrived(link.known[name], settled.time_of(name)) for name in original}
+    elif creation is Creation.ANSWERED:
+        link.written = {name: Written(value, value, settled.time_of(name)) for name, value in values.items()}
+        link.pending = {**values, EXISTS: True}
+    else:
+        link.written = {name: Written() for name in values}
+    link.written[EXISTS] = Written(True, True, settled.created, settled.created if echoed else NEVER)
+
+
+def _first_edit(value: Any, created: Time) -> Edit:
+    return Edit(BLANK if value is None else created, value, None, NEVER)
+
+
+def _arrived(known: Any, time: Time) -> Written:
+    """A write that the system has stored unchanged, and echoed.  Its value no longer matters."""
+    return Written(known, known, time, time)
+
+
+# -- settling
+
+
+def settle(merged: Merged, links: Mapping[str, Link], counters: Container[str] = ()) -> Settled | None:
+    """The settled form of a record, or None if it has none.  `links` are all that it has, by name."""
+    if not merged.exists or merged.deleted_at != NEVER or merged.decisions or EXISTS not in merged.winners:
+        return None
+    if any(mark.kind for mark in merged.conflicts.values()):
+        return None
+    if not all(_is_at_rest(link, merged.inputs.get(name)) for name, link in links.items()):
+        return None
+    wanted = {name: essentials(link) for name, link in links.items()}
+    editors = dict(wanted)
+    if merged.store_edits:
+        editors[STORE] = Link(known={**merged.values, EXISTS: True}, edits=merged.store_edits)
+    settled = _compress(merged, editors, counters)
+    if settled is None:
+        return None
+    plain = replace(merged, inputs={}, traces=settled.traces, mirrored=None, last_settled=None)
+    return settled if expand(settled) == (plain, wanted) else None
+
+
+def _is_at_rest(link: Link, merged_input: str | None) -> bool:
+    """Whether the system has the record, no write to it is in flight, and its edits are merged."""
+    busy = link.pending or link.intent or link.history or link.refused or link.versions
+    return not busy and link.known.get(EXISTS) is True and link.unmerged in ("", merged_input)
+
+
+def essentials(link: Link) -> Link:
+    """A link without what has no effect any more.  The settled form keeps exactly this."""
+    written = dict(link.written)
+    for name, write in link.written.items():
+        is_known = name in link.known or write.value is None
+        if name != EXISTS and is_known and write.value == write.stored and write.time == write.seen:
+            written[name] = _arrived(link.known.get(name), write.seen)
+    return replace(link, written=written, correlation="", unmerged="", traces=[])
+
+
+def _compress(merged: Merged, links: dict[str, Link], counters: Container[str]) -> Settled | None:
+    creator = _winning_link(merged, links, EXISTS)
+    if creator is None:
+        return None
+    names = [creator, *(name for name in links if name != creator)]
+    settled = Settled(merged.version, merged.time, merged.correlation, True, False, merged.values)
+    settled.links = [_short_link(name, links[name], merged.values) for name in names]
+    settled.conflicts, settled.traces = merged.conflicts, merged.current_traces()
+    for field in merged.values:
+        winner = _winning_link(merged, links, field, is_counter=field in counters)
+        if winner is None:
+            return None
+        if winner == creator and _is_original(settled, field):
+            for link in settled.links:
+                link.edits.pop(field, None)
+                link.seen.pop(field, None)
+        else:
+            settled.winners[field] = index = names.index(winner)
+            edits = settled.links[index].edits
+            if edits[field].value == merged.values[field]:
+                edits[field] = replace(edits[field], value=None)
+    return settled
+
+
+def _winning_link(merged: Merged, links: dict[str, Link], field: str, *, is_counter: bool = False) -> str | None:
+    value = True if field == EXISTS else merged.values[field]
+    for name, link in links.items():
+        edit = link.edits.get(field)
+        if edit is None or not (is_counter or edit.value == value):
+            continue
+        if Winner(system_of(name), edit.time) == merged.winners.get(field):
+            return name
+    return None
+
+
+def _short_link(name: str, link: Link, values: dict[str, Any]) -> SettledLink:
+    """With an explicit state of every field."""
+    known = fields_of(link.known)
+    return SettledLink(
+        name,
+        link.version,
+        link.synced,
+        link.ref,
+        created=link.edits[EXISTS].time if EXISTS in link.edits else None,
+        creation=Creation.DONE if EXISTS in link.written else Creation.NONE,
+        edits=fields_of(link.edits),
+        seen={field: write.seen for field, write in link.written.items() if field != EXISTS},
+        differs={field: value for field, value in known.items() if values.get(field, UNKNOWN) != value},
+        lacks=[field for field in values if field not in known],
+    )
+
+
+def _is_original(settled: Settled, field: str) -> bool:
+    """Whether every link's state of a field follows from the record's creation."""
+    value = settled.values[field]
+    time = BLANK if value is None else settled.created
+    for link in settled.links:
+        has_field = field not in link.lacks
+        edit = _first_edit(value, link.created) if has_field and link.created is not None else None
+        seen = time if has_field and link.creation is Creation.DONE else None
+        if (link.edits.get(field), link.seen.get(field)) != (edit, seen):
+            return False
+    return field not in settled.links[0].lacks

@@ -1,0 +1,13 @@
+"""What the stages consult about a system or a record.  Nothing here has a task of its own, or uses a stage.
+
+| module or folder | job                                                                     |
+|------------------|-------------------------------------------------------------------------|
+| `identity`       | recognises each system, and notices a restored system or a restored hub |
+| `ids`            | translates the ids that each database generates                         |
+| `migrations`     | notices what migrations do to the tables that are read                  |
+| `privacy`        | withholds what consent and regions forbid                               |
+| `triggers`       | finds which of an application's triggers need a guard                   |
+| `uncopied`       | names what a copy of a schema leaves out                                |
+| `roles`          | decides which node runs each system, and which one merges               |
+| `extension`      | defines where `commerce` extends the stages                             |
+"""

@@ -1,0 +1,57 @@
+"""Makes the connector that the hub's tasks use: that of the system, wrapped if it has local ids."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from crdtsync.hub.config.checks import connector_with_state
+from crdtsync.hub.config.ids import field_of, id_columns
+from crdtsync.hub.connector import Connector
+from crdtsync.hub.connectors.sequences import WritesBesideSequences
+from crdtsync.hub.kit.terms import current_term
+from crdtsync.hub.rules.ids import apis
+from crdtsync.hub.rules.ids.ranges.claims import own_ids
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store.state import State
+
+
+def connect(
+    config: HubConfig, system: str, store: State, has_record: Callable[[Flow, str], bool] | None = None
+) -> Connector:
+    """A new instance of a system's connector, which reads and writes records under the hub's keys."""
+    connector = connector_with_state(config, system, store)
+    connector.term = current_term.get()
+    connector.existing_records = partial(apis.records_after_first_copies, config, store)
+    if has_record is not None:
+        connector.has_record = has_record
+    if isinstance(connector, WritesBesideSequences):
+        connector.own_ids = partial(own_ids, config, store)
+        if has_record is not None:
+            connector.set_column = partial(_set_column, config, store, has_record)
+    if not id_columns(config, system):
+        return connector
+    from crdtsync.hub.rules.ids.translator import Translator  # only a hub with local ids loads its modules
+
+    return Translator(config, store, connector, matches_rows=has_record is not None)
+
+
+def _set_column(
+    config: HubConfig,
+    store: State,
+    has_record: Callable[[Flow, str], bool],
+    flow: Flow,
+    key: str,
+    column: str,
+    value: Any,
+) -> bool:
+    """As a service's edit.  In the answer to a write, the value would pass for the system's form of null."""
+    field = field_of(flow, column)
+    if (
+        not (field and config.two_way(flow) and has_record(flow, key))
+        or config.whole.entities[flow.entity].is_partitioned
+    ):
+        return False
+    store.bucket.map(f"{flow.entity}:{key}")[field] = value
+    return True

@@ -1,0 +1,171 @@
+"""Tells the rows that the hub has written to a one-way copy from those that the copy has made itself.
+
+Such a copy has no links.  While the hub was behind or stopped, it may have given a new row the id that the source has
+given to another.  What the hub has certainly delivered decides first, and then the values that the record has had.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+from typing import Any
+
+from crdtsync.hub.connector import Event
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.mapping.pages import chunks
+from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.rules.ids.keys import as_id
+from crdtsync.hub.rules.ids.restores import likeness
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import decisions
+from crdtsync.hub.store.inventory.decisions import Copy
+from crdtsync.hub.store.links.edit import Snapshot
+from crdtsync.hub.store.logs.change_log import Change, ChangeLog
+from crdtsync.hub.store.state import State
+
+PAGE = 1000
+
+Row = dict[str, Any]
+
+
+class History:
+    """What the change log has of one record."""
+
+    def __init__(self, copy: Copy, *, is_whole: bool = False) -> None:
+        """`is_whole`: the log has every change that may not have reached the copy."""
+        self._copy, self._is_whole, self._changes = copy, is_whole, list[Change]()
+        self._under_former_keys: list[Change] = []  # only those that may not have reached the copy
+
+    @staticmethod
+    def of(store: State, entity: str, copy: Copy, keys: Collection[str]) -> dict[str, History]:
+        """By key.  It reads the log once for all, and again for each step of the longest chain of due renames."""
+        log = ChangeLog(store)
+        is_whole = log.start(entity) * 1e6 <= copy.delivered_until  # versions are microseconds
+        found = {key: History(copy, is_whole=is_whole) for key in keys}
+        for entry in log.entries(entity, mentioning=keys) if keys else ():
+            if entry.change.key in found:
+                found[entry.change.key]._changes.append(entry.change)
+        renames = {each: rename for each in found.values() if (rename := _last_rename(each._undelivered))}
+        while renames:
+            renames = History._follow_back(log, entity, renames)
+        return found
+
+    @staticmethod
+    def _follow_back(log: ChangeLog, entity: str, renames: dict[History, Change]) -> dict[History, Change]:
+        """Add the changes under the key that each record had before its rename.  Return the renames before those."""
+        keys = {rename.other_key for rename in renames.values()}
+        logged = (entry.change for entry in log.entries(entity, mentioning=keys) if entry.change.key in keys)
+        by_key, earlier = grouped(logged, lambda change: change.key), dict[History, Change]()
+        for history, rename in renames.items():
+            versions = range(history._copy.delivered_until, min(rename.other_version + 1, rename.version))
+            changes = _of_last_holder([each for each in by_key.get(rename.other_key, ()) if each.version in versions])
+            history._under_former_keys += changes
+            if previous := _last_rename(changes):
+                earlier[history] = previous
+        return earlier
+
+    @property
+    def _undelivered(self) -> list[Change]:
+        return [change for change in self._changes if change.version >= self._copy.delivered_until]
+
+    @property
+    def may_be_undelivered(self) -> bool:
+        """Whether the copy may never have got the record."""
+        return bool(self._undelivered) and self._undelivered[0].kind == "create"
+
+    @property
+    def was_never_seen(self) -> bool:
+        """For a record with a recent deletion: whether the hub has read that together with its creation."""
+        return self._is_whole and not self._undelivered
+
+    def may_be_behind_in(self, field: str) -> bool:
+        """Whether the copy may still have an earlier value of the field."""
+        return any(field in (change.old or ()) for change in self._under_former_keys + self._undelivered)
+
+    @property
+    def possible_values(self) -> list[Snapshot]:
+        """What the copy can have from the hub, beside the present values.  Each has only some fields."""
+        changes = self._under_former_keys + self._undelivered
+        return [values for change in changes for values in (change.old, change.new) if values]
+
+    @property
+    def last_values(self) -> Snapshot:
+        """Of a record that is deleted.  Empty if the log has lost them."""
+        return next((change.old or {} for change in reversed(self._changes) if change.kind == "delete"), {})
+
+
+def _of_last_holder(changes: list[Change]) -> list[Change]:
+    """Of the changes under one key, return those of the last record that has had the key.
+
+    A key passes to another record when one moves to it (`rename`) or away from it (`vacate`).  The result begins with
+    the last such move, since earlier changes belong to another record.
+    """
+    moves = [place for place, change in enumerate(changes) if change.kind in ("rename", "vacate")]
+    return changes[moves[-1] :] if moves else changes
+
+
+def _last_rename(changes: list[Change]) -> Change | None:
+    """Of the changes under one key, return the rename that has brought its present record there, if any."""
+    return next((change for change in _of_last_holder(changes) if change.kind == "rename"), None)
+
+
+def is_alike(config: HubConfig, flow: Flow, states: list[Snapshot], row: Row) -> bool:
+    """Whether most of a row's values are those of a record."""
+    is_same = likeness(config, flow, states, row)
+    return 2 * sum(is_same.values()) > len(is_same) or not is_same
+
+
+class DeliveredIds:
+    """Of one copy whose entity has had shared keys, and gets local ids."""
+
+    def __init__(self, config: HubConfig, store: State, flow: Flow, column: str, copy: Copy) -> None:
+        self._config, self._store, self._flow, self._column, self._copy = config, store, flow, column, copy
+        self._highest = 0  # of the rows that are certainly the hub's
+        self._doubtful: list[int] = []  # they are the hub's if it has written a higher id
+
+    def pages(self, rows: Iterable[Iterable[Event]]) -> Iterator[list[int]]:
+        """The ids that stand for the records with these keys.  `rows` are pages of the whole table."""
+        for page in rows:
+            by_key = {str(id): each.data for each in page if (id := as_id(each.data.get(self._column))) is not None}
+            ids = [int(key) for key in self._written(by_key)]
+            self._highest = max([self._highest, *ids])
+            yield ids
+        yield from chunks((id for id in self._doubtful if id < self._highest), PAGE)
+
+    def lacking(self, with_rows: Callable[[list[int]], set[int]]) -> Iterator[list[int]]:
+        """After `pages`: the ids of records whose rows are missing, and that no new row of the copy can get."""
+        prefix = state.merged_prefix(self._flow.entity)
+        ids = (as_id(name.removeprefix(prefix)) for name in self._store.bucket.keys(prefix))
+        for some in chunks((id for id in ids if id is not None and id < self._highest), PAGE):
+            missing = sorted(set(some) - with_rows(some))
+            records = load_published(self._store, self._flow.entity, map(str, missing))
+            yield [id for id, record in zip(missing, records, strict=True) if record.exists]
+
+    def _written(self, rows: dict[str, Row]) -> list[str]:
+        own = decisions.own_rows(self._store, self._flow, rows)
+        records = dict(zip(rows, load_published(self._store, self._flow.entity, rows), strict=True))
+        known = {key: record for key, record in records.items() if record.version and key not in own}
+        certain = [key for key, record in known.items() if self._is_certain(record, rows[key])]
+        histories = History.of(self._store, self._flow.entity, self._copy, known.keys() - certain)
+        return certain + [key for key, each in histories.items() if self._is_written(key, known[key], each, rows[key])]
+
+    def _is_certain(self, record: Published, row: Row) -> bool:
+        if not record.exists:
+            return not self._copy.deletes
+        return record.version < self._copy.delivered_until or self._is_equal(record.values, row)
+
+    def _is_equal(self, values: Snapshot, row: Row) -> bool:
+        return all(likeness(self._config, self._flow, [values], row).values())
+
+    def _is_written(self, key: str, record: Published, history: History, row: Row) -> bool:
+        if record.version < self._copy.delivered_until:  # a deletion, which the copy may have refused
+            return bool(history.last_values) and self._is_equal(history.last_values, row)
+        if record.exists and not history.may_be_undelivered:
+            return True
+        if not record.exists and history.was_never_seen:
+            return False
+        if is_alike(self._config, self._flow, [record.values, *history.possible_values], row):
+            return True
+        self._doubtful.append(int(key))
+        return False

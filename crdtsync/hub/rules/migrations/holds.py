@@ -1,0 +1,102 @@
+"""The tables of a system that wait because of a migration.  All nodes read this one small row.
+
+- A *held* table is neither read nor written, nor are its copies written.  Its events are dropped, and it is verified
+  once the hold has ended.
+- Each loosened rule and each other type raises the *revision* of its table.  A copy is not written until it has
+  followed that revision.  The revision is stored before the rows that came after the migration.
+- A *lost key* is a foreign key or a cascade that the system has given up.  Another system may have it until its own
+  migration; see `lost_keys.py`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from crdtsync.hub.kit import codec
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import CONDITIONS, Reason
+
+HOLDS = state.ROOT + "migrations/"  # + system: its `Holds`
+
+
+class Hold(Struct, frozen=True):
+    condition: str  # its name
+    table: str
+    advice: str  # what a person can do
+
+    @property
+    def reason(self) -> Reason:
+        return CONDITIONS.get(self.condition, conditions.MIGRATION).about(self.table)
+
+
+class Question(Struct, frozen=True):
+    """A `Doubt`, with the id of its conflict."""
+
+    table: str
+    column: str
+    name: str
+    id: str
+
+
+class LostKey(Struct, frozen=True):
+    child: str  # an entity
+    fields: tuple[str, ...]
+    parent: str  # an entity
+    former: str  # its `ON DELETE`
+    present: str  # the same.  Empty if there is no foreign key now
+    at: float  # when the hub noticed the change
+    is_in_copy: bool  # the hub has created the table, so the change follows another system's
+
+
+class Holds(Struct):
+    """It is stored as a dict.  Its own dicts are by entity."""
+
+    held: dict[str, Hold] = {}
+    revisions: dict[str, int] = {}
+    converted: dict[str, int] = {}  # the last revisions that have changed a type without widening it
+    followed: dict[str, int] = {}  # the revisions of their models that this system's copies have followed
+    questions: list[Question] = []  # also those that are answered, until their tables have no open one
+    lost_keys: list[LostKey] = []
+    looks: int = 0  # how many have found a change
+    mark: Any = None  # see `Identities`
+
+
+def load_holds(store: State, system: str) -> Holds:
+    return msgspec.convert(store.rows.get(HOLDS + system, {}), Holds)
+
+
+def store_holds(store: State, system: str, holds: Holds) -> None:
+    store.rows.put(HOLDS + system, msgspec.to_builtins(holds))
+
+
+class HoldReader:
+    """Decodes a row only when it has changed.  Any thread may call."""
+
+    def __init__(self, store: State) -> None:
+        self._store = store
+        self._last: dict[str, tuple[bytes | None, Holds]] = {}  # by system
+
+    def of(self, system: str) -> Holds:
+        (packed,) = self._store.rows.packed(HOLDS, [system])
+        if (last := self._last.get(system)) is None or last[0] != packed:
+            last = self._last[system] = packed, msgspec.convert(codec.unpack(packed) if packed else {}, Holds)
+        return last[1]
+
+    def reason_to_wait(self, flow: Flow) -> Reason | None:
+        """The check of a flow that writes to a table."""
+        own = self.of(flow.system)
+        if hold := own.held.get(flow.entity):
+            return hold.reason
+        if not flow.table_like or flow.dry_run:
+            return None
+        model = self.of(flow.table_like)
+        if hold := model.held.get(flow.entity):
+            return hold.reason
+        is_behind = model.revisions.get(flow.entity, 0) > own.followed.get(flow.entity, 0)
+        return conditions.COPY_SCHEMA.about(flow.table_like) if is_behind else None

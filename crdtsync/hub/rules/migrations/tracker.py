@@ -1,0 +1,472 @@
+"""Keeps the models of one system's tables up to date, and with them the names and the holds of its flows."""
+
+from __future__ import annotations
+
+import logging
+import math
+import threading
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from crdtsync.hub.config import renames
+from crdtsync.hub.config.checks import connector_can
+from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
+from crdtsync.hub.kit.migrations import Migrating
+from crdtsync.hub.rules.migrations import outcomes, questions
+from crdtsync.hub.rules.migrations.changes import Change, Doubt, Kind, changes_between, match_columns, match_tables
+from crdtsync.hub.rules.migrations.documents import as_kept
+from crdtsync.hub.rules.migrations.holds import Hold, HoldReader, Holds, Question, load_holds, store_holds
+from crdtsync.hub.rules.migrations.lost_keys import Migration, SystemKeys, lost_after
+from crdtsync.hub.rules.migrations.models import (
+    TableModel,
+    former_names_of_release,
+    load_model,
+    load_models,
+    store_models,
+)
+from crdtsync.hub.rules.migrations.reading import Reading
+from crdtsync.hub.rules.migrations.values import logged_as_altered
+from crdtsync.hub.spec import Alteration, Flow, HubConfig, Naming
+from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
+
+log = logging.getLogger("crdtsync.hub")
+
+SETTLE_SECONDS = 2.0  # for which another table may yet take the name of one that was renamed, before the hub follows
+DROPPED_MAX = 200  # columns that a model remembers
+
+
+@dataclass
+class _Look:
+    """What one look has found so far."""
+
+    before: dict[str, TableModel]
+    now: dict[str, TableModel]
+    flows: dict[str, list[Flow]]  # by the earlier name of their table
+    holds: Holds
+    namings: list[Naming]
+    doubts: dict[Doubt, Flow] = field(default_factory=dict)
+    held: dict[str, Hold] = field(default_factory=dict)  # by entity
+    revised: set[str] = field(default_factory=set)  # entities
+    converted: set[str] = field(default_factory=set)  # likewise
+    gaps: dict[str, str] = field(default_factory=dict)  # by flow, why its rows have changed without a trace in the log
+    changes: dict[str, list[Change]] = field(default_factory=dict)  # of the tables with flows, by their earlier names
+
+
+class _Conversion(NamedTuple):
+    alteration: Alteration
+    as_kept: Callable[[Any], Any]
+
+
+class Findings(msgspec.Struct):
+    """What the partitions need of a look.  The fields are those of `Tracker`."""
+
+    holds: Holds
+    columns: dict[str, frozenset[str]]
+    screened: dict[str, frozenset[str]]
+
+
+class Tracker:
+    """Any task of the system may call.  It alone writes the system's models, namings and holds."""
+
+    def __init__(self, config: HubConfig, store: State, system: str) -> None:
+        config = config.whole if config.partition is None else config  # the main hub looks for its partitions too
+        self._config, self._store, self._system = config, store, system
+        self.is_used = config.systems[system].type in renames.MIGRATING
+        self._flows = [flow for flow in config.flows_of(system) if flow.inbound and self.is_used]
+        self._lock, self._reader = threading.RLock(), HoldReader(store)
+        self._renamed_at: dict[str, float] = {}  # by table, when a look first found it under another name
+        self._changing: frozenset[str] = frozenset()  # the entities whose names are about to change
+        self._renaming = ""  # the flow whose table is being given new names
+        self.is_outdated = False  # the flows have other names than the store, so the hub is about to replace them
+        self.held: dict[str, Hold] = {}  # by flow that reads
+        self._questions: list[Question] = []  # those that were open at the last look
+        self._columns: dict[str, frozenset[str]] = {}  # by resource
+        self._dropped: dict[str, frozenset[str]] = {}  # likewise
+        self._conversions = _conversions(config, self._flows)
+        self._screened: dict[str, frozenset[str]] = {}  # by resource, the columns that its events may have
+        self.findings: dict[str, Any] | None = None  # the last look's `Findings`, if partitions read the system
+        self.has_looked = False  # and has stored what it has found
+        self.keys = SystemKeys(config, self._reader, system)
+
+    # -- for the stream
+
+    def look_for_stream(self, catalogue: Catalogue) -> Any:
+        """See `report_migration`."""
+        mark = self.look(catalogue)
+        if self.stops_stream:
+            raise Migrating
+        return mark
+
+    @property
+    def stops_stream(self) -> bool:
+        return self.is_outdated or bool(self._changing)
+
+    def has_answers(self) -> bool:
+        """Whether a person has answered since the last look."""
+        return any(not questions.is_open(self._store, each) for each in self._questions)
+
+    def screen(self, events: list[Event]) -> list[Event]:
+        """Drop the events of held tables.  A column that existed only between two looks may be a renamed one."""
+        if self.held:
+            resources = {flow.resource for flow in self._flows if flow.name in self.held}
+            events = [event for event in events if event.resource not in resources]
+        for event in events if self._screened else ():
+            known = self._screened.get(event.resource)
+            if known is not None and not known.issuperset(event.data):
+                event.data = {name: value for name, value in event.data.items() if name in known}
+        for event in events if self._conversions else ():
+            for column, (alteration, kept) in self._conversions.get(event.resource, {}).items():
+                if self._earliest_time(event) < alteration.time and column in event.data:  # it may have the old type
+                    event.data = event.data | {column: kept(logged_as_altered(event.data[column], alteration))}
+        return events
+
+    def _earliest_time(self, event: Event) -> float:
+        """A binary log may have only the second of a change, which is then dated as late as it can have been."""
+        time = event.time or 0
+        return math.floor(time) if self._config.systems[self._system].type in ("mysql", "mariadb") else time
+
+    def require_noted(self, flow: Flow, events: Sequence[Event]) -> None:
+        """Raises Unavailable if rows that were read from a table show a rename that the stream has yet to report."""
+        known, row = self._columns.get(flow.resource), next((each for each in events if not each.deleted), None)
+        is_unnoted = self.stops_stream and flow.entity in self._changing
+        is_unnoted |= row is not None and not self._dropped.get(flow.resource, frozenset()).isdisjoint(row.data)
+        if known is not None and row is not None and row.data.keys() - known - set(sql.KEYLESS_COLUMNS):
+            is_unnoted |= bool(known - row.data.keys()) or _has_personal_fields(flow)
+        if is_unnoted:
+            raise Unavailable(f"The table {flow.resource} is being migrated. The hub reads it again in a moment.")
+
+    def has_column(self, flow: Flow, name: str) -> bool:
+        """Whether the flow's table had it at the last look."""
+        return name in self._columns.get(flow.resource, ())
+
+    def warnings(self) -> list[str]:
+        """About the new columns that are withheld."""
+        found = []
+        for flow in self._flows:
+            naming = renames.naming_of(flow, self._config.namings)
+            for name in naming.later_fields if naming else ():
+                others = [each.name for each in self._config.flows_about(flow.entity) if name in each.withheld]
+                if others and self.has_column(flow, flow.column_for(name)):
+                    found.append(
+                        f"The new column {flow.column_for(name)!r} of {flow.resource} in {flow.system} may hold "
+                        f"personal data, so it is withheld from {', '.join(others)}. Add it to "
+                        f"[entities.{flow.entity}.fields] as {name!r}, with pii = true or pii = false."
+                    )
+        return found
+
+    # -- for the flows that write, and for `schema/tables/`
+
+    def reason_to_wait(self, flow: Flow) -> Reason | None:
+        if flow.entity in self._changing or flow.name == self._renaming:
+            return conditions.MIGRATION.about(flow.system)
+        if not connector_can(self._config, self._system, "catalogue"):
+            return None
+        if self.awaits_conversion(flow):
+            return conditions.CONVERSION.about(flow.resource)
+        return self._reader.reason_to_wait(flow) or self.keys.reason_to_wait(flow)
+
+    def awaits_conversion(self, flow: Flow) -> bool:
+        """Whether a copy has yet to follow another type of the flow's table; see `schema/tables/conversions.py`."""
+        if not (self._flows and (revision := self._reader.of(self._system).converted.get(flow.entity))):
+            return False
+        copies = (each for each in self._copies_of(flow) if not self._store.is_paused(each.name))
+        return any(self._reader.of(each.system).followed.get(flow.entity, 0) < revision for each in copies)
+
+    def _copies_of(self, flow: Flow) -> list[Flow]:
+        others = (each for each in self._config.flows_about(flow.entity) if each.outbound and not each.dry_run)
+        copies = (each for each in others if each.table_like == self._system)
+        return [each for each in copies if renames.can_follow_migrations(self._config, each.system)]
+
+    @contextmanager
+    def renaming(self, flow: Flow) -> Iterator[None]:
+        """The flow waits meanwhile, and so keeps no other from its turn.  A lake has to write the whole table again."""
+        self._renaming = flow.name
+        try:
+            yield
+        finally:
+            self._renaming = ""
+
+    @contextmanager
+    def without_looks(self) -> Iterator[None]:
+        """A stream that meets a migration waits meanwhile, until the caller has noted what it has altered."""
+        with self._lock:
+            yield
+
+    def note_followed(self, revisions: Mapping[str, int]) -> None:
+        """The copies of these entities have followed these revisions of their models."""
+        with self._lock:
+            holds = load_holds(self._store, self._system)
+            if (followed := holds.followed | dict(revisions)) != holds.followed:
+                store_holds(self._store, self._system, replace(holds, followed=followed))
+
+    def note_names(self, flow: Flow, change: Callable[[Naming], Naming]) -> None:
+        """For a rename that no look will find: in a table that is only written, or of what does not exist yet."""
+        with self._lock:
+            namings = renames.stored_namings(self._store, self._system)
+            _replace_naming(namings, flow, change(_naming(flow, namings)))
+            renames.store_namings(self._store, self._system, namings)
+            self.is_outdated, self._changing = True, self._changing | {flow.entity}
+        self._store.node.sync()
+
+    def note_repeated_renames(self, flow: Flow, table: TableDefinition) -> bool:
+        """Follow a table that is only written, if a migration there has given it the new names of its source.
+
+        Returns whether it has.  The flow is outdated then.
+        """
+        if not self.is_used or flow.map or self._is_read(flow):
+            return False
+        readers = [each for each in self._config.flows_about(flow.entity) if each.inbound]
+        found = outcomes.repeated_renames(flow, readers, [column.name for column in table.columns])
+        for first, name in found.items():
+            self.note_names(flow, partial(Naming.with_column, first=first, name=name))
+        return bool(found)
+
+    def _is_read(self, flow: Flow) -> bool:
+        return any(each.inbound for each in self._config.flows_on(flow.link))
+
+    def release_if_unread(self) -> None:
+        """End the holds and the questions of a system that is no longer read, since no look would."""
+        if self.is_used and not self._flows:
+            with self._lock:
+                holds = load_holds(self._store, self._system)
+                if holds.held or holds.questions:
+                    questions.ask(self._store, holds.questions, {})
+                    store_holds(self._store, self._system, replace(holds, held={}, questions=[]))
+
+    def note_reviewed(self, tables: Collection[str]) -> None:
+        """`schema/new_tables/` has looked at the new columns of these tables."""
+        with self._lock:
+            before = {name: model for name in tables if (model := load_model(self._store, self._system, name))}
+            store_models(self._store, self._system, before, {n: replace(m, new_columns=[]) for n, m in before.items()})
+
+    # -- looking
+
+    def look(self, catalogue: Catalogue, *, waits_for_swap: bool = True) -> Any:
+        """Compare the tables with their models, and store what follows.  Returns the mark.  Raises Unavailable."""
+        with self._lock:
+            holds, namings = load_holds(self._store, self._system), renames.stored_namings(self._store, self._system)
+            self.is_outdated = namings != [each for each in self._config.namings if each.system == self._system]
+            if self.is_outdated or not self._flows:
+                return holds.mark
+            before = load_models(self._store, self._system)
+            now, flows, mark = Reading(self._config, self._system, catalogue, before).models(holds.mark)
+            look = _Look(before, now, flows, holds, list(namings))
+            self._compare(look)
+            self._changing = frozenset(each.entity for each in look.namings if each not in namings)
+            if not waits_for_swap or self._is_settled(look):
+                self._store_result(look, mark, has_new_names=look.namings != namings)
+                return mark
+            return holds.mark
+
+    def _compare(self, look: _Look) -> None:
+        """Leaves in `look.now` the models to store."""
+        time, is_followed = self._store.clock.time(), self._system in self._config.followed
+        answers = questions.answers_to(self._store, self._system, look.holds.questions)
+        present, tables = dict(look.now), match_tables(look.before, look.now, answers, look.flows, time)
+        for doubt in tables.doubts:
+            if doubt.table not in look.flows:  # what may be a table that is left out stays out
+                tables.names[doubt.table] = doubt.name
+        doubts = {doubt.table: [doubt] for doubt in tables.doubts if doubt.table in look.flows and is_followed}
+        for name, old in look.before.items():
+            flows, new = look.flows.get(name, []), present.get(tables.names.get(name, ""))
+            personal = {flow.column_for(each) for flow in flows for each, spec in flow.fields.items() if spec.pii}
+            columns = match_columns(old, new, answers, personal) if new else None
+            unsettled = doubts.get(name) or [
+                each for each in (columns.doubts if columns else ()) if _reads(flows, old, each)
+            ]
+            if unsettled:
+                self._hold_for_answer(look, old, new.name if new else unsettled[0].name, unsettled)
+            elif new and columns:
+                changes = list(changes_between(old, new, columns.names, tables.names))
+                look.now[new.name] = _continued(old, new, changes, time, has_flows=bool(flows))
+                self._take_changes(look, old, new, changes)
+            elif flows:
+                look.now[name] = replace(old, is_missing=True)
+                look.changes[name] = [] if old.is_missing else [Change(Kind.TABLE_DROPPED, name)]
+                parents = () if old.is_missing else (key.table for key in old.table.foreign_keys)
+                look.revised.update(flow.entity for parent in parents for flow in look.flows.get(parent, ()))
+        if is_followed:
+            self._note_origins(look)
+        else:
+            kept = {*look.flows, *(tables.names[name] for name in look.flows if name in tables.names)}
+            look.now = {name: model for name, model in look.now.items() if name in kept}
+
+    def _note_origins(self, look: _Look) -> None:
+        """A table that was left out stays out if it was renamed to make room for another."""
+        left_out = (old for name, old in look.before.items() if name not in look.flows)
+        origins = {old.identity.table: old.former_name or old.name for old in left_out if old.identity}
+        earlier = {} if look.before else former_names_of_release(self._store, self._system)
+        for name, model in look.now.items():
+            if not (name in look.before or name in look.flows or model.former_name):
+                former = origins.get(model.identity.table, "") if model.identity else ""
+                look.now[name] = replace(model, former_name=earlier.get(name, former))
+
+    def _hold_for_answer(self, look: _Look, old: TableModel, present_name: str, doubts: list[Doubt]) -> None:
+        """The table keeps its earlier model, so that each look finds the same doubts."""
+        look.now.pop(present_name, None)
+        look.now[old.name], flows = old, look.flows[old.name]
+        look.doubts |= dict.fromkeys(doubts, flows[0])
+        hold = Hold(conditions.RENAME.name, old.name, "`crdtsync hub conflicts list` shows the question.")
+        look.held |= dict.fromkeys((flow.entity for flow in flows), hold)
+
+    def _take_changes(self, look: _Look, old: TableModel, new: TableModel, changes: list[Change]) -> None:
+        for flow in look.flows.get(old.name, ()):
+            look.changes[old.name] = changes
+            vetted = self._fields_of_model(flow) if changes else ()
+            naming = outcomes.naming_after(_naming(flow, look.namings), changes, flow, vetted)
+            others = [e for e in self._config.namings if e.entity == flow.entity and e.system != flow.system]
+            continued = outcomes.with_replacements(naming, new, flow, others) if changes else naming
+            has_copies = bool(changes and self._copies_of(flow))
+            continued = outcomes.with_returns(continued, changes, flow, has_copies=has_copies)
+            if has_copies:
+                continued = outcomes.with_conversions(continued, changes, old, new, flow, self._store.clock.time())
+                look.converted.update(flow.entity for each in changes if each.kind is Kind.CONVERTED)
+            if continued != naming:
+                naming = continued
+                look.gaps[flow.name] = f"A column of {flow.resource} was replaced."
+            elif flow.is_keyless and any(each.kind is Kind.COLUMN_DROPPED for each in changes):
+                look.gaps[flow.name] = f"The table {flow.resource} has no key, and has lost a column."
+            _replace_naming(look.namings, flow, naming)
+            if hold := outcomes.hold_after(look.holds.held.get(flow.entity), old, new, flow, naming):
+                look.held[flow.entity] = hold
+        for change in changes:
+            if change.kind in outcomes.FOLLOWED_FIRST:
+                parent = look.flows.get(change.name, ()) if change.kind is Kind.LOOSENED else ()
+                look.revised.update(flow.entity for flow in (*look.flows.get(old.name, ()), *parent))
+
+    def _fields_of_model(self, flow: Flow) -> list[str]:
+        reader = self._config.model_of(flow)
+        model = reader and load_model(self._store, reader.system, reader.resource)
+        return list(map(reader.first_name, model.columns)) if reader and model else []
+
+    def _is_settled(self, look: _Look) -> bool:
+        """A swap may take two transactions.  The hub's own renames in a copy need no such patience."""
+        now = self._store.clock.monotonic()
+        renamed = [
+            name
+            for name, changes in look.changes.items()
+            if any(each.kind is Kind.TABLE_RENAMED for each in changes) and not look.flows[name][0].follow_renames
+        ]
+        self._renamed_at = {name: self._renamed_at.get(name, now) for name in renamed}
+        return all(now >= at + SETTLE_SECONDS for at in self._renamed_at.values())
+
+    def _store_result(self, look: _Look, mark: Any, *, has_new_names: bool) -> None:
+        store, holds = self._store, look.holds
+        asked = questions.ask(store, holds.questions, look.doubts)
+        revisions = holds.revisions | {entity: holds.revisions.get(entity, 0) + 1 for entity in look.revised}
+        looks = holds.looks + any(look.changes.values())
+        now = replace(holds, held=look.held, revisions=revisions, questions=asked, looks=looks, mark=mark)
+        migration = Migration(look.before, look.now, look.flows, look.changes)
+        now.lost_keys = lost_after(holds.lost_keys, migration, self.keys.copies, store.clock.time())
+        now.converted = holds.converted | {entity: revisions[entity] for entity in look.converted}
+        if (now, look.now) != (holds, look.before) or has_new_names:
+            with store.bucket.batch():
+                store_models(store, self._system, look.before, look.now)
+                store_holds(store, self._system, now)
+                if has_new_names:
+                    renames.store_namings(store, self._system, look.namings)
+                for flow in (each for each in self._flows if each.verify and each.name in look.gaps):
+                    verifications.note_gap(store, flow.name, "lost", look.gaps[flow.name])
+        self.is_outdated = has_new_names
+        self._questions = [each for each in asked if questions.is_open(store, each)]
+        self._remember(look)
+        self.has_looked = True
+        for table, changes in look.changes.items():
+            for change in (each for each in changes if each.former):
+                old = table if change.kind is Kind.TABLE_RENAMED else f"{table}.{change.former}"
+                log.info("%s: %s was renamed to %s", self._system, old, change.name)
+
+    def _remember(self, look: _Look) -> None:
+        held = {flow.name: look.held[flow.entity] for flow in self._flows if flow.entity in look.held}
+        columns, screened = {}, {}
+        for name, flows in look.flows.items():
+            if (model := look.now.get(name)) is None:
+                continue
+            for flow in flows:
+                columns[flow.resource] = frozenset(model.columns)
+                self._dropped[flow.resource] = frozenset(model.dropped_columns)
+                self.keys.note(flow, None if model.is_missing else model.table)
+                if flow.renamed or _has_personal_fields(flow):
+                    dropped = (each for each in model.dropped_columns if flow.column_for(flow.first_name(each)) == each)
+                    screened[flow.resource] = frozenset([*model.columns, *dropped, *sql.KEYLESS_COLUMNS])
+        if divided := [flow for flow in self._flows if self._config.entities[flow.entity].is_partitioned]:
+            holds = replace(load_holds(self._store, self._system), questions=[], mark=None)
+            self.findings = msgspec.to_builtins(Findings(holds, columns, screened))
+            own = {flow.resource for flow in self._flows if flow not in divided}  # it decodes no other events
+            screened = {resource: known for resource, known in screened.items() if resource in own}
+        self.held, self._columns, self._screened = held, columns, screened
+
+
+def _conversions(config: HubConfig, flows: Sequence[Flow]) -> dict[str, dict[str, _Conversion]]:
+    """By resource and column."""
+    found: dict[str, dict[str, _Conversion]] = {}
+    for flow in flows:
+        naming = renames.naming_of(flow, config.namings)
+        for name, alteration in naming.altered.items() if naming else ():
+            if alteration.kind:
+                column = flow.column_for(name)
+                found.setdefault(flow.resource, {})[column] = _Conversion(alteration, as_kept(config, flow, column))
+    return found
+
+
+def _has_personal_fields(flow: Flow) -> bool:
+    return any(spec.pii for spec in flow.fields.values())
+
+
+def _reads(flows: Sequence[Flow], model: TableModel, doubt: Doubt) -> bool:
+    return any(doubt.column in sql.used_columns(flow, model.columns) for flow in flows)
+
+
+def _naming(flow: Flow, namings: Sequence[Naming]) -> Naming:
+    return renames.naming_of(flow, namings) or Naming.of(flow)
+
+
+def _replace_naming(namings: list[Naming], flow: Flow, naming: Naming) -> None:
+    if earlier := renames.naming_of(flow, namings):
+        namings[namings.index(earlier)] = naming
+    elif naming != Naming.of(flow):
+        namings.append(naming)
+
+
+def _continued(
+    old: TableModel, new: TableModel, changes: Sequence[Change], time: float, *, has_flows: bool
+) -> TableModel:
+    """The new model with the history of the old."""
+    dropped = [*old.dropped_columns, *(each.name for each in changes if each.kind is Kind.COLUMN_DROPPED)]
+    added = [*old.new_columns, *(each.name for each in changes if each.kind is Kind.COLUMN_ADDED)]
+    renamed = {each.former: each.name for each in changes if each.kind is Kind.COLUMN_RENAMED}
+    added_at = {renamed.get(name, name): at for name, at in old.added_at.items()}
+    added_at |= {each.name: time for each in changes if each.kind is Kind.COLUMN_ADDED}
+    returned = [*(renamed.get(name, name) for name in old.returned_columns), *old.dropped_columns]
+    outlived = [*old.outlived_columns, *_outlived(old, changes)]
+    former, renamed_at = (old.former_name, old.renamed_at) if new.name == old.name else (old.name, time)
+    former = former if has_flows else old.former_name or former
+    return replace(
+        new,
+        former_name="" if new.name == former else former,
+        renamed_at=renamed_at,
+        dropped_columns=[name for name in dropped if name not in new.columns][-DROPPED_MAX:],
+        new_columns=[name for name in added if name in new.columns],
+        added_at={name: at for name, at in added_at.items() if name in new.columns},
+        returned_columns=[name for name in new.columns if name in returned],
+        outlived_columns=[name for name in outlived if name not in new.columns][-DROPPED_MAX:],
+    )
+
+
+def _outlived(old: TableModel, changes: Sequence[Change]) -> list[str]:
+    """Return the columns that the changes drop while a column stays that was added after them."""
+    dropped = [each.name for each in changes if each.kind is Kind.COLUMN_DROPPED]
+    staying = (at for name, at in old.added_at.items() if name not in dropped and name not in old.returned_columns)
+    latest = max(staying, default=0)
+    return [name for name in dropped if old.added_at.get(name, 0) < latest]

@@ -1,0 +1,107 @@
+"""Compares a flow that reads another table or key than before with the store, before it takes anything in.
+
+With a wrong `resource` or `key`, other rows would replace the records, and then the rows of every other system.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Connector
+from crdtsync.hub.kit.effects import Effect, change_example
+from crdtsync.hub.kit.gate_policy import Harm, judge
+from crdtsync.hub.operations.comparison import Comparison
+from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.spec import STORE, HubConfig
+from crdtsync.hub.stages.gate import addresses
+from crdtsync.hub.stages.gate.addresses import Address
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+ASKED = state.ROOT + "previews/"  # + flow: [its fingerprint, the conflict that asks about it]
+
+
+def compare(
+    store: State, route: Route, former: Address, connector: Connector, on_step: Callable[[bool], None]
+) -> tuple[Harm, list[Effect]]:
+    """What reading the flow would do to the records that were read at a former address.  It changes nothing."""
+    flow = route.flow
+    link = f"{flow.system}.{former.resource}" if former.resource else flow.system
+    side = Side(dataclasses.replace(route, link_prefix=state.link_prefix(flow.entity, link)), None)
+    comparison = Comparison(store, side, connector, on_step)
+    replaced, lost, unknown = Effect(STORE, flow.entity, "change"), Effect(STORE, flow.entity, "delete"), 0
+    for _, mismatches in comparison.listed():
+        for each in mismatches:
+            first = next((found for found in each.differences if found.expected is not None), None)
+            if not each.link.exists:
+                unknown += 1
+            elif first is not None and first.kind == "differing":
+                example = change_example(each.key, first.field, first.expected, first.found, is_personal=first.personal)
+                replaced.add(example)
+    for mismatches in comparison.absent(with_former_keys=True):
+        for each in mismatches:
+            lost.add(each.key)
+    doubt = ""
+    if former.key != flow.key_paths and (replaced.rows or (lost.rows and unknown)):
+        doubt = "Other rows have their keys now." if replaced.rows else "Their rows would become second records."
+    harm = Harm("changed file", comparison.read - unknown + lost.rows, replaced.rows + lost.rows, doubt=doubt)
+    return harm, [each for each in (replaced, lost) if each.rows]
+
+
+class Preview:
+    """Of one flow that `addresses.awaits_preview`."""
+
+    def __init__(self, config: HubConfig, store: State, route: Route, *, can_list: bool) -> None:
+        self._store, self._route, self._flow, self._can_list = store, route, route.flow, can_list
+        self._present = [addresses.address_of(flow) for flow in config.flows_of(route.flow.system)]
+
+    def passes(self, connector: Callable[[], Connector], on_step: Callable[[bool], None]) -> bool:
+        """Whether the flow may be read now.  Raises Unavailable."""
+        store, flow = self._store, self._flow
+        fingerprint, conflict = store.rows.get(ASKED + flow.name, ("", ""))
+        if fingerprint == self._route.fingerprint:
+            if store.rows.get(state.OPEN_CONFLICTS + conflict) is not None:
+                return False
+            if flow_conflicts.winner_of(store, conflict):
+                return True
+        lapse(store, flow.name)
+        former = next((each for each in addresses.former_addresses(store, flow) if each not in self._present), None)
+        if former is None or not self._can_list:
+            return True
+        try:
+            harm, effects = compare(store, self._route, former, connector(), on_step)
+        except NotImplementedError:
+            return True
+        if (verdict := judge(flow, harm)).action == "pass":
+            return True
+        store.rows.put(ASKED + flow.name, [self._route.fingerprint, self._ask(former, effects, verdict.reason)])
+        return False
+
+    def _ask(self, former: Address, effects: list[Effect], why: str) -> str:
+        flow, rows = self._flow, {each.action: each.rows for each in effects}
+        reason = (
+            f"The flow has read {_described(former)}, and now reads {_described(addresses.address_of(flow))}. "
+            f"Records that other rows would replace: {rows.get('change', 0):,}. Records that have no row there: "
+            f"{rows.get('delete', 0):,}. The flow waits. If that is a mistake, correct the hub file and restart."
+        )
+        follow = "Read the flow as it is now. The records that have no row are not deleted without a further question."
+        if len(former.key) < len(flow.key_paths):
+            reason += " To use the new key, give the entity a new name too."
+            follow = "Read the flow as it is now. The records under the old keys stay, beside the new ones."
+        return flow_conflicts.open_conflict(
+            self._store, flow, "changed", reason, follow=follow, why=why, effects=effects
+        )
+
+
+def lapse(store: State, flow: str) -> None:
+    """Forget the question about a flow's earlier address, if there was one."""
+    if (asked := store.rows.get(ASKED + flow)) is not None:
+        flow_conflicts.lapse(store, asked[1], "The flow was changed again.")
+        store.rows.delete(ASKED + flow)
+
+
+def _described(address: Address) -> str:
+    return f"{address.resource or 'its records'} by {', '.join(address.key)}"

@@ -1,0 +1,164 @@
+"""The systems as a plan sees them: they cannot be written to, and the tables that a start would create are empty."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from functools import partial
+from typing import Any
+
+from crdtsync.hub.config.checks import connector_with_state
+from crdtsync.hub.config.ids import holds_rows, id_columns
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Connector, Event, Page, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.catalogue import one_look
+from crdtsync.hub.kit.whole_rows import WholeRow
+from crdtsync.hub.rules.ids import apis
+from crdtsync.hub.rules.ids.reading import Reader
+from crdtsync.hub.schema.dry_run import kinds
+from crdtsync.hub.schema.dry_run.local_ids import PlannedTables
+from crdtsync.hub.schema.tables import declared
+from crdtsync.hub.schema.tables.choice import Scope
+from crdtsync.hub.schema.tables.copier import Copier
+from crdtsync.hub.schema.tables.differences import Differences
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.likeness import Likeness
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store.state import State
+
+
+class ReadOnly(Connector):
+    """Has only the methods of a connector that read.  Its records have the hub's keys."""
+
+    def __init__(
+        self, inner: Connector, tables: PlannedTables | None, translated: set[str], new_tables: set[str]
+    ) -> None:
+        """`translated` names the flows whose rows have local ids, and `new_tables` those that are not there yet."""
+        super().__init__(inner.system, inner.flows, inner.folder)
+        self.inner, self.tables, self._translated = inner, tables, translated
+        self.new_tables, self._reader = new_tables, Reader(tables) if tables else None
+
+    def can(self, method: str) -> bool:
+        return super().can(method) and self.inner.can(method)
+
+    def lists_records(self, flow: Flow) -> bool:
+        return self.inner.lists_records(flow)
+
+    def proves_absence(self, flow: Flow) -> bool:
+        return self.inner.proves_absence(flow)
+
+    def records_expire(self, flow: Flow) -> bool:
+        return self.inner.records_expire(flow)
+
+    def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
+        for page in () if flow.resource in self.new_tables else self.inner.scan(flow, position):
+            yield dataclasses.replace(page, events=self._with_keys(flow, page.events))
+
+    def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
+        return self._with_keys(flow, self.inner.fetch(flow, refs))
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        if self.tables is None or flow.name not in self._translated:
+            return self.inner.look_up(flow, writes)
+        keys = self.tables.with_ids(flow.resource, [write.key_data for write in writes])
+        known = [dataclasses.replace(write, key_data=key) for write, key in zip(writes, keys, strict=True) if key]
+        rows = iter(self.inner.look_up(flow, known) if known else ())
+        return [next(rows) if key else None for key in keys]
+
+    def close(self) -> None:
+        if self.tables is not None:
+            self.tables.close()
+        self.inner.close()
+
+    def _with_keys(self, flow: Flow, events: list[Event]) -> list[Event]:
+        return self._reader.present(events) if self._reader and flow.name in self._translated else events
+
+
+class Systems:
+    """One connector for each, which connects on first use."""
+
+    def __init__(self, config: HubConfig, store: State, routes: Mapping[str, Route]) -> None:
+        self._config, self._store, self._routes = config, store, routes
+        self._connectors: dict[str, ReadOnly] = {}
+        self._new_tables: dict[str, set[str]] = {name: set() for name in config.systems}
+
+    def __getitem__(self, name: str) -> ReadOnly:
+        if name not in self._connectors:
+            config, store = self._config, self._store
+            inner, columns = connector_with_state(config, name, store), id_columns(config, name)
+            inner.existing_records = partial(apis.records_of, config, store)  # a plan reads the APIs last
+            tables = PlannedTables(config, store, inner, self._tables_of) if columns else None
+            translated = {flow.name for flow in inner.flows if flow.resource in columns and holds_rows(config, flow)}
+            self._connectors[name] = ReadOnly(inner, tables, translated, self._new_tables[name])
+        return self._connectors[name]
+
+    def _tables_of(self, name: str) -> PlannedTables:
+        tables = self[name].tables
+        assert tables is not None
+        return tables
+
+    def disconnect(self, name: str) -> None:
+        """After a failure.  The system's other flows get a new connection."""
+        if (connector := self._connectors.pop(name, None)) is not None:
+            connector.close()
+
+    def close(self) -> None:
+        for name in list(self._connectors):
+            self.disconnect(name)
+
+    def plan_tables(self, name: str) -> Iterator[dict[str, Any]]:
+        """The tables that a start would create, or add columns to.  Flows then write the columns that they would."""
+        models = {flow.table_like for flow in self[name].flows if flow.table_like and not flow.dry_run}
+        with ExitStack() as looks:
+            for database in (self[each].inner for each in (name, *models) if self[each].inner.can("catalogue")):
+                looks.enter_context(one_look(database.catalogue()))
+            yield from self._plan_tables(name)
+
+    def _plan_tables(self, name: str) -> Iterator[dict[str, Any]]:
+        connector, scopes = self[name], defaultdict[str, Scope](Scope)
+        flows = [flow for flow in connector.flows if flow.outbound and not flow.dry_run]
+        if declared.declaring_flows(self._config, name):
+            for new in declared.missing_tables(self._config, self._store, name, connector.inner.catalogue()):
+                self._new_tables[name].add(new.name)
+                yield {"table": new.name, "action": "create", "columns": [column.name for column in new.columns]}
+        for flow in flows if connector.inner.can("catalogue") else ():
+            if not (flow.table_like or flow.all_columns):
+                continue
+            table, likeness = connector.inner.catalogue().table(flow.resource), self._likeness(flow)
+            known = Known.load(self._store, flow)
+            if likeness is not None:
+                scopes[flow.table_like].add(self._config, likeness, table, known)
+            columns, added = [column.name for column in table.columns] if table else [], []
+            if table is None and flow.table_like:
+                self._new_tables[name].add(flow.resource)
+                added = [column.name for column in likeness.table().columns] if likeness else []
+            elif table is not None and likeness is not None and known.is_ours:
+                added = Differences(self._config, likeness, table, known.copied).lacking
+            if added:
+                yield {"table": flow.resource, "action": "change" if table else "create", "columns": added}
+            if (columns or added) and not (flow.map or sql.transforms_out(flow)):
+                self._routes[flow.name].mapper.table_columns = frozenset(columns + added)
+        for model, scope in scopes.items():
+            yield from self._plan_objects(name, model, scope) if scope.exact else ()
+            yield from kinds.differences(connector.inner.catalogue(), self[model].inner, scope, self._new_tables[name])
+
+    def _plan_objects(self, name: str, model: str, scope: Scope) -> Iterator[dict[str, Any]]:
+        """What an exact copy gets besides tables and columns, and what it has to do without."""
+        copier = Copier(self._store, name, model)
+        copier.refresh(self[name].inner.catalogue(), self[model].inner.catalogue())
+        new = [table for table in scope.exact if scope.likenesses[table].flow.resource in self._new_tables[name]]
+        scope.exact -= copier.with_broken_references(new, scope, self[model].inner.catalogue())
+        for action, id, reason in copier.plan(scope):
+            if id.kind not in ("table", "column"):
+                yield {"table": id.table, "action": action, "kind": id.kind, "object": str(id), "reason": reason}
+
+    def _likeness(self, flow: Flow) -> Likeness | None:
+        """None without a model.  If that is missing, the flow that reads it says so."""
+        model_flow = self._config.model_of(flow) if flow.table_like else None
+        if model_flow is None:
+            return None
+        model = self[flow.table_like].inner.catalogue().table(model_flow.resource)
+        return Likeness.of(self._config, flow, model_flow, model) if model is not None and model.columns else None

@@ -1,0 +1,66 @@
+"""Recognises the numbers and trees that an application maintains itself, which two sites cannot both extend."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.schema.setup.entities import Subject
+
+# The two bounds of a nested set, which may share a prefix or a suffix, as in `parent_left` or `left_id`.
+BOUNDS = (("lft", "rgt"), ("lft", "rght"), ("left", "right"), ("lt", "rt"))
+PATHS = {"ancestry", "parent_path", "mpath", "materialized_path", "materialised_path", "tree_path", "id_path"}
+BESIDE_A_PATH = {"depth", "level", "numchild"}
+COUNTER_TABLE = re.compile(r"(^|_)(counters?|sequences?|seq|numbering|number_?(range|serie)s?|hilo)(_|$)")
+COUNTER_COLUMN = re.compile(
+    r"(^|_)(next|last|current)_?(val|value|number|num|no|nr|id|hi)$|(^|_)(number|no|id)_next$|^counter$"
+)
+# Any of two values under one key will do in these.
+DISPOSABLE = re.compile(r"cache|session|transient|(^|_)locks?$")
+
+
+def words(name: str) -> str:
+    """Return a name in lower case, with underscores between its words and without its schema."""
+    return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name.rpartition(".")[2]).lower()
+
+
+def structure_of(table: TableDefinition) -> str:
+    """Return what a table holds that only one site at a time can maintain, or an empty string."""
+    names = {words(column.name): column for column in table.columns}
+    numbers = {name for name, column in names.items() if column.kind in ("integer", "decimal")}
+    has_parent = any("parent" in name for name in names) or any(key.table == table.name for key in table.foreign_keys)
+    for left, right in BOUNDS:
+        for name in sorted(numbers) if left == "lft" or has_parent else ():
+            if left in name and (other := name.replace(left, right)) in numbers:
+                return f"a tree, as a nested set in {names[name].name} and {names[other].name}"
+    has_path = "path" in names and (has_parent or not BESIDE_A_PATH.isdisjoint(names))
+    for name, column in names.items():
+        if name in PATHS or column.declared == "ltree" or (name == "path" and has_path):
+            return f"a tree, as a materialised path in {column.name}"
+    if all(any(name.startswith(word) for name in names) for word in ("ancestor", "descendant")):
+        return "a tree, as a closure table"
+    is_counter = any(map(COUNTER_COLUMN.search, numbers)) or (numbers and COUNTER_TABLE.search(words(table.name)))
+    return "counters" if is_counter else ""
+
+
+def can_clash(subject: Subject) -> bool:
+    """Return whether the application may give one key to two different things.
+
+    The hub always watches generated keys.  A UUID is never chosen twice by chance.
+    """
+    columns = [column for name in subject.key if (column := subject.table.column(name))]
+    has_values = len(columns) < len(subject.table.columns)
+    if subject.is_one_way or not has_values or DISPOSABLE.search(words(subject.table.name)):
+        return False
+    return not any(column.generated for column in columns) and any(column.kind != "uuid" for column in columns)
+
+
+def about_structures(subjects: Sequence[Subject], source: str) -> Iterator[str]:
+    """For a file that writes these tables in both directions."""
+    two_way = (subject for subject in subjects if not subject.is_one_way)
+    if found := [f"{each.table.name} ({kind})" for each in two_way if (kind := structure_of(each.table))]:
+        yield (
+            f"Only one site may write these tables, since the application maintains their numbers: {', '.join(found)}. "
+            f'Give each of their entities writer = "{source}", and the hub reports a write at another site.'
+        )

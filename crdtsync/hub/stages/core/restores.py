@@ -1,0 +1,138 @@
+"""A hub whose state was put back to an earlier copy writes nothing until it has read its sources again.
+
+Each inbound flow gets a gap and a row here.  The node that runs its system removes the row once the flow is verified
+and its log is read.  Until then, no flow writes the records of that entity.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from crdtsync.hub.rules.identity.witnesses import Witnesses
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import TICK
+from crdtsync.hub.store.logs import queues, verifications
+from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
+from crdtsync.hub.store.state import Rows
+from crdtsync.hub.tasks.lifecycle import conditions
+from crdtsync.hub.tasks.lifecycle.conditions import Reason
+
+log = logging.getLogger("crdtsync.hub")
+
+RESTORED = state.ROOT + "restored"  # when the hub last noticed its restore, or last finished reading a flow again
+OUTDATED = RESTORED + "/"  # + inbound flow: when the restore was noticed
+LOST_SINCE = state.ROOT + "lost-since/"  # + such a flow: when the restored state was last current
+
+
+def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_repair: bool = False) -> Reason | None:
+    """None if an outbound flow may write now.  Ask before each batch, once the connector has been obtained.
+
+    A repair rests on the stored records alone, so it waits for a source that is down for as long as that takes.
+    """
+    rows = pipeline.state.rows
+    if witnesses.are_awaited(flow.system, is_patient=to_repair):
+        systems = (source.system for source in _sources_of(pipeline.config, flow))
+        if silent := witnesses.unheard(pipeline.layouts.standing.systems.intersection(systems)):
+            return conditions.WITNESS.about(silent[0])
+    if rows.get(RESTORED) is None:
+        return None
+    for source in _sources_of(pipeline.config, flow):
+        if rows.get(OUTDATED + source.name) is not None:
+            return conditions.RESTORE.about(source.name)
+    return None
+
+
+def _sources_of(config: HubConfig, flow: Flow) -> list[Flow]:
+    entity = config.entities[flow.entity]
+    flows = config.flows if entity.sql else config.flows_about(entity.saga_of or flow.entity)
+    return [each for each in flows if each.inbound]
+
+
+def is_before_recovery(rows: Rows, moment: float) -> bool:
+    """Whether the records, as the hub had them at a time, may be older than what the targets have."""
+    return bool(moment <= rows.get(RESTORED, 0))
+
+
+def lost_since(rows: Rows, flow: str) -> float:
+    """Return when a restored hub's state was last current, or 0 once it has read this flow again."""
+    return 0 if rows.get(OUTDATED + flow) is None else float(rows.get(LOST_SINCE + flow, 0))
+
+
+def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
+    """`witness` is the system that has seen a later state of this hub."""
+    store, now = pipeline.state, pipeline.clock.time()
+    reason = f"The hub's state is older than what {witness} has seen of it, as after a restore of its directory."
+    log.warning("%s The hub reads its sources again before it writes.", reason)
+    with pipeline.lock:
+        store.rows.put(RESTORED, now)
+        for flow in pipeline.config.flows:
+            since = _start_of_lost_time(pipeline, flow, state_time)
+            if flow.inbound and not flow.dry_run:
+                store.rows.put(OUTDATED + flow.name, now)
+                store.rows.put(LOST_SINCE + flow.name, lost_since(store.rows, flow.name) or since)
+            verify_at_once(pipeline, flow, "lost", reason, state_time=since)
+
+
+def _start_of_lost_time(pipeline: Pipeline, flow: Flow, state_time: float) -> float:
+    """Return a time before every edit of the flow's records that the restore has lost.
+
+    The hub's forgotten writes get that time.  A shop dates a later edit at the start of its second.
+    """
+    readers = (pipeline.routes[each.name] for each in pipeline.config.flows_about(flow.entity) if each.inbound)
+    return state_time // 1 - TICK if any(route.rules.history for route in readers) else state_time
+
+
+def verify_at_once(
+    pipeline: Pipeline, flow: Flow, kind: verifications.GapKind, reason: str, *, state_time: float = 0
+) -> None:
+    """A flow that is not verified is read again instead, if it can be.  `state_time` is that of a restored hub."""
+    store = pipeline.state
+    with pipeline.lock:
+        if _is_verified(pipeline, flow):
+            is_hub_restore = state_time > 0
+            verifications.note_gap(
+                store,
+                flow.name,
+                kind,
+                reason,
+                at_takeover=is_hub_restore and flow.inbound,
+                is_log_whole=is_hub_restore,  # a log that does not reach back to that state gets a gap of its own
+                state_time=state_time,
+            )
+        elif flow.inbound and kind != "restored" and store.rows.get(state.BACKFILLS + flow.name) is not None:
+            queues.put(store, queues.inbox(flow.system), {"backfill": flow.name})
+        StoredNumbers(store, flow.system).forget()
+
+
+def _is_verified(pipeline: Pipeline, flow: Flow) -> bool:
+    fingerprint = pipeline.routes[flow.name].fingerprint
+    has_report = verifications.load_report(pipeline.state, flow.name, fingerprint) is not None
+    return has_report and flow.verify
+
+
+def release(pipeline: Pipeline, system: str, has_read_until: Callable[[float], bool]) -> None:
+    """Let writes go on as far as a system's flows have been read again.  `has_read_until` is of its stream."""
+    store = pipeline.state
+    if store.rows.get(RESTORED) is None:
+        return
+    for flow in pipeline.config.flows_of(system):
+        since = store.rows.get(OUTDATED + flow.name)
+        if since is None or not has_read_until(since):
+            continue
+        with pipeline.lock:
+            if store.rows.get(OUTDATED + flow.name) == since and _is_read_again(pipeline, flow, since):
+                store.rows.put(RESTORED, pipeline.clock.time())
+                store.rows.delete(OUTDATED + flow.name)
+                store.rows.delete(LOST_SINCE + flow.name)
+
+
+def _is_read_again(pipeline: Pipeline, flow: Flow, since: float) -> bool:
+    backfill = pipeline.state.rows.get(state.BACKFILLS + flow.name)
+    if backfill is not None and backfill["finished"] is None:
+        return False
+    if _is_verified(pipeline, flow):
+        return verifications.open_gap(pipeline.state, flow.name) is None
+    return backfill is None or backfill["started"] >= since

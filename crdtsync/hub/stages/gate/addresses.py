@@ -1,0 +1,125 @@
+"""Notices that a flow has another table, key or direction than at the last start.
+
+A target with a new address is surveyed, and its rows are then not overwritten unasked.  A source with a new address is
+not read until `preview` has compared it with the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+import msgspec
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.records.claims import Claims, Survey
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+
+FORMER = state.ROOT + "former/"  # + digest of entity and system: the addresses that were read, while a new one waits
+
+
+class Address(NamedTuple):
+    resource: str
+    key: list[str]
+
+
+class _Published(Flow, forbid_unknown_fields=False):
+    fingerprint: str = ""
+    is_from_release: bool = False  # a hub without a gate has published it
+
+
+def address_of(flow: Flow) -> Address:
+    return Address(flow.first_resource, flow.as_first_named().key_paths)
+
+
+def holds_records(flow: Flow) -> bool:
+    return flow.deliver == "state" and not (flow.dry_run or flow.movements or flow.is_saga)
+
+
+def _entity_and_system(flow: Flow) -> str:
+    return f"{flow.entity}/{flow.system}"
+
+
+def note_addresses(store: State, routes: Mapping[str, Route]) -> None:
+    """Call it at the start, while the store still has the description of the last one."""
+    flows = [route.flow for route in routes.values() if holds_records(route.flow)]
+    earlier = list(filter(holds_records, map(_published, store.rows.get(state.CONFIG, {}).get("flows", ()))))
+    for old in earlier:
+        if old.is_from_release and old.outbound and (claims := Claims(store, old)).survey() is None:
+            claims.store_survey(Survey(is_done=True, fingerprint=old.fingerprint))
+    earlier_by_place = grouped(earlier, _entity_and_system)
+    for place, now in grouped(flows, _entity_and_system).items():
+        before: list[Flow] = list(earlier_by_place.get(place, ()))
+        _note_readers(store, [flow for flow in now if flow.inbound], [flow for flow in before if flow.inbound])
+        for flow in now:
+            if flow.outbound:
+                _note_writer(store, routes[flow.name], now, before)
+            if flow.inbound:
+                _follow_renaming(store, flow, [each for each in before if each.inbound])
+
+
+def _published(row: dict[str, Any]) -> _Published:
+    row = row | {"is_from_release": "existing" not in row}
+    return msgspec.convert(row, _Published, dec_hook=lambda kind, value: kind(value))
+
+
+def _note_writer(store: State, route: Route, now: list[Flow], before: list[Flow]) -> None:
+    flow = route.flow
+    claims, same = Claims(store, flow), [each for each in before if address_of(each) == address_of(flow)]
+    survey = claims.survey()
+    if route.two_way:  # the hub adopts the rows that it reads
+        if survey is None or not survey.is_done:
+            claims.store_survey(Survey(is_done=True, fingerprint=route.fingerprint))
+        claims.drop([key for key, claim in claims.items() if claim.cause != "undo"] if claims.any else ())
+        return
+    was_only_read = bool(same) and not any(each.outbound for each in same)
+    replaces_another = any(address_of(each) not in map(address_of, now) for each in before)
+    if was_only_read or (survey is None and replaces_another and not same):
+        claims.store_survey(Survey(cause="changed file"))
+
+
+def _follow_renaming(store: State, flow: Flow, before: list[Flow]) -> None:
+    """Under a new name, a flow keeps its gap, and its report, which shows whether it has changed in other ways."""
+    former = next((each.name for each in before if each.link == flow.link and each.name != flow.name), None)
+    if former is not None and store.logs.get(state.VERIFIED + flow.name) is None:
+        for rows, prefix in ((store.rows, state.GAPS), (store.logs, state.VERIFIED)):
+            if (row := rows.get(prefix + former)) is not None:
+                rows.put(prefix + flow.name, row)
+
+
+def _note_readers(store: State, now: list[Flow], before: list[Flow]) -> None:
+    if not now:
+        return
+    present = list(map(address_of, now))
+    former = former_addresses(store, now[0]) or list(map(address_of, before))
+    if any(each not in present for each in former) and any(each not in former for each in present):
+        store.rows.put(_former_key(now[0]), [list(each) for each in former])
+    elif former_addresses(store, now[0]):
+        store.rows.delete(_former_key(now[0]))
+
+
+def _former_key(flow: Flow) -> str:
+    return FORMER + state.digest(flow.entity, flow.system)
+
+
+def former_addresses(store: State, flow: Flow) -> list[Address]:
+    """Those at which the flow's system was read for its entity, if one has been replaced and that is not accepted."""
+    return [Address(*each) for each in store.rows.get(_former_key(flow), ())]
+
+
+def awaits_preview(store: State, flow: Flow) -> bool:
+    former = former_addresses(store, flow) if flow.inbound and holds_records(flow) else []
+    return bool(former) and address_of(flow) not in former
+
+
+def accept(store: State, flow: Flow) -> None:
+    """The flow is read at its new address from now on."""
+    store.rows.put(_former_key(flow), [*map(list, former_addresses(store, flow)), list(address_of(flow))])
+
+
+def forget_former(store: State, flow: Flow) -> None:
+    """Call it once all flows of the entity and the system are accepted."""
+    store.rows.delete(_former_key(flow))

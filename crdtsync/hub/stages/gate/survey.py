@@ -1,0 +1,84 @@
+"""Notes the rows that a target has before a one-way flow's first write to it.  They are not the hub's."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any
+
+from msgspec.structs import replace
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Connector, Event, Unavailable
+from crdtsync.hub.kit.connector_faults import check_page
+from crdtsync.hub.kit.gate_policy import Harm, judge
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.records.claims import UNSURVEYED, Claims, Survey
+from crdtsync.hub.stages.gate.addresses import holds_records
+from crdtsync.hub.stages.partitions.keys import own_events
+from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+STEP_SECONDS = 0.5  # after which the other flows of a database get a turn
+
+
+class Surveyor:
+    """Of one flow.  Only the task that writes it advances it."""
+
+    def __init__(self, store: State, route: Route, *, can_list: bool) -> None:
+        self._clock = store.clock
+        self._route, self._flow, self._claims = route, route.flow, Claims(store, route.flow)
+        self._is_needed, self._can_list = holds_records(route.flow) and not route.two_way, can_list
+        self._position: Any = None
+
+    @property
+    def is_done(self) -> bool:
+        return not self._is_needed or ((survey := self._claims.survey()) is not None and survey.is_done)
+
+    def advance(self, connector: Callable[[], Connector]) -> None:
+        """Go on for a moment, unless it is done.  Raises Unavailable."""
+        if self.is_done:
+            return
+        survey = self._claims.survey() or Survey()
+        fingerprint = survey.fingerprint or self._route.fingerprint
+        try:
+            if self._can_list and not self._list_some(connector()):
+                return
+        except NotImplementedError:
+            pass
+        except Unavailable as error:
+            self._position = None
+            if judge(self._flow, Harm(survey.cause, 1, foreign=1)).action != "pass":
+                raise
+            # It may overwrite any row, and need not wait for a right that its role may never get.
+            log.debug("%s: the rows of the target cannot be listed: %s", self._flow.name, type(error).__name__)
+            fingerprint = UNSURVEYED
+        self._claims.store_survey(replace(survey, is_done=True, fingerprint=fingerprint, time=self._clock.time()))
+        self._position = None
+
+    def _list_some(self, connector: Connector) -> bool:
+        """Returns whether it has come to the end."""
+        if self._position is None and self._claims.any:
+            self._claims.drop([key for key, _ in self._claims.items()])
+        deadline = self._clock.monotonic() + STEP_SECONDS
+        for page in connector.scan(self._flow, self._position):
+            check_page(page, "scan")
+            self._claims.note_foreign(list(self._keys(own_events(self._route, page.events))))
+            if page.events and page.position is not None and self._clock.monotonic() > deadline:
+                self._position = page.position
+                return False
+        return True
+
+    def _keys(self, events: list[Event]) -> Iterator[str]:
+        for event in events:
+            with suppress(Invalid):
+                if not (event.deleted or event.error) and (key := self._route.mapper.key(event.data)) is not None:
+                    yield key
+
+    def note_delivered(self) -> None:
+        """The flow, as it is now, has delivered all its records."""
+        survey = self._claims.survey() if self._is_needed else None
+        if survey is not None and survey.is_done and survey.fingerprint != self._route.fingerprint:
+            self._claims.store_survey(replace(survey, fingerprint=self._route.fingerprint))
