@@ -46,7 +46,7 @@ def session(database):
 def given_way(monkeypatch):
     """This list gets the rows that the hub has named each time."""
     times, give_way = [], Locking.give_way
-    monkeypatch.setattr(Locking, "give_way", lambda *args: (times.append(args[-1].rows), give_way(*args))[1])
+    monkeypatch.setattr(Locking, "give_way", lambda *args: (times.append(args[2].rows), give_way(*args))[1])
     return times
 
 
