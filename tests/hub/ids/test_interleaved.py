@@ -9,7 +9,7 @@ import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.runtime.plan import plan
-from crdtsync.hub.schema.tables import keeper
+from crdtsync.hub.schema.tables import steps
 from tests.cli.running import call
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import connect, database
@@ -276,7 +276,7 @@ def test_a_table_that_comes_back_keeps_its_ids_and_one_that_the_hub_never_had_is
 def test_a_new_table_counts_on_after_the_rows_that_it_is_about_to_get(mariadb, database, connect, monkeypatch):
     source, copies, made = mariadb(1), (mariadb(2), database("postgres")), {}
     source.run(BLOG[0], "INSERT INTO posts SELECT seq, 'old' FROM seq_1_to_25")
-    prepare = keeper.interleave_new_tables
+    prepare = steps.interleave_new_tables
 
     def prepare_and_post(config, store, system, flows):
         prepare(config, store, system, flows)
@@ -284,7 +284,7 @@ def test_a_new_table_counts_on_after_the_rows_that_it_is_about_to_get(mariadb, d
             place = list(config.systems).index(system) - 1
             made[place] = post(copies[place], "early")
 
-    monkeypatch.setattr(keeper, "interleave_new_tables", prepare_and_post)
+    monkeypatch.setattr(steps, "interleave_new_tables", prepare_and_post)
     running = connect(source, *copies, options=TWO_WAY)
     until(lambda: len(made) == 2)
     assert min(made.values()) > 25 and (made[0] % 10, made[1] % 10) == (2, 0)

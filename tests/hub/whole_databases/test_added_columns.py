@@ -3,7 +3,6 @@
 import pytest
 
 from crdtsync.hub.connectors.sqlite import SQLite
-from crdtsync.hub.schema.tables.keeper import TableKeeper
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.tasks.lifecycle import conditions
 from tests.hub.clock import clock
@@ -62,7 +61,7 @@ def test_a_null_stays_if_the_copy_gets_its_column_while_the_row_is_on_its_way(da
             target.run(migrations.pop())
         return write(*arguments)
 
-    monkeypatch.setattr(TableKeeper, "_add_columns", lambda *_: [])
+    monkeypatch.setattr("crdtsync.hub.schema.tables.columns._add_columns", lambda *_: [])
     monkeypatch.setattr(SQLite, "write", write_after_migration)
     source.run(ADD_COLOUR, "INSERT INTO item VALUES ('a', NULL)")
     has(target, COLOURS, [("a", None)])
@@ -93,7 +92,7 @@ def test_a_user_of_the_copy_can_replace_such_a_null_with_the_default(database, c
     running = connect(source, target, options=TWO_WAYS)
     assert is_in_step(running)
     with monkeypatch.context() as delay:
-        delay.setattr(TableKeeper, "_add_columns", lambda keeper, catalogue, likeness, lacking: lacking)
+        delay.setattr("crdtsync.hub.schema.tables.columns._add_columns", lambda look, likeness, lacking: lacking)
         source.run(ADD_COLOUR, "INSERT INTO item VALUES ('a', NULL)")
         has(target, "SELECT * FROM item", [("a",)])
     has(target, COLOURS, [("a", None)])

@@ -187,7 +187,7 @@ def test_a_table_that_the_hub_did_not_create_is_not_altered(database, connect):
 @WAYS
 @pytest.mark.parametrize(("first", "second"), PAIRS)
 def test_a_dropped_table_returns_and_deletes_nothing(database, connect, monkeypatch, first, second, options):
-    monkeypatch.setattr("crdtsync.hub.schema.tables.keeper.VANISHED_SECONDS", 0.2)
+    monkeypatch.setattr("crdtsync.hub.schema.tables.present.VANISHED_SECONDS", 0.2)
     source, target, running = filled(database, connect, (first, second), options)
     target.run("DROP TABLE item")
     source.run("INSERT INTO item VALUES (3, 'c')")

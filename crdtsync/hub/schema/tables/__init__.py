@@ -33,6 +33,16 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `withdrawals`      | finds the old records that lose their consent with present ones  |
 | `declared`         | the tables of flows with `create_table`, which have no model     |
 | `keeper`           | the task of one system that creates and alters its tables        |
+| `steps`            | the steps of one look of that task, in their order               |
+| `look`             | what those steps hand on to each other                           |
+| `present`          | reads the tables that the system has now                         |
+| `models`           | reads their models                                               |
+| `settling`         | finds the tables whose migrations have settled                   |
+| `exact`            | chooses the exact copies, and runs their copiers                 |
+| `creation`         | creates the other tables                                         |
+| `columns`          | adds and widens columns                                          |
+| `redeliveries`     | retries refused rows after a change of the schema                |
+| `completion`       | publishes which tables still lack rows or keys                   |
 | `sequences`        | the task that keeps its sequences in their ranges of ids         |
 | `references`       | the task that warns of undeclared references to local ids        |
 """

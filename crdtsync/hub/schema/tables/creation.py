@@ -1,0 +1,64 @@
+"""Creates the tables that are no exact copies, and stores what is known about any new table."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+
+from crdtsync.hub.kit.catalogue import TableDefinition, one_look
+from crdtsync.hub.schema.tables.awaited_keys import awaits_large_copy, with_coming_keys, without_awaited_keys
+from crdtsync.hub.schema.tables.closest import without_triggers
+from crdtsync.hub.schema.tables.keys import with_keys_of_model
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
+from crdtsync.hub.schema.tables.look import Look
+from crdtsync.hub.schema.tables.sequences import skip_ids_of_model
+
+log = logging.getLogger("crdtsync.hub")
+
+
+def create_closest(look: Look, missing: list[Likeness]) -> None:
+    config, catalogue, models, tables = look.config, look.catalogue, look.models.connectors, look.tables
+    fitted: list[Likeness] = []
+    for name, model in models.items():
+        with one_look(model.catalogue()):
+            own = [look.models.fitted(each) for each in missing if each.flow.table_like == name]
+        fitted += without_triggers(own, model)
+    planned = new_tables(fitted, look.followed, tables | _parents(look, fitted))
+    note_creation(look, missing, is_exact=False)
+    large = large_tables(look, missing)
+    catalogue.create_tables(without_awaited_keys(config, look.store, missing, large, planned, tables))
+    for flow in (each.flow for each in large):
+        skip_ids_of_model(config, flow, look.copies.worker.connector, models[flow.table_like])
+    log.info("%s: created the tables %s", look.copies.system, ", ".join(table.name for table in planned))
+    look.read_again([likeness.flow for likeness in missing])
+
+
+def large_tables(look: Look, missing: list[Likeness]) -> list[Likeness]:
+    """Return those that are to get some of their keys after their rows."""
+    if not (missing and look.copies.alterations.completes_keys):
+        return []
+    is_large = partial(awaits_large_copy, look.config, look.store)
+    return [each for each in missing if is_large(each.flow, look.models.connectors[each.flow.table_like])]
+
+
+def _parents(look: Look, children: list[Likeness]) -> dict[str, TableDefinition]:
+    """A foreign key needs the collation of its parent, and a unique key that the parent may still await."""
+    referenced, parents = {key.table for each in children for key in each.model.foreign_keys}, {}
+    for each in (each for each in look.followed if each.model.name in referenced):
+        table = look.catalogue.detailed(look.tables[each.flow.resource])
+        may_await = look.copies.alterations.completes_keys
+        parents[each.flow.resource] = with_coming_keys(look.store, each, table) if may_await else table
+    return parents
+
+
+def note_creation(look: Look, missing: list[Likeness], *, is_exact: bool) -> None:
+    for likeness in missing:
+        flow, known = likeness.flow, Known.load(look.store, likeness.flow)
+        copied = {flow.first_name(name): declared for name, declared in likeness.declared_types().items()}
+        refusal = "" if is_exact else known.refusal
+        new = Known(True, known.columns, copied, bool(known.columns), is_exact, refusal, names=known.names)
+        new.lacks_keys = flow.schema == "whole"
+        with_keys_of_model(new, look.config, likeness).save(look.store, flow)
+    if missing:
+        look.store.node.sync()

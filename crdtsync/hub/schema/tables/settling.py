@@ -1,0 +1,59 @@
+"""Follows renames, and finds the tables whose migrations have settled, so that they may be altered."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from crdtsync.hub.config.renames import stored_namings
+from crdtsync.hub.rules.migrations.holds import HoldReader
+from crdtsync.hub.schema.tables import dropped_tables
+from crdtsync.hub.schema.tables.look import Look
+from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted
+from crdtsync.hub.spec import Flow
+
+
+class Settling:
+    def __init__(self, holds: HoldReader, system: str, before_rename: Callable[[Flow, str, str], None]) -> None:
+        self._holds, self._system, self._before_rename = holds, system, before_rename
+
+    def find_due_revisions(self, look: Look) -> None:
+        followed = self._holds.of(self._system).followed
+        for flow in look.wanted:
+            revision = self._holds.of(flow.table_like).revisions.get(flow.entity, 0)
+            if revision > followed.get(flow.entity, 0):
+                look.revisions[flow.entity] = revision
+                look.models.catalogue(flow).forget()
+                look.catalogue.forget()
+
+    def find_settled(self, look: Look) -> None:
+        """Set `look.likenesses` and `look.unsettled`."""
+        config, flows, tables, unsettled, likenesses = look.config, look.wanted, look.tables, look.unsettled, []
+        tracker = look.copies.worker.context.tracker(self._system)
+        renames = Renames(config, look.store, tracker, look.catalogue, self._before_rename)
+        is_outdated = self._has_outdated_names(look)
+        for flow, likeness in zip(flows, look.models.likenesses(flows), strict=True):
+            reader, table = config.model_of(flow), tables.get(flow.resource)
+            assert reader is not None
+            is_held = any(flow.entity in self._holds.of(name).held for name in (flow.system, flow.table_like))
+            is_unknown = is_unnoted(look.store, reader, likeness.model if likeness else None)
+            is_unknown |= look.reader.is_unnoted(flow, table) and (table is not None or renames.is_due(flow))
+            if is_held or is_unknown or is_outdated or (likeness and renames.follow(likeness, table)):
+                unsettled.add(flow.entity)
+            elif likeness:
+                likenesses.append(likeness)
+            elif table is not None:
+                dropped_tables.detach(look.copies, flow, table)
+        renames.finish()
+        # A foreign key names its parent, in the model perhaps by another name than in the copy.
+        parents = {flow.resource for flow in flows if flow.entity in unsettled}
+        for each in likenesses if parents else ():
+            if (table := tables.get(each.flow.resource)) and any(key.table in parents for key in table.foreign_keys):
+                unsettled.add(each.flow.entity)
+        look.likenesses = [each for each in likenesses if each.flow.entity not in unsettled]
+        look.warnings += renames.warnings
+        look.is_unfinished, look.is_outdated = bool(unsettled), self._has_outdated_names(look)
+
+    def _has_outdated_names(self, look: Look) -> bool:
+        """Then the hub is about to start all tasks again."""
+        running, systems = look.config.namings, {self._system, *look.models.systems}
+        return any(stored_namings(look.store, name) != [e for e in running if e.system == name] for name in systems)
