@@ -23,6 +23,9 @@ insert the same rows, and share a queue of jobs, while lines are cut and the hub
 Seeds from 100,000 to 199,999 have that too, over lines with a delay, which also fall silent and lose answers.  A site
 keeps rows locked, and the hub has to name them and deliver what does not depend on them.
 
+Seeds from 300,000 to 399,999 migrate enums, partitions, and tables that have no key or only a unique index.  They also
+truncate.  The hub may ask only about the rows that go with a TRUNCATE or a partition, and once for each.
+
 In all other tables, no two sites touch the same field, key or parent between two agreements; see `claims`.  So there is
 always one right result, and the comparison exempts no row.
 

@@ -60,6 +60,7 @@ def rebuild(trial, table, change=("", ""), values=None, edits=lambda name: []):
     """Replace a table of SQLite, as its manual says.  `edits` returns statements for the new one, given its name."""
     old, new, names = quoted(table.name), quoted(f"new__{table.name}"), stored_columns(table)
     ((definition,),) = trial.oracle.run(f"SELECT sql FROM sqlite_schema WHERE name = '{table.name}'")
+    definition = definition if table.key else definition.removesuffix(" WITHOUT ROWID")
     selected = ", ".join((values or {}).get(name, quoted(name)) for name in names)
     trial.questions.note_replaced(table)
     trial.migrate(

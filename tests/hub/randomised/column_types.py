@@ -28,6 +28,7 @@ class Type:
     needs_one_kind: bool = False  # other kinds have no such values, or only stand-ins
     has_defaults: bool = True
     wider: tuple[str | None, ...] = (None, None, None)  # what a migration can make of it
+    enum: str = ""  # the name in PostgreSQL of an enum that only one column has.  Its labels are the samples
 
     def declared(self, kind):
         return self.declarations[KINDS.index(kind)]
@@ -77,6 +78,17 @@ def decimals(digits, places, *declarations):
 
     edges = (0, 1, -1, 10**places, -(10**places), 10**digits - 1, 1 - 10**digits)
     return Type(declarations, tuple(map(scaled, edges)), _decimal, draw)
+
+
+def enum(name, labels):
+    spelled = ", ".join("'" + label.replace("'", "''") + "'" for label in labels)
+    return Type((name, f"enum({spelled})", None), labels, has_defaults=False, enum=name)
+
+
+def periods(numbers):
+    """Return the type of the column by which a table is partitioned.  Each of the numbers has a partition."""
+    samples = tuple(numbers)
+    return Type(("integer", "int", None), samples, int, lambda dice: dice.choice(samples))
 
 
 def _moment(dice):

@@ -4,6 +4,7 @@ import datetime as dt
 from decimal import Decimal
 
 from tests.hub.randomised.column_types import Sql
+from tests.hub.randomised.schema import PERIOD
 from tests.hub.randomised.setups import MARIADB, POSTGRES, SQLITE
 
 CHECKED_MAX = 9999  # no write of the generator comes near it
@@ -72,8 +73,40 @@ def create_table(table, schema, kind, dice):
         lines[0] = '"id" ' + dice.choice(GENERATED_KEYS[kind]).format(type=type, serial=serial)
     elif table.key:
         lines.append(f"PRIMARY KEY ({quoted(*table.key)})")
-    lines += [f"UNIQUE ({quoted(*names)})" for names in table.uniques]
+    lines += [f"UNIQUE ({quoted(*names)})" for names in table.uniques if not table.unique_index]
     lines += map(check, table.checks)
     lines += [foreign_key(each, schema) for each in table.references]
     is_clustered = kind == SQLITE and table.key and not table.has_generated_key and dice.chance(0.3)
     return f"CREATE TABLE {quoted(table.name)} ({', '.join(lines)}){' WITHOUT ROWID' if is_clustered else ''}"
+
+
+def create_with_parts(table, schema, kind, dice):
+    """Return the statements that create a table with its enums, its partitions and its unique index."""
+    enums = [create_enum(each.type) for each in table.columns.values() if each.type.enum and kind == POSTGRES]
+    statement, later = create_table(table, schema, kind, dice), []
+    if table.partitions and kind == POSTGRES:
+        statement += f" PARTITION BY RANGE ({quoted(PERIOD)})"
+        later = [add_partition_to(table, period, kind) for period in table.partitions]
+    elif table.partitions:
+        parts = (f"PARTITION {name} {partition_bounds(period, kind)}" for period, name in table.partitions.items())
+        statement += f" PARTITION BY RANGE ({quoted(PERIOD)}) ({', '.join(parts)})"
+    return [*enums, statement, *later, *([create_unique_index(table)] if table.unique_index else [])]
+
+
+def create_enum(type):
+    return f"CREATE TYPE {type.enum} AS ENUM ({', '.join(literal(label, POSTGRES) for label in type.samples)})"
+
+
+def create_unique_index(table):
+    return f"CREATE UNIQUE INDEX {table.unique_index} ON {quoted(table.name)} ({quoted(*table.uniques[0])})"
+
+
+def partition_bounds(period, kind):
+    return f"FOR VALUES FROM ({period}) TO ({period + 1})" if kind == POSTGRES else f"VALUES LESS THAN ({period + 1})"
+
+
+def add_partition_to(table, period, kind):
+    name, bounds = table.partitions[period], partition_bounds(period, kind)
+    if kind == POSTGRES:
+        return f"CREATE TABLE {name} PARTITION OF {quoted(table.name)} {bounds}"
+    return f"ALTER TABLE {quoted(table.name)} ADD PARTITION (PARTITION {name} {bounds})"

@@ -29,6 +29,8 @@ class Ids:
         """Yield a sentence for each row whose id differs from an earlier call.  `found` is a result of `rows.read`."""
         for table in schema.values():
             for row in found[table.name] if table.has_generated_key else ():
+                if row["id"] is None:  # a migration has added the column, and its values are on their way
+                    continue
                 first = self._first_seen.setdefault((site, [*table.former_names, table.name][0], row["tag"]), row["id"])
                 if first != row["id"]:
                     yield f"in {table.name}, the id of {row['tag']} has changed from {first} to {row['id']}"

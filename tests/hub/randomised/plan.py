@@ -10,6 +10,7 @@ from tests.hub.randomised.setups import POSTGRES, SQLITE, Setup
 
 DISTURBED_ROUNDS = 2
 MIGRATIONS_IN_A_PLAN = 4
+RESHAPINGS_IN_A_PLAN = 3
 FAILURES = {"stop_hub": 2, "kill_hub": 2, "kill_and_start_hub": 3, "": 3}
 DROPS = ("drop_column", "drop_table")
 OUTAGES = {  # the steps of each, between which the sites contend
@@ -54,6 +55,8 @@ class Plan(NamedTuple):
         setup = Setup.of(seed)
         if setup.migrates:
             events = _migrating_events(setup, Dice(seed, "migrations"))
+        elif setup.reshapes:
+            events = _reshaping_events(setup, Dice(seed, "reshaping"))
         elif setup.is_distant:
             events = _distant_events(setup, Dice(seed, "distance"))
         elif setup.is_contended:
@@ -127,6 +130,18 @@ def _migrating_events(setup, dice):
         dice.shuffle(migrations)
         yield from _round(migrations, failure if each is failing else "", dice)
         yield from [each[1], "agree"]
+    yield from ["write"] * 3
+
+
+def _reshaping_events(setup, dice):
+    """Yield a short plan with the migrations that no other seeds have."""
+    ordinary = setup._replace(reshapes=False)
+    names = sorted(name for name in MIGRATIONS if EVENTS[name].when(setup) and not EVENTS[name].when(ordinary))
+    chosen = [*dice.sample(names, RESHAPINGS_IN_A_PLAN), *["add_column"] * dice.chance(0.3)]
+    dice.shuffle(chosen)
+    yield from ["create_tables_for_migrations", "write", "start_hub", "agree"]
+    for migrations in [chosen[:1], chosen[1:]] if dice.chance(0.3) else [chosen]:
+        yield from [*_round(migrations, dice.weighted(FAILURES | {"": 7}), dice), "agree"]
     yield from ["write"] * 3
 
 

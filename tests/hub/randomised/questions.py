@@ -19,6 +19,7 @@ from tests.hub.whole_databases.comparison import columns_of
 from tests.hub.whole_databases.databases import ERRORS
 
 SAVED = re.compile(r"_saved_[0-9a-f]{6}")
+FOLLOW_DROPS = "follow_drops = true"  # with this option, a copy saves what it would lose, and the hub does not ask
 WORDS = {  # by topic, those of its question
     "column": "has dropped a column",
     "table": "has dropped a table",
@@ -90,9 +91,15 @@ class Questions:
     def note_replaced(self, table):
         """The hub cannot tell a rename in such a table from a drop and an addition."""
         self._replaced.append(table)
+        self.note_lost_rows(table)
+
+    def note_lost_rows(self, table):
+        """The table may lose rows whose deletion is not in the log."""
         self._unexplained.append(table)
 
     def _expect(self, topic, *details):
+        if self._trial.hub.file.exists() and FOLLOW_DROPS in self._trial.hub.file.read_text():
+            return
         sites = (site for site in self._trial.sites[1:] if (site, topic) not in self._always)
         self._expected += [Question(site, topic, *details) for site in sites]
 
@@ -133,7 +140,7 @@ class Questions:
                 self._drop_kept(each)
             if each.saved:
                 self._drop_saved(each)
-        if self._numbers or self._replaced or not all(each.answered for each in self._expected):
+        if self._numbers or self._replaced or self._unexplained or not all(each.answered for each in self._expected):
             for conflict in self._trial.hub.conflicts():
                 if conflict["kind"] == "rename":
                     self._answer_about_rename(conflict)

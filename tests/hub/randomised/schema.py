@@ -4,6 +4,8 @@ from dataclasses import dataclass, field, replace
 
 from tests.hub.randomised.column_types import Type
 
+PERIOD = "period"  # the column by which a table is partitioned
+
 
 @dataclass
 class Column:
@@ -42,6 +44,8 @@ class Table:
     is_spare: bool = False  # made to be dropped
     checks: list[str] = field(default_factory=list)  # names.  Only the tables that are made for migrations list them
     triggers: list[str] = field(default_factory=list)  # names
+    partitions: dict[int, str] = field(default_factory=dict)  # their names, by period
+    unique_index: str = ""  # its name, if the table's only unique rule is an index and no constraint
     former_names: list[str] = field(default_factory=list)
 
     def add(self, column):

@@ -5,8 +5,8 @@ from decimal import Decimal
 
 from tests.hub.randomised import column_types
 from tests.hub.randomised.column_types import AMOUNT, BIG_ID, ID, KEY_TYPES, NOW, TAG, VALUE_TYPES, Sql
-from tests.hub.randomised.schema import Column, Reference, Table
-from tests.hub.randomised.setups import MARIADB, POSTGRES
+from tests.hub.randomised.schema import PERIOD, Column, Reference, Table
+from tests.hub.randomised.setups import MARIADB, POSTGRES, SQLITE
 
 TABLE_PREFIXES = {"t": 6, "Mixed": 1, "two words ": 1}
 COLUMN_PREFIXES = {"c": 10, "Mixed": 1, "two words ": 1, "größe": 1, "per%cent": 1}
@@ -35,7 +35,8 @@ def value_column(setup, dice, type=None):
 def table(setup, schema, dice):
     """Return a new table, which may refer to those of the schema."""
     made = Table(dice.name(dice.weighted(TABLE_PREFIXES)))
-    parents = dice.some([each for each in schema.open_tables if each.key], dice.weighted({0: 1, 1: 5, 2: 2}))
+    possible = [each for each in schema.open_tables if each.key and not each.partitions]
+    parents = dice.some(possible, dice.weighted({0: 1, 1: 5, 2: 2}))
     shape = dice.weighted({"generated": 9, "natural": 4, "composite": 2, "within parent": 3, "none": 2})
     # Whether a row may go in the cascade that also takes its parent depends on the order of the foreign keys.
     refusing = ["NO ACTION"] if len(parents) == 1 else []
@@ -64,6 +65,31 @@ def table(setup, schema, dice):
     if made.key and dice.chance(0.2):
         now = Sql(PRESENT_TIME.get(setup.source, "CURRENT_TIMESTAMP"))
         made.add(Column("created", NOW, is_nullable=False, default=now, is_filled=True, is_predictable=False))
+    return made
+
+
+def unusual_table(setup, schema, dice):
+    """Like `table`, but it may have partitions, an enum of its own, or a unique index in place of a key."""
+    if setup.source != SQLITE and dice.chance(0.2):
+        return _partitioned_table(setup, dice)
+    made = table(setup, schema, dice)
+    if not made.key and dice.chance(0.5):
+        names = [_key_column(made, setup, dice, is_nullable=dice.chance(0.2)) for _ in range(dice.choice((1, 1, 2)))]
+        made.unique_index, made.uniques = dice.name("index"), [tuple(names)]
+    if setup.source != SQLITE and dice.chance(0.5):
+        type = column_types.enum(dice.name("enum"), ("new", "on hold", "it's done", "größer"))
+        made.add(value_column(setup, dice, type))
+    return made
+
+
+def _partitioned_table(setup, dice):
+    """It has no foreign key, which MariaDB would refuse."""
+    made = Table(dice.name(dice.weighted(TABLE_PREFIXES)), key=("tag", PERIOD))
+    made.partitions = {period: dice.name("part") for period in (1, 2, 3)}
+    made.add(Column("tag", TAG, is_nullable=False))
+    made.add(Column(PERIOD, column_types.periods(made.partitions), is_nullable=False))
+    made.add(Column("order", AMOUNT))
+    made.add(value_column(setup, dice))
     return made
 
 

@@ -17,7 +17,7 @@ from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.ids import Ids
 from tests.hub.randomised.journal import Journal, shortened
-from tests.hub.randomised.questions import Questions
+from tests.hub.randomised.questions import FOLLOW_DROPS, SAVED, Questions
 from tests.hub.randomised.schema import Column, Table
 from tests.hub.randomised.setups import MARIADB, SQLITE
 from tests.hub.randomised.sites import empty_site
@@ -142,6 +142,8 @@ class Trial:
             options = ["--two-way"] * self.setup.starts_two_way + ["--counters", COUNTERS] * ("accounts" in self.schema)
             done = init(self._folder, *map(self._database_for_hub, self.sites), options=options)
             assert done.code == 0, f"`hub init` has failed:\n{done.out}{done.err}"
+            if self.setup.migrates:  # these seeds test the questions that the hub asks without this option
+                self.hub.file.write_text(self.hub.file.read_text().replace(FOLLOW_DROPS, ""))
         self.hub.start()
 
     def _database_for_hub(self, site):
@@ -283,6 +285,8 @@ class Trial:
                 wrong = list(catalogues.exact_differences(self._definitions, site))
             else:
                 wrong = list(catalogues.outline_differences(self.schema, site))
+            if self.setup.reshapes and site is not self.source:  # a copy keeps what its source has dropped
+                wrong = [each for each in wrong if not SAVED.search(each)]
             yield from (f"{site.name}: {each}" for each in wrong)
             if not wrong:
                 self._has_right_schema.add(site)

@@ -22,7 +22,7 @@ def insert(transaction, table, dice, count=None, given=None):
             row |= dice.choice(choices)
         row |= {each.name: _value(each, dice, is_small=count > 20) for each in columns}
         rows.append({"tag": dice.name("row"), **row, **(given or {})})
-    copies = dice.choice((1, 1, 2, 3)) if not table.key and count < 20 else 1
+    copies = dice.choice((1, 1, 2, 3)) if not table.rules and count < 20 else 1
     transaction.run(Insert(table, rows * copies))
 
 

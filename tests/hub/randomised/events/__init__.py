@@ -4,16 +4,20 @@ from tests.hub.randomised.events import (
     contention,
     distance,
     drops,
+    enums,
     failures,
     file_changes,
+    keyless,
     migrations,
     new_types,
+    partitions,
     renames,
     rules,
     traffic,
+    truncations,
 )
 
 __all__ = [
-    "contention", "distance", "drops", "failures", "file_changes", "migrations", "new_types", "renames", "rules",
-    "traffic",
+    "contention", "distance", "drops", "enums", "failures", "file_changes", "keyless", "migrations", "new_types",
+    "partitions", "renames", "rules", "traffic", "truncations",
 ]  # fmt: skip

@@ -53,8 +53,8 @@ def _provide(trial, dice, choices):
     """Create a table that has such choices, unless there is one.  Returns whether it has."""
     if any(choices(trial, each) for each in trial.schema.open_tables):
         return False
-    if not any(each.key for each in trial.schema.open_tables):
-        _create(trial, dice, lambda _, table: table.key)
+    if not any(each.key and not each.partitions for each in trial.schema.open_tables):
+        _create(trial, dice, lambda _, table: table.key and not table.partitions)
     _create(trial, dice, choices)
     return True
 
@@ -65,8 +65,8 @@ def _create(trial, dice, is_suitable):
     while True:
         table = _table(trial, dice)
         schema[table.name] = table
-        statements = [dialects.create_table(table, schema, kind, dice)]
-        if table.key and (available := triggers.available(trial.setup)) and dice.chance(0.4):
+        statements = dialects.create_with_parts(table, schema, kind, dice)
+        if table.key and not table.partitions and (available := triggers.available(trial.setup)) and dice.chance(0.4):
             statements += dice.choice(available)(table, schema, kind, dice)
         table.is_spare = is_suitable is MIGRATIONS["drop_table"].choices
         if is_suitable(trial, table):
@@ -82,7 +82,7 @@ def _create(trial, dice, is_suitable):
 
 def _table(trial, dice):
     """Return a table with a check, and with columns of the types that can change."""
-    table = shapes.table(trial.setup, trial.schema, dice)
+    table = (shapes.unusual_table if trial.setup.reshapes else shapes.table)(trial.setup, trial.schema, dice)
     table.checks.append(dice.name("check"))
     for type in dice.sample(OLD_TYPES, 3):
         table.add(Column(dice.name(dice.weighted(shapes.COLUMN_PREFIXES)), type, is_nullable=dice.chance(0.7)))
