@@ -3,13 +3,12 @@
 import sqlite3
 import subprocess
 import tempfile
-import time
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 from tests.hub.careless.model import Row
 from tests.hub.careless.schedule import tables_of
-from tests.hub.servers.postgres import PostgresServer, execute, psycopg2
+from tests.hub.servers.postgres import PostgresServer, drop_slots, execute, psycopg2
 from tests.system.integration.waiting import until
 
 COLUMNS = "id text PRIMARY KEY, serial integer, name text, price integer"
@@ -233,17 +232,7 @@ class Postgres(Database):
         run(f"ALTER TABLE {entity} ALTER price TYPE bigint USING {expression}")
 
     def drop_slot(self):
-        until(self._has_dropped_slots, PATIENCE)
-
-    def _has_dropped_slots(self):
-        slots = f"FROM pg_replication_slots WHERE database = '{self._database}'"
-        try:
-            execute(self._host.server.dsn(), f"SELECT pg_terminate_backend(active_pid) {slots}")
-            time.sleep(0.005)
-            execute(self._host.server.dsn(), f"SELECT pg_drop_replication_slot(slot_name) {slots}")
-        except (psycopg2.errors.ObjectInUse, psycopg2.errors.UndefinedObject):
-            return False
-        return True
+        drop_slots(self._dsn)
 
     # -- backups and standbys.  Close the database to the application for a snapshot, a restore and a promotion.
 

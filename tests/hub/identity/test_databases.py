@@ -3,11 +3,12 @@
 import shutil
 import subprocess
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
 import crdtsync
+from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.rules.identity import known
@@ -232,6 +233,23 @@ def test_a_restored_hub_reverts_nothing(site, hub, tmp_path):
         until_healthy(running)
         till.add("Eve")
         until_names(both, "Ida", "Cleo", "Dev", "Eve")
+
+
+@long
+def test_a_hub_that_has_ended_while_it_replaced_its_slot_was_not_restored(hub, postgres_dsn, tmp_path, caplog):
+    erp, copy = Postgres("erp", postgres_dsn), SQLite("copy", tmp_path)
+    (running := copying(hub, erp, copy)).stop()
+    postgres.drop_slots(postgres_dsn)
+    erp("UPDATE customers SET name = 'Ben'")
+    with (
+        closing(connector_with_state(running.pipeline.config, "erp", running.pipeline.state)) as connector,
+        closing(connector.stream(connector.stream_position())) as pages,
+    ):
+        assert next(pages).gaps  # there is a new slot now, but nothing stores this page
+    running = hub(one_way(erp, copy))
+    until_names([copy], "Ben")
+    until_healthy(running)
+    assert "restore" not in caplog.text
 
 
 @long

@@ -37,6 +37,21 @@ def execute(dsn, statement, parameters=None):
         return cursor.fetchall() if cursor.description is not None else None
 
 
+def drop_slots(dsn):
+    """Drop the replication slots of a database, even while a hub reads them."""
+    slots = "FROM pg_replication_slots WHERE database = current_database()"
+
+    def are_dropped():
+        try:
+            execute(dsn, f"SELECT pg_terminate_backend(active_pid) {slots}")
+            execute(dsn, f"SELECT pg_drop_replication_slot(slot_name) {slots}")
+        except (psycopg2.errors.ObjectInUse, psycopg2.errors.UndefinedObject):
+            return False
+        return True
+
+    until(are_dropped, 60)
+
+
 class PostgresServer(Server):
     unprivileged = True
 

@@ -161,7 +161,8 @@ class Postgres(
             return list(fence.problems(self.db.session, self.db.fence))
 
     def stream(self, position: Any) -> Iterator[Page]:
-        with unavailable_on_error(), closing(Replication(self.db, self.publication, position)) as replication:
+        notes = self.stored_notes
+        with unavailable_on_error(), closing(Replication(self.db, self.publication, position, notes)) as replication:
             yield from self._counted(replication.follow(Acknowledgements(self.replicated_until)), self._await_commits)
 
     def retained_log(self) -> Gauge | None:
@@ -196,7 +197,7 @@ class Postgres(
 
     def identity(self) -> Identity:
         with unavailable_on_error():
-            return identity.identify(self.db, self.publication, self.flows, self.stream_position())
+            return identity.identify(self.db, self.publication, self.flows, self.stream_position(), self.stored_notes)
 
     def leave_mark(self, mark: Mark) -> bool:
         self.stored_inventory.note(*needed_tables(self.system.name, self.flows, self.term))

@@ -13,9 +13,10 @@ from typing import Any
 import msgspec
 from psycopg2 import errors
 
+from crdtsync.hub.connector import Notes
 from crdtsync.hub.connectors.postgres import shapes
 from crdtsync.hub.connectors.postgres.database import PATIENCE, WITHHELD, Database
-from crdtsync.hub.connectors.postgres.position import Position
+from crdtsync.hub.connectors.postgres.position import SLOT_REPLACED_AT, Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
@@ -59,7 +60,7 @@ CONTROL = """
 _answered: dict[ServerInfo, list[str]] = {}
 
 
-def identify(db: Database, publication: Publication, flows: Sequence[Flow], stored: Any) -> Identity:
+def identify(db: Database, publication: Publication, flows: Sequence[Flow], stored: Any, notes: Notes) -> Identity:
     """`stored` is the stream's position.  Later connections of `db` have to reach the same running server."""
     with db.unfenced(), db.held(), db.catalog.one_look():
         answers = _ask_server(db)
@@ -87,6 +88,7 @@ def identify(db: Database, publication: Publication, flows: Sequence[Flow], stor
             ids_in_position={"server": read.system, "database": str(read.database)} if read and system else {},
             is_past_position=position is not None
             and is_same_log
+            and notes.get(SLOT_REPLACED_AT) != position.lsn
             and (dict(answers.get(SLOTS, ())).get(publication.slot) or 0) > position.server_lsn,
         )
 

@@ -8,6 +8,9 @@ import msgspec
 from msgspec import Struct
 
 GapKind = Literal["lost", "emptied", "restored"]
+# This note has the `lsn` of the position at which the hub last set out to replace its slot.  While that is still the
+# stored position, a slot that is ahead of it is the new one, and no sign that the hub's state was restored.
+SLOT_REPLACED_AT = "slot replaced at"
 
 
 class Server(Struct, array_like=True, frozen=True):

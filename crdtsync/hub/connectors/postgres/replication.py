@@ -16,14 +16,14 @@ from typing import Any
 import psycopg2
 from psycopg2 import errors
 
-from crdtsync.hub.connector import IDLE_SECONDS, Gap, Page, Unavailable
+from crdtsync.hub.connector import IDLE_SECONDS, Gap, Notes, Page, Unavailable
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.completion import await_visibility, complete
 from crdtsync.hub.connectors.postgres.database import AS_STORED, Database
-from crdtsync.hub.connectors.postgres.lineage import Lineage, Resumption, new_witness
+from crdtsync.hub.connectors.postgres.lineage import SLOT_AHEAD, SLOT_GONE, Lineage, Resumption, new_witness
 from crdtsync.hub.connectors.postgres.pgoutput import Decoder, read_page
-from crdtsync.hub.connectors.postgres.position import Commit, Position
+from crdtsync.hub.connectors.postgres.position import SLOT_REPLACED_AT, Commit, Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.rows import lsn_of
 from crdtsync.hub.connectors.postgres.watch import Watch
@@ -54,7 +54,7 @@ ENDS = """
 class Replication:
     """Making one publishes the tables, opens the slot and finds what was missed since the position."""
 
-    def __init__(self, db: Database, publication: Publication, stored: Any) -> None:
+    def __init__(self, db: Database, publication: Publication, stored: Any, notes: Notes) -> None:
         self.db, self.publication, offset = db, publication, db.settings.lsn_offset
         self.position = Position.load(stored, offset) if stored else Position(offset, {}, offset)
         self.watch, self.progress = Watch(db, publication, self.position), LogProgress("bytes")
@@ -68,7 +68,7 @@ class Replication:
         self._without_loss: Gap | None = None  # a restore after which the slot has every later change
         self._schema_version = ""  # at the last report of a migration
         self._report_migration()
-        gaps = self._resume(is_first=not stored)
+        gaps = self._resume(notes, is_first=not stored)
         self.decoder = Decoder(publication.slot, self.position.offset, db.catalog.parser)
         self.decoder.lsn, self.decoder.gaps = self.position.server_lsn, gaps
         self.decoder.is_current = lambda source: db.oid_of(source.resource) == source.table.oid
@@ -78,7 +78,7 @@ class Replication:
     def close(self) -> None:
         self._connection.close()
 
-    def _resume(self, *, is_first: bool) -> list[Gap]:
+    def _resume(self, notes: Notes, *, is_first: bool) -> list[Gap]:
         """Move the position to where this server's slot goes on."""
         position, lineage = self.position, Lineage(self.db, self.publication)
         before, server, resources = position.server, lineage.server, set(position.tables)
@@ -88,6 +88,11 @@ class Replication:
         self._look_at_the_log()
         gaps = self.watch.look()
         resumption = Resumption(0) if is_first else lineage.resume(position)
+        if resumption.gap is SLOT_AHEAD and notes.get(SLOT_REPLACED_AT) == position.lsn:
+            resumption = resumption._replace(gap=SLOT_GONE)
+        elif resumption.gap and resumption.gap is not SLOT_AHEAD:
+            notes.put(SLOT_REPLACED_AT, position.lsn)
+            notes.sync()
         lsn = max(self.publication.open_slot(), resumption.lsn)
         if resumption.parted:
             position.offset = max(position.offset, position.lsn + OFFSET_MARGIN - lsn)
