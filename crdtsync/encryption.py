@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, cast
 
 from crdtsync.errors import CannotDecrypt, ConfigError, ExtraMissing
+from crdtsync.support.extras import install_advice
 
 SUFFIX = ".age"
 MAGICS = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
@@ -32,7 +33,7 @@ def _library() -> Any:
     try:
         import pyrage
     except ModuleNotFoundError as error:
-        hint = "Install it with: pip install 'crdtsync[age]'."
+        hint = install_advice("age")
         raise ExtraMissing("Encrypted files need the package pyrage.", hint=hint) from error
     return pyrage
 

@@ -12,6 +12,7 @@ from typing import Any
 from crdtsync.access.claims import Claims, values_of
 from crdtsync.access.policy import SUBJECT_BYTES, Login
 from crdtsync.errors import ConfigError, ProviderUnavailable, Unauthenticated
+from crdtsync.support.extras import install_advice
 
 try:
     import cryptography  # noqa: F401  # without it, PyJWT imports but knows no asymmetric algorithm
@@ -21,7 +22,7 @@ try:
 except ImportError as missing:
     raise ConfigError(
         "login_keys needs the packages PyJWT and cryptography.",
-        hint="Install them with: pip install 'crdtsync[login]'.",
+        hint=install_advice("login"),
     ) from missing
 
 TOKEN_BYTES_MAX = 16 * 1024

@@ -9,6 +9,7 @@ from importlib.util import find_spec
 from crdtsync import kernels
 from crdtsync.daemon.settings.service import ServiceSettings
 from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding
+from crdtsync.support.extras import install_advice
 from crdtsync.version import __version__
 
 OTHER_EXTENSIONS = ("crdtsync.hub._native", "crdtsync.redis._native")  # that setup.py builds with the kernels
@@ -25,7 +26,7 @@ def check_installation(service: ServiceSettings | None) -> Iterator[Finding]:
     needs_http = [name for name in ("http", "metrics") if service is not None and getattr(service, name)]
     if needs_http and (missing := _missing(HTTP_MODULES)):
         message = f"The setting {needs_http[0]} needs {', '.join(missing)}, which cannot be imported."
-        yield Finding(ERROR, "extras", message, "pip install 'crdtsync[server]'")
+        yield Finding(ERROR, "extras", message, install_advice("server"))
     elif absent := [f"crdtsync[{extra}] for {adds}" for extra, (modules, adds) in EXTRAS.items() if _missing(modules)]:
         yield Finding(OK, "extras", f"Optional, and not installed: {'; '.join(absent)}.")
     else:

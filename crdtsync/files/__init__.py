@@ -25,6 +25,7 @@ from crdtsync.files.shops import as_shop_export
 from crdtsync.files.stream import Stream, head_of
 from crdtsync.files.table import Layout, Reading, Row, Table, UnreadableFile
 from crdtsync.files.text import Text
+from crdtsync.support.extras import install_advice
 
 __all__ = ["Layout", "Reading", "Row", "Table", "UnreadableFile", "needing_extra", "open_table"]
 
@@ -91,5 +92,5 @@ def needing_extra(extra: str) -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as error:
-        hint = f"Install it with: pip install 'crdtsync[{extra}]'."
+        hint = install_advice(extra)
         raise ExtraMissing(f"The {extra} format needs the package {error.name}.", hint=hint) from error

@@ -22,6 +22,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.errors import ConfigError
+from crdtsync.support.extras import install_advice
 
 if TYPE_CHECKING:
     from crdtsync.hub.capabilities import (
@@ -121,6 +122,6 @@ def __getattr__(name: str) -> Any:
             try:
                 return getattr(import_module(f"crdtsync.hub.{module}"), name)
             except ModuleNotFoundError as error:
-                hint = "Install it with: pip install 'crdtsync[hub]'."
+                hint = install_advice("hub")
                 raise ConfigError(f"The hub needs the package {error.name}.", hint=hint, changed="") from error
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -19,11 +19,12 @@ from typing import Any
 
 from crdtsync.errors import ConfigError, ListenFailed
 from crdtsync.listener.sockets import listen
+from crdtsync.support.extras import install_advice
 
 
 def missing_package(error: ImportError) -> ConfigError:
     """Return the error for a package of the `server` extra that is not installed."""
-    hint = "Install it with: pip install 'crdtsync[server]'."
+    hint = install_advice("server")
     return ConfigError(f"Serving HTTP needs the package {(error.name or '').partition('.')[0]}.", hint=hint)
 
 

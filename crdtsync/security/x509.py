@@ -1,6 +1,7 @@
 """Imports from the optional `cryptography` package, with a clear error if it is not installed."""
 
 from crdtsync.errors import ExtraMissing
+from crdtsync.support.extras import install_advice
 
 try:
     from cryptography import x509
@@ -11,7 +12,7 @@ try:
     from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 except ImportError as missing:
     text = "Creating or inspecting certificates requires the cryptography package."
-    raise ExtraMissing(text, hint="pip install 'crdtsync[tls]'") from missing
+    raise ExtraMissing(text, hint=install_advice("tls")) from missing
 
 __all__ = [
     "CertificateIssuerPrivateKeyTypes",

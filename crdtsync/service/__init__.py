@@ -12,7 +12,7 @@
     errors       error classes -> gRPC statuses
 
 Handlers run on the transport's event loop, which also carries replication, so they must never block. Protobuf types do
-not leave this package. It needs `pip install 'crdtsync[server]'`.
+not leave this package. It needs `pip install '.[server]'`.
 """
 
 from __future__ import annotations

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import grpc
 
 from crdtsync.errors import ConfigError
+from crdtsync.support.extras import install_advice
 
 if TYPE_CHECKING:
     from google.protobuf.descriptor import FileDescriptor
@@ -22,7 +23,7 @@ try:
 except ImportError as missing:
     raise ConfigError(
         "A server needs the packages grpcio-health-checking and grpcio-reflection.",
-        hint="Install them with: pip install 'crdtsync[server]'.",
+        hint=install_advice("server"),
     ) from missing
 
 V1, V1ALPHA = "grpc.reflection.v1.ServerReflection", "grpc.reflection.v1alpha.ServerReflection"

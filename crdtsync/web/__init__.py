@@ -1,4 +1,4 @@
-"""The node's HTTP server. `serve_http(node)` starts it; it needs `pip install 'crdtsync[server]'`.
+"""The node's HTTP server. `serve_http(node)` starts it; it needs `pip install '.[server]'`.
 
 server     listens, with `addresses` (which are allowed) and `settings`
 app        sends a request to the probes, the webhooks, the API or static `files`; `sites` refuses other sites,

@@ -34,7 +34,7 @@ RESULT = click.Path(exists=True, path_type=Path)
 def command() -> None:
     """Benchmark crdtsync and other systems on this machine.
 
-    Requires: pip install 'crdtsync[bench]'. Other systems that are not installed are skipped.
+    Requires: pip install '.[bench]'. Other systems that are not installed are skipped.
     """
 
 

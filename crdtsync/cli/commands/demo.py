@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from crdtsync.errors import EnvironmentFault
+from crdtsync.support.extras import install_advice
 
 SHOP_LINES, SHOP_PRODUCTS = 3_000, 300
 
@@ -77,7 +78,7 @@ def shop(
     try:
         from crdtsync.devtools.demo.shop.main import run
     except ModuleNotFoundError as error:
-        hint = "Install the extra: pip install 'crdtsync[demo]'"
+        hint = install_advice("demo")
         raise EnvironmentFault(f"The shop demo needs the module {error.name}.", hint=hint, changed="") from None
 
     if full:

@@ -15,6 +15,7 @@ from crdtsync.config import TLS_FILES, Config
 from crdtsync.daemon.escape import safe
 from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding, from_error
 from crdtsync.errors import ConfigError
+from crdtsync.support.extras import install_advice
 
 if TYPE_CHECKING:
     from crdtsync.client import Client
@@ -81,7 +82,7 @@ def check_hub(path: Path) -> list[Finding]:
         from crdtsync.hub import load
         from crdtsync.hub.operations.check import check_coordinator
     except ImportError:
-        return [Finding(ERROR, "hub", "The hub is not installed.", "Run: pip install 'crdtsync[hub]'")]
+        return [Finding(ERROR, "hub", "The hub is not installed.", install_advice("hub"))]
     fix = f"Follow that advice, and run `crdtsync hub check {path}`."
     try:
         config = load(path)

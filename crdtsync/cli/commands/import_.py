@@ -21,6 +21,7 @@ from crdtsync.cli.options import FilePath, Integer, Remote, bucket_option, conne
 from crdtsync.cli.output import say
 from crdtsync.encryption import Keys, whole_plaintext
 from crdtsync.errors import CrdtsyncError, ExtraMissing, InvalidValue, Misuse
+from crdtsync.support.extras import install_advice
 
 if TYPE_CHECKING:
     from crdtsync.files.dump.checkpoint import ImportPosition
@@ -164,7 +165,7 @@ def import_from_redis(remote: Remote, url: str, dry_run: bool, file_options: set
         if option.name in file_options and ctx.get_parameter_source(option.name) is ParameterSource.COMMANDLINE:
             raise click.UsageError(f"{option.opts[0]} is for files. Each key of Redis keeps its name and database.")
     if find_spec("redis") is None:
-        raise ExtraMissing("An import from Redis needs redis-py.", hint="Run: pip install 'crdtsync[redis]'")
+        raise ExtraMissing("An import from Redis needs redis-py.", hint=install_advice("redis"))
     from crdtsync.cli import redis_import
 
     redis_import.run(remote, url, dry_run)

@@ -52,7 +52,7 @@ def days_option(default: int) -> Decorator:
 def command() -> None:
     """Create and inspect TLS certificates.
 
-    Creating certificates requires the cryptography package: pip install 'crdtsync[tls]'.
+    Creating certificates requires the cryptography package: pip install '.[tls]'.
     """
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from crdtsync.errors import ExtraMissing
+from crdtsync.support.extras import install_advice
 
 HIGHEST = 3_600_000_000_000  # ns
 DIGITS = 3
@@ -58,5 +59,5 @@ def _hdrh() -> Any:
     try:
         from hdrh.histogram import HdrHistogram
     except ImportError as missing:
-        raise ExtraMissing("Benchmarks need hdrhistogram.", hint="pip install 'crdtsync[bench]'") from missing
+        raise ExtraMissing("Benchmarks need hdrhistogram.", hint=install_advice("bench")) from missing
     return HdrHistogram

@@ -12,6 +12,7 @@ from typing import Any
 import crdtsync
 from crdtsync import kernels
 from crdtsync.errors import ExtraMissing
+from crdtsync.support.extras import install_advice
 
 PACKAGES = ("crdtsync", "grpcio", "lmdb", "msgspec", "protobuf", "sortedcontainers", "numpy", "hdrhistogram")
 ROOT = Path(crdtsync.__file__).parent.parent
@@ -22,7 +23,7 @@ def describe(directory: Path) -> dict[str, Any]:
     try:
         import psutil
     except ImportError as missing:
-        raise ExtraMissing("Benchmarks need psutil.", hint="pip install 'crdtsync[bench]'") from missing
+        raise ExtraMissing("Benchmarks need psutil.", hint=install_advice("bench")) from missing
     return {
         "processor": processor(),
         "cores": os.cpu_count(),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from crdtsync.devtools.sim.study import Figures, Study
+from crdtsync.support.extras import install_advice
 
 CURVES = {
     "rounds": "gossip rounds from the last write to convergence",
@@ -21,7 +22,7 @@ def save_plots(study: Study, directory: Path) -> str:
     try:
         from matplotlib.figure import Figure
     except ImportError as error:
-        return f"no plots: {error}; pip install 'crdtsync[study]'"
+        return f"no plots: {error}. {install_advice('study')}"
     for name, label in CURVES.items():
         figure = Figure(figsize=(7, 4.5), layout="constrained")
         axes = figure.add_subplot(xlabel="nodes", ylabel=label, xscale="log")

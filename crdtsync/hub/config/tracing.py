@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.spec import Tracing
+from crdtsync.support.extras import install_advice
 
 PATH = "/v1/traces"
 # By protocol: the package of its exporter, and the default endpoint.
@@ -38,7 +39,7 @@ def destination(tracing: Tracing | None) -> Destination | None:
     try:
         metadata.version(package)
     except metadata.PackageNotFoundError:
-        raise ValueError(f"Tracing needs the package {package}. Install it: pip install 'crdtsync[otel]'.") from None
+        raise ValueError(f"Tracing needs the package {package}. {install_advice('otel')}") from None
     name, url = ("endpoint", tracing.endpoint) if tracing.endpoint else _otlp("ENDPOINT")
     url = url or default
     if protocol == "grpc" and "://" not in url:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 
 from crdtsync.hub.connector import Connector
+from crdtsync.support.extras import install_advice
 
 # type -> (class, extra that has its client library).  They work from a source tree, which has no entry points.
 BUILT_IN = {
@@ -46,7 +47,7 @@ def connector_class(type_name: str) -> type[Connector]:
     try:
         found = getattr(importlib.import_module(module), name)
     except (ImportError, AttributeError) as error:
-        advice = f" Install it with the extra: pip install 'crdtsync[{extra}]'." if extra else ""
+        advice = f" {install_advice(extra)}" if extra else ""
         raise LookupError(f"The connector {type_name} cannot be loaded: {error}.{advice}") from error
     if not (isinstance(found, type) and issubclass(found, Connector)):
         raise LookupError(f"{target} is not a subclass of crdtsync.hub.Connector.")

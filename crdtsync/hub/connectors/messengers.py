@@ -15,6 +15,7 @@ from typing import Any, Literal, NamedTuple
 
 from crdtsync.config import is_loopback
 from crdtsync.hub.kit.errors import Unavailable
+from crdtsync.support.extras import install_advice
 
 TYPES = {"problem": "failure", "warning": "warning", "ended": "success", "test": "info"}  # as Apprise names them
 LOGGERS = (
@@ -45,7 +46,7 @@ class Messenger:
         try:
             import apprise
         except ImportError:
-            raise ValueError("Notifications need Apprise. Install it with: pip install 'crdtsync[notify]'.") from None
+            raise ValueError(f"Notifications need Apprise. {install_advice('notify')}") from None
         asset = apprise.AppriseAsset(
             app_id="crdtsync", app_desc="crdtsync", app_url="", image_url_mask="", image_url_logo=""
         )

@@ -11,6 +11,8 @@ from datetime import UTC, datetime, tzinfo
 from functools import cache
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
+from crdtsync.support.extras import install_advice
+
 FORM = 'Write minute, hour, day of the month, month and day of the week, such as "0 2 * * *" for every day at 02:00.'
 DAY = 86_400
 
@@ -29,7 +31,7 @@ def next_time(expression: str, zone: str, after: float) -> float:
     try:
         from cronsim import CronSim, CronSimError
     except ModuleNotFoundError:
-        raise ValueError("`schedule` needs the package cronsim. Run: pip install 'crdtsync[hub]'.") from None
+        raise ValueError(f"`schedule` needs the package cronsim. {install_advice('hub')}") from None
     if len(expression.split()) != 5:  # the library would take the first of six for seconds
         raise ValueError(f"`schedule` must have five fields. {FORM}")
     try:

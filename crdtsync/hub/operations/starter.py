@@ -24,7 +24,7 @@ TEXT = """\
 # pii_key = "${PII_KEY}"              # encrypts fields with pii = true; make one with: openssl rand -base64 32
 # retention = { events = "7d" }       # how long the logs are kept
 
-# Send problems and warnings to Slack, Teams, email or a webhook.  It needs: pip install 'crdtsync[notify]'
+# Send problems and warnings to Slack, Teams, email or a webhook.  It needs: pip install '.[notify]'
 # [[hub.notify]]
 # url = "${NOTIFY_URL}"
 

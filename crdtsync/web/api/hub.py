@@ -14,6 +14,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from crdtsync.access import OPERATE_HUB, READ, VIEW_HUB
 from crdtsync.errors import NotOffered
 from crdtsync.hub import operations
+from crdtsync.support.extras import install_advice
 from crdtsync.web.context import Call
 from crdtsync.web.failures import HttpError, bad_request, not_found
 from crdtsync.web.routing import Routes
@@ -81,7 +82,7 @@ def hub_state(call: Call, bucket: str) -> Iterator[State]:
     except operations.Rejected as error:
         raise HttpError(409, "Rejected", error.message, error.hint) from None
     except ModuleNotFoundError as error:
-        hint = "Install the extra on this node: pip install 'crdtsync[hub]'"
+        hint = install_advice("hub")
         raise NotOffered(f"The hub's API needs the module {error.name}.", hint=hint) from None
 
 

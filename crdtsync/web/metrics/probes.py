@@ -10,6 +10,7 @@ from crdtsync.errors import ConfigError, CrdtsyncError
 from crdtsync.listener.asgi import Message, Receive, Send
 from crdtsync.node.health import Health
 from crdtsync.node.node import Node
+from crdtsync.support.extras import install_advice
 from crdtsync.support.threads import run_in_thread
 
 try:
@@ -19,9 +20,7 @@ try:
     from crdtsync.web.metrics.collector import NodeCollector
     from crdtsync.web.metrics.users import UserCollector
 except ImportError as missing:
-    raise ConfigError(
-        "Metrics need the package prometheus-client.", hint="Install it with: pip install 'crdtsync[server]'."
-    ) from missing
+    raise ConfigError("Metrics need the package prometheus-client.", hint=install_advice("server")) from missing
 
 if TYPE_CHECKING:
     from crdtsync.access.provider import Provider

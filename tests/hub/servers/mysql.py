@@ -96,7 +96,7 @@ class _Server(Server):
 
     def __init__(self, **settings):
         if pymysql is None:
-            absent("PyMySQL is not installed (pip install 'crdtsync[mysql]')")
+            absent("PyMySQL is not installed (pip install '.[mysql]')")
         self.program = self.find_program()
         super().__init__()
         given = {name.replace("_", "-"): value for name, value in settings.items()}

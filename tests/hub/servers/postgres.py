@@ -57,7 +57,7 @@ class PostgresServer(Server):
 
     def __init__(self, **settings):
         if psycopg2 is None:
-            absent("psycopg2 is not installed (pip install 'crdtsync[postgres]')")
+            absent("psycopg2 is not installed (pip install '.[postgres]')")
         self.bin = self.find_programs()
         super().__init__()
         self.settings, self.numbers = {**SETTINGS, **settings}, itertools.count()

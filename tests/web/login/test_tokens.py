@@ -231,5 +231,5 @@ def test_bad_settings_are_refused(unserved: Shops, settings: dict, message: str)
 def test_a_missing_extra_is_named(unserved: Shops, monkeypatch) -> None:
     monkeypatch.delitem(sys.modules, "crdtsync.access.provider", raising=False)
     monkeypatch.setitem(sys.modules, "jwt", None)
-    with pytest.raises(ConfigError, match=r"pip install 'crdtsync\[login\]'"):
+    with pytest.raises(ConfigError, match=r"Install crdtsync\[login\] with"):
         unserved.serve()

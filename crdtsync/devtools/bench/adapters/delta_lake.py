@@ -10,6 +10,7 @@ from typing import Any
 from crdtsync.devtools.bench.adapters.orders import COLUMNS, TABLE
 from crdtsync.devtools.bench.adapters.table_copies import HubOneWay
 from crdtsync.devtools.bench.results import Check
+from crdtsync.support.extras import install_advice
 
 QUIET_SECONDS = 1.0  # without a commit, after which the rows are read
 
@@ -24,9 +25,7 @@ class HubToDelta(HubOneWay):
     @classmethod
     def missing(cls) -> str:
         is_absent = importlib.util.find_spec("deltalake") is None
-        return (
-            "the package deltalake is not installed (pip install 'crdtsync[delta]')" if is_absent else super().missing()
-        )
+        return f"the package deltalake is not installed. {install_advice('delta')}" if is_absent else super().missing()
 
     def hub_file(self) -> str:
         return f'{super().hub_file()}\ntier = "normal"\ntable_like = "source"\n'  # the target's flow is the last

@@ -23,6 +23,7 @@ from crdtsync.devtools.bench.results import Check
 from crdtsync.devtools.bench.timing import same
 from crdtsync.devtools.ports import LOOPBACK, free_port
 from crdtsync.errors import EnvironmentFault
+from crdtsync.support.extras import install_advice
 
 ENTITY = "record"
 WAIT_SECONDS = 3600.0  # for the hub to finish; the timeout of a workload is mostly shorter
@@ -33,7 +34,7 @@ CHECKED_IN_STORE = 1000  # records, spread evenly: each one takes a round trip
 def hub_missing() -> str:
     """Return why the hub cannot run here, or "" if it can."""
     absent = [name for name in ("jmespath", "msgpack", "uvicorn") if importlib.util.find_spec(name) is None]
-    return f"the package {absent[0]} is not installed (pip install 'crdtsync[hub]')" if absent else ""
+    return f"the package {absent[0]} is not installed. {install_advice('hub')}" if absent else ""
 
 
 def written_by_init(directory: Path, source: str, target: str, *options: str) -> str:

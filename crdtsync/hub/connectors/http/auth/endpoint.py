@@ -11,6 +11,7 @@ from crdtsync.hub.connectors.http.auth.settings import AccessSettings, OAuth, ba
 from crdtsync.hub.connectors.http.auth.tokens import Refused, Tokens, life_of
 from crdtsync.hub.connectors.httpclient import HttpClient, NotSent, Response
 from crdtsync.support.clock import Clock
+from crdtsync.support.extras import install_advice
 
 # The errors of RFC 6749.
 ADVICE = {
@@ -28,7 +29,7 @@ def missing_library() -> str:
     try:
         import oauthlib  # noqa: F401
     except ImportError:
-        return "`oauth` needs oauthlib. Install it with the extra: pip install 'crdtsync[oauth]'."
+        return f"`oauth` needs oauthlib. {install_advice('oauth')}"
     return ""
 
 

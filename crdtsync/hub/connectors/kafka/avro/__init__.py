@@ -18,6 +18,7 @@ from importlib.util import find_spec
 
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors.kafka.client import ClientSettings
+from crdtsync.support.extras import install_advice
 
 HEADER = struct.Struct(">xI")
 
@@ -29,5 +30,5 @@ def schema_id(data: bytes | None) -> int:
 
 def installation_problems(settings: ClientSettings) -> list[Problem]:
     if settings.registry_url and find_spec("fastavro") is None:
-        return [Problem("Avro needs an extra: pip install 'crdtsync[avro]'.", key="registry_url")]
+        return [Problem(f"Avro needs an extra. {install_advice('avro')}", key="registry_url")]
     return []
