@@ -457,6 +457,7 @@ class Step(Table, omit_defaults=True):
     call: str
     compensation: str = ""
     pii: bool = False
+    related: list[str] = []  # the entities whose records it gets too, each as `ENTITY` or `ENTITY.FIELD`
 
 
 class Saga(Table):
@@ -468,6 +469,8 @@ class Saga(Table):
     fields: list[str] = []  # that the steps get; empty: all
     timeout: Seconds = Seconds(900)  # of each step and each compensation
     former_systems: list[str] = []  # that only the sagas call which have started with earlier steps
+    cancel_when: str = ""  # a running saga is compensated once its record matches this
+    key_lifetime: Seconds = Seconds(86_400)  # for which all its services remember an idempotency key
 
     @property
     def systems(self) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from typing import NamedTuple
 
 from crdtsync.hub.config.lineage import Lineage
 from crdtsync.hub.connectors import connector_class
@@ -18,6 +19,41 @@ RECORD_FIELDS: dict[str, FieldType] = {
 }  # fmt: skip
 ATTEMPTS = 4  # in a row.  Later batches wait meanwhile, and later attempts hold up nothing
 LATENCY_MAX = Seconds(30)
+
+
+class Relation(NamedTuple):
+    """Says how an entry of a step's `related` leads to its records."""
+
+    entity: str
+    field: str  # that has the reference
+    is_parent: bool  # the saga's record has the field, and not the related ones
+
+
+def relations_of(config: HubConfig, name: str) -> dict[str, Relation]:
+    """Return the relations of all steps of a checked saga, by their entries in `related`."""
+    saga = config.sagas[name]
+    return {entry: _relation(config, saga.entity, entry) for step in saga.steps for entry in step.related}
+
+
+def _relation(config: HubConfig, own: str, entry: str) -> Relation:
+    """Resolve `ENTITY` or `ENTITY.FIELD`.  Raises ValueError."""
+    name, _, field = entry.partition(".")
+    if (entity := config.entities.get(name)) is None:
+        raise ValueError(f"`related` names {name!r}, which is no entity. The file has: {', '.join(config.entities)}.")
+    is_keyless = any(flow.is_keyless for flow in config.flows_about(name))
+    if entity.is_partitioned or entity.is_computed or is_keyless:
+        raise ValueError(f"`related` needs an entity with a key, and without `sql` or `partitions`, unlike {name}.")
+    children = [Relation(name, each, False) for each, to in entity.foreign_keys.items() if to == own]
+    parents = [
+        Relation(name, each, True) for each, to in config.entities[own].foreign_keys.items() if to == name != own
+    ]
+    found = [each for each in (*children, *parents) if field in ("", each.field)]
+    if not found:
+        raise ValueError(f"No foreign key connects {entry} with {own}. Add it to the entity's `foreign_keys`.")
+    if len(found) > 1:
+        choices = " or ".join(f'"{name}.{each.field}"' for each in found)
+        raise ValueError(f"Several foreign keys connect {name} with {own}. Choose {choices}.")
+    return found[0]
 
 
 def flow_name(saga: str, system: str) -> str:
@@ -79,13 +115,15 @@ def problems(config: HubConfig) -> Findings:
 def _saga(config: HubConfig, saga: Saga) -> Findings:
     if reason := _unfit_entity(config, saga.entity):
         yield ("entity",), reason
-    try:
-        if saga.where:
-            expressions.predicate(saga.where)
-    except ValueError as error:
-        yield ("where",), str(error)
-    if not saga.timeout:
-        yield ("timeout",), '`timeout` must be above 0, such as "15min".'
+    for key in ("where", "cancel_when"):
+        try:
+            if condition := getattr(saga, key):
+                expressions.predicate(condition)
+        except ValueError as error:
+            yield (key,), str(error)
+    for key in ("timeout", "key_lifetime"):
+        if not getattr(saga, key):
+            yield (key,), f'`{key}` must be above 0, such as "15min".'
     for index, step in enumerate(saga.steps):
         yield from ((("steps", index, *keys), message) for keys, message in _step(config, saga, index, step))
 
@@ -117,5 +155,10 @@ def _step(config: HubConfig, saga: Saga, index: int, step: Step) -> Findings:
         if found := CREDENTIAL.search(getattr(step, key)):
             advice = f"Move `{found[1]}` to `query_keys` in [systems.{step.system}]."
             yield (key,), f"Each saga stores its `{key}`, so that must not have a secret. {advice}"
+    for entry in step.related:
+        try:
+            _relation(config, saga.entity, entry)
+        except ValueError as error:
+            yield ("related",), str(error)
     if step.pii and Lineage(config.entities, config.flows).is_covered("regions", saga.entity):
         yield ("pii",), f"{saga.entity} is subject to `regions`, which a step does not apply. Remove `pii`."

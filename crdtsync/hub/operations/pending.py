@@ -112,7 +112,7 @@ class Drain:
             if row["states"]["running"] is None:
                 yield Pending(row["name"], "Its sagas have not been counted.")
             elif age >= self._store.clock.time() - (self._since or 0):
-                count = row["states"]["running"] + row["states"]["compensating"]
+                count = sum(step["running"] + step["compensating"] for step in row["steps"])
                 yield Pending(row["name"], f"Sagas that have not ended: {count:,}.", (count,))
 
     def _reason(self, row: Row, tasks: dict[str, Row]) -> str:

@@ -1,22 +1,25 @@
-"""What the status and `forget` say about sagas."""
+"""What the status and `forget` say about sagas, and the decisions that a person can make about one."""
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-from crdtsync.hub.operations.description import Description
+from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.operations.description import Description, describe
+from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
-from crdtsync.hub.operations.reading import Row, instant
-from crdtsync.hub.stages.sagas.runs import STATES
-from crdtsync.hub.stages.sagas.storage import SagaRows
-from crdtsync.hub.store.state import State
+from crdtsync.hub.operations.reading import Row, instant, wait_until
+from crdtsync.hub.stages.sagas.runs import STATES, Action, Run
+from crdtsync.hub.stages.sagas.storage import OUTLINES, Request, SagaRows
+from crdtsync.hub.store.state import State, short_digest
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert
 from crdtsync.hub.tasks.lifecycle.waits import Waiting
 
 UNTIL_ANSWERED = "The hub repeats them until their service answers."
-REPAIR_SERVICE = "Find out why the service does not answer these calls. See: crdtsync hub dlq list"
+DECIDE = "Ask the service whether the call was done. Then run: crdtsync hub saga retry|skip|compensate"
 
 
 def status(hub: Description, tasks: dict[str, Row], now: float) -> list[Row]:
@@ -24,7 +27,7 @@ def status(hub: Description, tasks: dict[str, Row], now: float) -> list[Row]:
 
     The counts in `states` are None until that node has counted them.  `steps` says how many sagas are at each, also at
     one that has left the file.  `unfinished` lists the oldest.  `overdue` counts the steps that are repeated past
-    their timeout.
+    their timeout.  `stuck` lists the latest of those, and of the sagas that are held at a call, with their `doubt`.
     """
     found = []
     for name, entity in hub.entities.items():
@@ -39,6 +42,7 @@ def status(hub: Description, tasks: dict[str, Row], now: float) -> list[Row]:
         found.append({
             "name": name, "entity": entity.saga_of, "states": report.get("states") or dict.fromkeys(STATES),
             "steps": _steps(report), "unfinished": unfinished, "overdue": report.get("overdue", 0),
+            "stuck": [{"key": key, "step": step, "doubt": doubt} for key, step, doubt in report.get("stuck", ())],
             "waiting_for": waiting and describe_wait(waiting, now, now),
         })  # fmt: skip
     return found
@@ -60,7 +64,13 @@ def warnings(sagas: list[Row], life_cycles: LifeCycles) -> Iterator[Alert]:
             yield life_cycles.overdue(f"The saga {row['name']}", wait)
         if row["overdue"]:
             text = f"Steps of {row['name']} that have timed out, and have no compensation: {row['overdue']:,}."
-            yield alerts.WAITING.alert(f"{text} {UNTIL_ANSWERED}", subject=row["name"], remedy=REPAIR_SERVICE)
+            names = [f"{row['name']}:{each['key']} at {each['step']}" for each in row["stuck"] if not each["doubt"]]
+            text += f" They include {listed(names[:3])}." if names else ""
+            yield alerts.WAITING.alert(f"{text} {UNTIL_ANSWERED}", subject=row["name"], remedy=f"{DECIDE} SAGA:KEY")
+        for each in (each for each in row["stuck"] if each["doubt"]):
+            name = f"{row['name']}:{each['key']}"
+            text = f"{name} is held. {each['doubt']} {DECIDE} {shlex.quote(name)}"
+            yield alerts.QUESTION.alert(text, subject=short_digest(name), remedy=f"{DECIDE} SAGA:KEY")
 
 
 def awaiting_replay(letters: list[Row]) -> Iterator[Alert]:
@@ -75,7 +85,10 @@ def awaiting_replay(letters: list[Row]) -> Iterator[Alert]:
 
 
 def erasures(store: State, hub: Description, entity: str, key: str) -> Iterator[Row]:
-    """The rows of `forget` for the sagas that have run for a record."""
+    """The rows of `forget` for the sagas that have run for a record, or may have had it as a related one."""
+    for name in (name for name, outline in store.rows.items(OUTLINES) if entity in outline.get("related", ())):
+        detail = "The saga's services, and its unfinished runs, may have the record's fields that are not personal."
+        yield {"place": name, "flow": "", "status": "manual", "detail": detail}
     for name in (name for name, each in hub.entities.items() if each.saga_of == entity):
         runs = [run for run in SagaRows(store, name).versions(key) if run.id]
         if not runs:
@@ -86,3 +99,48 @@ def erasures(store: State, hub: Description, entity: str, key: str) -> Iterator[
         for flow in (flow for flow in hub.flows_about(name) if flow.is_saga):
             detail = "The saga may have sent the record to this service. Erase it there."
             yield {"place": flow.system, "flow": flow.name, "status": "manual", "detail": detail}
+
+
+def decide(store: State, names: Iterable[str], action: Action, *, by: str, wait: float = 10) -> list[Row]:
+    """Decide about sagas with names such as `checkout:7`, or about none if one does not allow the action.
+
+    After up to `wait` seconds, it returns for each its `state`, its `step`, and what became of the `decision`:
+    `applied`, `queued`, or `outdated` if the saga had moved on.  Raises NotFound and Rejected.
+    """
+    hub, asked = describe(store), {}
+    for name in names:
+        saga, _, key = name.partition(":")
+        rows = SagaRows(store, saga)
+        if not (key and saga in hub.entities and hub.entities[saga].saga_of) or (run := rows.run(key)) is None:
+            raise NotFound(f"There is no saga {name}.", hint="Name the saga and its record's key, as in checkout:7.")
+        if obstacle := _obstacle(run, action):
+            raise Rejected(f"{name} is {run.shown_state}. {obstacle}", hint="")
+        asked[name] = rows, key, run
+    for rows, key, run in asked.values():
+        rows.put_request(Request(key, run.stage, action, by or "a person"))
+    store.node.sync()
+
+    def outcomes() -> list[Row]:
+        return [{"saga": name} | _outcome(*each) for name, each in asked.items()]
+
+    deadline = store.clock.monotonic() + wait
+    wait_until(store.clock, lambda: all(row["decision"] != "queued" for row in outcomes()), deadline)
+    return outcomes()
+
+
+def _obstacle(run: Run, action: Action) -> str:
+    if run.state == "running":
+        return ""
+    if run.state == "compensating" or (run.failed and not run.hold):
+        return "Retry or skip its compensation." if action == "compensate" else ""
+    if not run.hold and run.state != "skipped":
+        return "It has no call left to decide about."
+    if not run.matches:
+        return "Its record does not match `where`, or matches `cancel_when`."
+    return "" if action in ("retry", "skip") else "It has not started. Start it with a plain `retry`, or `skip` it."
+
+
+def _outcome(rows: SagaRows, key: str, before: Run) -> Row:
+    is_queued, run = rows.has_request(key, before.stage), rows.run(key) or before
+    decision = "applied" if run.decisions > before.decisions else "queued" if is_queued else "outdated"
+    return {"decision": decision, "state": run.shown_state, "step": run.call.step.name if run.call else ""}

@@ -2,6 +2,7 @@
 
 import crdtsync.hub
 from crdtsync.hub.operations import letters, views
+from crdtsync.hub.operations.sagas import decide
 from crdtsync.hub.operations.status import status
 from tests.hub.clock import clock
 from tests.hub.helpers import until
@@ -99,6 +100,10 @@ class Site:
     def replay(self, letter):
         (outcome,) = letters.replay(self.store, [letter["id"]])
         return outcome["status"]
+
+    def decide(self, action, id):
+        (outcome,) = decide(self.store, [f"checkout:{id}"], action, by="dana")
+        return outcome["decision"]
 
     def status(self):
         clock.sleep(2)  # for a heartbeat

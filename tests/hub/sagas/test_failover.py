@@ -90,3 +90,26 @@ def test_a_restored_hub_holds_the_orders_whose_sagas_it_has_forgotten(site, serv
     site.place(2)
     site.reaches(2, "completed")
     assert len(services.payments.bodies(1)) == 1
+
+
+def test_a_restored_hub_does_not_repeat_a_later_step_whose_key_may_be_forgotten(site, services):
+    sagas = CHECKOUT.replace("timeout =", 'key_lifetime = "100s"\ntimeout =')
+    site.cleanup.enter_context(clock.made_virtual())
+    cluster = site.cleanup.enter_context(Cluster(clock.virtual, ["a"], skews={"a": clock.skew}))
+    site.node, services.payments.behave = cluster.node("a"), lambda body: 429
+    site.start(sagas)
+    site.place(1)
+    clock.sleep(10)
+    backup = cluster.backup("a")
+    services.payments.behave = lambda body: None
+    site.place(2)
+    site.reaches(1, "completed", seconds=50)
+    clock.sleep(120)
+    site.hub.stop()
+    cluster.stop("a")
+    site.node = cluster.restore("a", backup)
+    site.start(sagas)
+    site.reaches(1, "held", "pay", seconds=90)
+    site.decide("skip", 1)
+    site.reaches(1, "held", "ship")
+    assert len(services.shipping.bodies(1)) == 1

@@ -163,10 +163,12 @@ def test_the_saga_of_a_deleted_order_is_pruned_and_does_not_start_again(site, se
     assert services.effects(1) == (2, 2, 2)
 
 
-def test_an_old_draft_for_which_where_fails_starts_once_it_matches(site, services):
+def test_an_old_draft_for_which_where_fails_is_held_once_it_matches(site, services):
     site.erp.run("INSERT INTO orders VALUES (1, NULL, 500, NULL)")
     site.start(CHECKOUT.replace("status == 'placed'", "starts_with(status, 'pl')"))
     site.edit(1, "status = 'placed'")
+    site.reaches(1, "held")
+    site.replay(*site.letters())
     site.reaches(1, "completed")
 
 
@@ -181,8 +183,10 @@ def test_old_orders_are_not_charged(site, services, has_run):
         site.start()
     site.edit(1, "cents = 1")
     site.start()
-    assert (calls(services), site.counts(), site.letters()) == (0, {"skipped": 300}, [])
+    assert (calls(services), site.counts(), site.letters()) == (0, {"skipped": 301}, [])
     site.edit(301, "status = 'placed'")
+    site.reaches(301, "held")
+    site.replay(*site.letters())
     site.reaches(301, "completed")
 
     for id in (2, 3):

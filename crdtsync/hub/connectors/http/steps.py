@@ -1,4 +1,4 @@
-"""Sends the calls of sagas.  A write has the method and the target as `ref`, and the idempotency key as `id`.
+"""Sends the calls of sagas.  A write has an `Attempt` as `ref`, and the idempotency key as `id`.
 
 A service's answer is `ok`, with a `reason` if it is a refusal.  Whatever does not say if the call was carried out is
 `retry`.
@@ -28,7 +28,8 @@ from crdtsync.support.threads import ThreadPool
 
 PLACEHOLDERS = ("key", "call")  # the record's key, and the idempotency key of the step
 # These may concern a single call, so they must not stop the others.  Nor are they refusals: a proxy may have sent them.
-UNDECIDED = (404, 405, 408, 410, 504)
+UNDECIDED = (403, 404, 405, 408, 410, 504)
+TURNED_AWAY = (401, 403, 404, 405, 407, 415, 425, 429)  # no service has carried out a call that it answers so
 SYSTEM_FAILURES = {status: advice for status, advice in ADVICE.items() if status not in UNDECIDED}
 OPEN_MAX = 32  # requests
 UNTAKEN_MAX = 1000  # answers.  The call of one that is dropped is sent again
@@ -42,6 +43,15 @@ def parse_step_call(key: str, text: str) -> Call:
         raise ValueError(f'`{key}` must be POST, PUT, PATCH or DELETE with a path, as in "POST charges"')
     check_placeholders(key, found[2], optional=PLACEHOLDERS)
     return Call(found[1], found[2])
+
+
+@dataclasses.dataclass
+class Attempt:
+    """Says where a call goes.  The caller sets `was_turned_away` if it has certainly had no effect."""
+
+    method: str
+    target: str
+    was_turned_away: bool = False
 
 
 class _Silence(Unavailable):
@@ -119,20 +129,22 @@ class StepCaller:
 
     def _call(self, write: Write) -> Result:
         """It runs in a thread of the pool.  Raises Unavailable."""
-        (method, target), settings = write.ref, self._settings
-        url, body = settings.url_of(target), jsontext.dumps(write.data)
+        attempt, settings = write.ref, self._settings
+        url, body = settings.url_of(attempt.target), jsontext.dumps(write.data)
         headers = {"content-type": "application/json", "idempotency-key": write.id, **context.headers_of(write)}
         if settings.signing_secret:
             headers |= standard_webhooks.sign(settings.signing_secret, write.id, body)
         api = self._take_api()
         try:
-            response = api.request(method, url, headers=headers, body=body, batch=False)
+            response = api.request(attempt.method, url, headers=headers, body=body, batch=False)
         except NotSent:
+            attempt.was_turned_away = True
             raise
         except Unavailable as error:
             raise _Silence(str(error).removesuffix(TIMEOUT_ADVICE)) from None
         finally:
             self._idle.put(api)
+        attempt.was_turned_away = response.status in TURNED_AWAY
         if self._flow.pii:  # the body may quote personal data
             response = dataclasses.replace(response, body=b"")
         result = outcome(url, response, SYSTEM_FAILURES)

@@ -2,6 +2,9 @@
 
 The loop repeats a call that has no answer.  After the flow's `attempts` that is a dead letter which the hub keeps
 trying, until there is an answer or the run has moved on.
+
+Only the flow knows whether a call may have reached its service.  So it decides before each attempt whether the call may
+still be sent, and otherwise asks the coordinator to compensate or to hold the run.
 """
 
 from __future__ import annotations
@@ -10,21 +13,23 @@ import dataclasses
 import logging
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from crdtsync.hub.config.routes import Route, consumer_name
 from crdtsync.hub.connector import Result, Write
-from crdtsync.hub.connectors.http.steps import parse_step_call
+from crdtsync.hub.connectors.http.steps import Attempt, parse_step_call
 from crdtsync.hub.kit import codec
-from crdtsync.hub.mapping.pages import Item, Plan
+from crdtsync.hub.mapping.pages import Invalid, Item, Plan
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
+from crdtsync.hub.stages.core.restores import is_before_recovery
 from crdtsync.hub.stages.outbound.delivery import FlowParts
 from crdtsync.hub.stages.outbound.dues import Due, Requests
 from crdtsync.hub.stages.outbound.failures import Failures
 from crdtsync.hub.stages.sagas import letters
-from crdtsync.hub.stages.sagas.runs import Call, Run
-from crdtsync.hub.stages.sagas.storage import Answer, SagaRows
+from crdtsync.hub.stages.sagas.cancellations import Cancellations
+from crdtsync.hub.stages.sagas.runs import CANCELLED, Call, Doubt, Run
+from crdtsync.hub.stages.sagas.storage import SENT, Answer, Request, SagaRows
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.logs.cursors import Cursor
 from crdtsync.hub.tasks.steps import Signal
@@ -35,12 +40,15 @@ if TYPE_CHECKING:
 log = logging.getLogger("crdtsync.hub")
 
 RUNS_AT_ONCE = 200
+LIFETIME_SHARE = 0.98  # of `key_lifetime`, since a repeat takes time to arrive
 
 
 def make_calls(parts: FlowParts) -> None:
     """Turn the parts of a saga's flow into those that make its calls."""
     parts.dues = dues = DueCalls(parts.pipeline, parts.route)
-    parts.planner = CallPlanner(parts.pipeline, parts.route, dues)
+    cancellations = Cancellations(parts.pipeline, parts.route.flow.entity)
+    parts.planner = CallPlanner(parts.pipeline, parts.route, dues, cancellations)
+    parts.checks.append(cancellations.reason_to_wait)
 
 
 class DueCalls:
@@ -90,7 +98,7 @@ class DueCalls:
         run = self._rows.run(key)
         if run is None or (call := run.call) is None or call.step.system != self._route.flow.system:
             return None
-        return None if self._rows.is_answered(call) else run
+        return None if run.doubt or self._rows.is_answered(call) or self._rows.has_request(key, run.stage) else run
 
     def commit(self) -> None:
         if self._consumer is not None and self._has_batch:
@@ -110,14 +118,16 @@ class DueCalls:
 class CallItem(Item, kw_only=True):
     call: Call
     is_replay: bool
+    is_first: bool = False  # no earlier attempt is known that may have arrived
 
 
 class CallPlanner:
     """A `Planner`.  Its units of work touch no record, so they need no lock."""
 
-    def __init__(self, pipeline: Pipeline, route: Route, dues: DueCalls) -> None:
+    def __init__(self, pipeline: Pipeline, route: Route, dues: DueCalls, cancellations: Cancellations) -> None:
         self._pipeline, self._dues, self._saga = pipeline, dues, route.flow.entity
         self._rows = SagaRows(pipeline.state, self._saga)
+        self._cancellations, self._key_lifetime = cancellations, pipeline.config.sagas[self._saga].key_lifetime
         self._present_steps = {(step.name, step.system): step for step in pipeline.config.sagas[self._saga].steps}
         self.failures = Failures(pipeline.config, pipeline.state, route)
 
@@ -125,8 +135,37 @@ class CallPlanner:
         """Return the calls that are due.  With `force`, return the failed compensation that is being replayed."""
         if force:
             return Plan([item for key in keys if (item := self._replay(key)) is not None])
-        runs = ((key, self._dues.waiting_run(key)) for key in keys)
-        return Plan([self._item(key, run.call, run) for key, run in runs if run is not None and run.call is not None])
+        items = []
+        for key in keys:
+            if (run := self._dues.waiting_run(key)) is None or (call := run.call) is None:
+                continue
+            if objection := self._objection(key, run, call):
+                self._rows.put_request(Request(key, run.stage, objection))
+            else:
+                items.append(self._item(key, call, run))
+        return Plan(items)
+
+    def _objection(self, key: str, run: Run, call: Call) -> Doubt | Literal["withdrawn"] | None:
+        """Return why a call must not be sent.  The record is read here, since the coordinator may be behind."""
+        sent_at = self._first_sent(run, call)
+        if not (call.is_compensation or run.ignores_cancellation):
+            try:
+                is_cancelled = run.reason == CANCELLED or self._cancellations.is_cancelled(key, run)
+            except Invalid:
+                return "unclear"
+            if (is_cancelled or run.reason) and (sent_at is None or call.step.compensation):
+                return "withdrawn"
+            if is_cancelled:
+                return "cancelled"
+        age = 0 if sent_at is None else self._pipeline.clock.time() - max(sent_at, run.allowed_at)
+        return "expired" if age > LIFETIME_SHARE * self._key_lifetime else None
+
+    def _first_sent(self, run: Run, call: Call) -> float | None:
+        """Return the earliest time at which the service may have got the call, or None if it certainly has not."""
+        rows = self._pipeline.state.rows
+        if is_before_recovery(rows, run.started):  # the run may have gone on after the backup
+            return run.started
+        return rows.get(SENT + call.id) if run.notes_sending else run.updated
 
     def _replay(self, key: str) -> Item | None:
         call, run = self._dues.replayed, self._rows.run(key)
@@ -140,16 +179,20 @@ class CallPlanner:
         write = Write(key, {}, {}, {}, id=call.id, time=run.updated if run else now, correlation=call.run)
         item = CallItem(write, {"step": step.name, "saga": call.run}, call=call, is_replay=run is None)
         # The file may have corrected a path since the run began.
-        present, step_id = self._present_steps.get((step.name, step.system), step), Call(call.run, step).id
+        present = self._present_steps.get((step.name, step.system), step)
+        step_id = Call(call.run, step, False, call.new_keys).id
         text = (present.compensation or step.compensation) if call.is_compensation else present.call
         write.data = {"saga": call.run, "step": step.name, "key": key}
         try:
             request = parse_step_call("call", text)
-            write.ref = request.method, request.target(key=key, call=step_id)
+            write.ref = Attempt(request.method, request.target(key=key, call=step_id))
             if call.is_compensation:
                 write.data["compensates"] = step_id
             elif run is not None:
                 write.data["record"] = codec.unpack(run.values) | (self._personal_values(run) if step.pii else {})
+                if step.related:
+                    related = codec.unpack(run.related)
+                    write.data["related"] = {name: related[name] for name in step.related}
         except ValueError as error:
             item.error = f"The call cannot be made: {error}"
         return item
@@ -165,12 +208,23 @@ class CallPlanner:
 
     def sending(self, items: list[Item]) -> None:
         """Make the runs durable first.  After a crash, one could otherwise repeat a step that it has compensated."""
-        self._pipeline.state.node.sync()
+        store = self._pipeline.state
+        for item in items:
+            assert isinstance(item, CallItem)
+            item.is_first = not item.is_replay and store.rows.get(SENT + item.call.id) is None
+            if item.is_first:
+                store.rows.put(SENT + item.call.id, store.clock.time())
+        store.node.sync()
 
     def unanswered(self, items: list[Item]) -> None:
-        """Do nothing: the calls are sent again with the same idempotency keys."""
+        """Note the calls that have still not arrived.  All are sent again with the same idempotency keys."""
+        for item in items:
+            assert isinstance(item, CallItem)
+            if item.is_first and item.write.ref.was_turned_away:
+                self._pipeline.state.rows.delete(SENT + item.call.id)
 
     def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
+        self.unanswered(items)
         work = Work(self._pipeline.state)
         for item, result in zip(items, results, strict=True):
             assert isinstance(item, CallItem)

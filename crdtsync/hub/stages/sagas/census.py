@@ -20,6 +20,8 @@ class _Unfinished(NamedTuple):
     state: str
     step: str
     timeouts: int
+    decisions: int
+    doubt: str  # why it waits for a person
     deadline: float  # by the monotonic clock
 
 
@@ -50,7 +52,8 @@ class Census:
         if (call := run.call) is None:
             self._unfinished.pop(key, None)
             return
-        now = _Unfinished(run.started, run.state, call.step.name, run.timeouts, self._clock.monotonic() + self._timeout)
+        doubt, deadline = run.shown_reason if run.doubt else "", self._clock.monotonic() + self._timeout
+        now = _Unfinished(run.started, run.state, call.step.name, run.timeouts, run.decisions, doubt, deadline)
         before = self._unfinished.get(key)
         if before is None or before._replace(deadline=now.deadline) != now:
             self._unfinished[key] = now
@@ -67,15 +70,18 @@ class Census:
         now = self._clock.monotonic()
         if now < self._no_timeout_until:
             return []
-        return [key for key, each in self._unfinished.items() if each.deadline <= now]
+        return [key for key, each in self._unfinished.items() if each.deadline <= now and not each.doubt]
 
     def report(self) -> dict[str, Any]:
         """Return the counts and the oldest unfinished runs, for the heartbeat."""
         oldest = heapq.nsmallest(LISTED_MAX, self._unfinished.items(), key=lambda item: item[1].started)
         at_steps = Counter((each.step, each.state) for each in self._unfinished.values())
+        stuck = [(key, each) for key, each in self._unfinished.items() if each.doubt or each.timeouts]
+        latest = heapq.nlargest(LISTED_MAX, stuck, key=lambda item: (bool(item[1].doubt), item[1].started))
         return {
             "states": {name: self._counts[name] for name in STATES} if self.is_complete else None,
             "at_steps": [[step, state, count] for (step, state), count in sorted(at_steps.items())],
-            "overdue": sum(each.timeouts > 0 for each in self._unfinished.values()),
-            "oldest": [[key, each.state, each.step, each.started] for key, each in oldest],
+            "overdue": sum(not each.doubt for _, each in stuck),
+            "stuck": [[key, each.step, each.doubt] for key, each in latest],
+            "oldest": [[key, "held" if each.doubt else each.state, each.step, each.started] for key, each in oldest],
         }

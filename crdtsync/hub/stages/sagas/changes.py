@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.config.sagas import relations_of
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.stages.sagas.storage import OUTLINES, TRIGGERS, SagaRows
+from crdtsync.hub.stages.sagas.related import index_name
+from crdtsync.hub.stages.sagas.storage import OUTLINES, RELATED, TRIGGERS, SagaRows
 from crdtsync.hub.stages.sagas.triggers import load_trigger, note_trigger
 from crdtsync.hub.store.state import State
 
@@ -56,9 +58,13 @@ def adopt(config: HubConfig, store: State) -> None:
             store.rows.put(OUTLINES + name, outline | {"systems": []})
             store.rows.delete(TRIGGERS + name)
     for name, saga in sagas.items():
-        store.rows.put(OUTLINES + name, {"entity": saga.entity, "systems": saga.systems})
+        related = {each.entity for each in relations_of(config, name).values()}
+        related.update(store.rows.get(OUTLINES + name, {}).get("related", ()))  # `hub forget` needs the former ones too
+        store.rows.put(OUTLINES + name, {"entity": saga.entity, "systems": saga.systems, "related": sorted(related)})
         note_trigger(config, store, name)
     current = {trigger.consumer(name) for name in sagas if (trigger := load_trigger(store, name))}
+    current |= {index_name(name, each) for name in sagas for each in relations_of(config, name).values()}
     for info in store.node.consumers(bucket=store.name, count=False):
         if info.name.startswith("hub-saga:") and info.name not in current:
             store.node.delete_consumer(info.name, bucket=store.name)
+            store.rows.delete_all(store.bucket.keys(f"{RELATED}{info.name}/"))

@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 import uuid
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from datetime import UTC, datetime
-from itertools import islice
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -18,18 +18,22 @@ from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.mapping.pages import Invalid, chunks
 from crdtsync.hub.records.merged import Merged, is_parking_key
 from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.spec import Step
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.restores import why_writes_wait
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.derived import records
 from crdtsync.hub.stages.derived.waiting import completeness
 from crdtsync.hub.stages.sagas import letters
+from crdtsync.hub.stages.sagas.bodies import canonical
+from crdtsync.hub.stages.sagas.cancellations import Cancellations
 from crdtsync.hub.stages.sagas.census import Census
 from crdtsync.hub.stages.sagas.known_fields import KnownFields
 from crdtsync.hub.stages.sagas.lookalikes import Lookalikes
 from crdtsync.hub.stages.sagas.pruning import Pruner
-from crdtsync.hub.stages.sagas.runs import DELETED, Call, Run
-from crdtsync.hub.stages.sagas.storage import Answer, SagaRows, latest
+from crdtsync.hub.stages.sagas.related import RelatedRecords
+from crdtsync.hub.stages.sagas.runs import CANCELLED, DELETED, Call, Run
+from crdtsync.hub.stages.sagas.storage import SENT, Answer, Request, SagaRows, latest
 from crdtsync.hub.stages.sagas.triggers import Trigger, Verdict
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
@@ -44,9 +48,10 @@ log = logging.getLogger("crdtsync.hub")
 
 AT_ONCE = 250  # answers, records or runs in one turn
 STORED_AT_ONCE = 25  # runs in one batch of the store
-VALUES_BYTES_MAX = 64_000  # of a record that starts a run
+VALUES_BYTES_MAX = 64_000  # of a record that starts a run, with its related ones
 LOOK_SECONDS = 0.5  # between two looks at the deadlines, and two reports
 LINGER = 0.005  # s for which changes gather after the task has been idle
+CAME_BACK = "This record has begun to match again while its saga was being compensated."
 FORGOTTEN = (
     "The record was forgotten while the step {step} had no answer, so that cannot be repeated. Ask {system} whether it "
     "was done. If so, drop this letter."
@@ -68,11 +73,12 @@ class Coordinator:
         self._known_fields = KnownFields(pipeline.config, pipeline.state, saga)
         self._lookalikes = Lookalikes(pipeline, self._saga.entity)
         self._pruner = Pruner(self._rows, pipeline.clock)
-        is_surveyed, progress = self._trigger.stored.is_surveyed, worker.context.progress
-        self._checks = iter(()) if is_surveyed else completeness(pipeline, progress, self._saga.entity, [])
-        self._check = next(self._checks, None)  # the next condition that must hold before the survey
+        self._related, self._cancellations = RelatedRecords(pipeline, saga), Cancellations(pipeline, saga)
+        awaited = self._related.entities + ([] if self._trigger.stored.is_surveyed else [self._saga.entity])
+        self._checks = chain(*(completeness(pipeline, worker.context.progress, entity, []) for entity in awaited))
+        self._check = next(self._checks, None)  # the next condition that must hold before a run starts
         self._postponed: list[str] | None = None  # the keys of a batch that waits for the rest of a transaction
-        self._next_look, self._has_answers = 0.0, True
+        self._next_look, self._has_answers, self._has_requests = 0.0, True, True
         # The changes of the present turn, by key:
         self._loaded: dict[str, Run | None] = {}  # as they are stored
         self._runs: dict[str, Run] = {}
@@ -85,13 +91,17 @@ class Coordinator:
             consumer = store.node.consumer(name, prefix, bucket=store.name, values=False, batch_size=AT_ONCE)
             stack.enter_context(consumer).listen(news.set)
             answers = stack.enter_context(closing(Changes(store, self._rows.answers_prefix, news)))
+            requests = stack.enter_context(closing(Changes(store, self._rows.requests_prefix, news)))
+            self._related.open(stack, news)
             runs = stack.enter_context(closing(Changes(store, self._rows.runs_prefix, Signal())))
             while not worker.stopping:
                 news.clear()
                 self._has_answers |= bool(answers.take())
+                self._has_requests |= bool(requests.take())
                 if self._has_late_rows(runs.take()):
                     return
-                is_busy = self._take_answers() | self._take_records(consumer) | self._count()
+                is_busy = self._take_answers() | self._count()
+                is_busy |= self._related.update_index() or self._take_records(consumer) | self._take_requests()
                 self._look()
                 if is_busy:
                     yield 0
@@ -144,7 +154,8 @@ class Coordinator:
         After a restore, a timeout could otherwise refund an order that was shipped.
         """
         pauses = self._store.rows.packed(state.PAUSED, [flow.name for flow in self._flows])
-        return any(pause is not None for pause in pauses) or self._why_calls_wait() is not None
+        reason = self._why_calls_wait() or self._cancellations.reason_to_wait()
+        return any(pause is not None for pause in pauses) or reason is not None
 
     def _why_calls_wait(self) -> Reason | None:
         return why_writes_wait(self._pipeline, self._worker.context.witnesses, self._flows[0])
@@ -175,7 +186,8 @@ class Coordinator:
         if run is None:
             return
         if call is None:
-            self._start_held(key, run)
+            if run.hold:
+                self._rows.put_request(Request(key, run.stage, "retry", "a replay"))
         elif run.call is not None and run.call.id == call.id:
             if answer.refusal:
                 self._fail(key, run, f"{call.title} was refused: {answer.refusal}.")
@@ -201,6 +213,64 @@ class Coordinator:
             self._note_letter(key, call, letters.of_compensation(self._clock.time(), self._name, key, call, reason))
         run.fail(reason)
 
+    # -- the requests of people and of flows
+
+    def _take_requests(self) -> bool:
+        """Apply the next requests, after all answers.  Returns whether there are more."""
+        if not self._has_requests or self._has_answers or self._check is not None:
+            return False
+        with self._related.frozen() as is_whole:
+            if not is_whole:
+                return False
+            for request in (requests := self._rows.requests(AT_ONCE)):
+                if (run := self._run_of(request.key)) is not None and run.stage == request.stage:
+                    self._grant(request, run)
+        self._commit()
+        self._rows.remove_requests(requests)
+        self._has_requests = len(requests) == AT_ONCE
+        return self._has_requests
+
+    def _grant(self, request: Request, run: Run) -> None:
+        match request.what:
+            case "withdrawn":
+                run.withdraw(run.reason or CANCELLED)
+            case "expired" | "cancelled" | "unclear" as doubt:
+                run.doubt = doubt
+                log.warning("%s:%s is held: %s", self._name, request.key, run.shown_reason)
+            case action:
+                log.info(
+                    "%s:%s: %s, decided by %s", self._name, request.key, action, request.by, extra={"notice": True}
+                )
+                run.decisions += 1
+                self._decide(request, run)
+
+    def _decide(self, request: Request, run: Run) -> None:
+        key, action = request.key, request.what
+        if run.shown_state == "failed":
+            self._decide_about_failed(request, run)
+        elif (call := run.call) is None:
+            (self._end_hold if action == "skip" else self._start_held)(key, run)
+        elif action == "skip":
+            run.succeed()
+        elif action == "compensate":
+            run.withdraw(f"It was compensated at the request of {request.by}.")
+        else:
+            run.retry(self._clock.time())
+            if action == "retry_with_new_key":
+                run.renew_key(call)
+
+    def _decide_about_failed(self, request: Request, run: Run) -> None:
+        """A compensation that has left the file cannot be retried here.  It keeps its letter, which can be replayed."""
+        steps = [step for step in self._saga.steps if step.name in run.failed and step.compensation]
+        for step in [Step(name, "", "") for name in run.failed] if request.what == "skip" else steps:
+            self._note_letter(request.key, call := Call(run.id, step, True, run.new_keys), None)
+            if request.what == "skip":
+                run.make_up(step.name)
+            elif request.what == "retry_with_new_key":
+                run.renew_key(call)
+        if request.what != "skip" and steps:
+            run.compensate_again(steps)
+
     # -- the records
 
     def _take_records(self, consumer: Consumer) -> bool:
@@ -217,18 +287,25 @@ class Coordinator:
             if not batch.snapshot:
                 self._trigger.note_caught_up(self._trigger.stored.renames)
             keys = [change.key.removeprefix(consumer.prefix) for change in batch]
-        found = self._whole_records(keys) if keys else {}
-        self._postponed = keys if found is None else None
-        self._worker.wait_for(conditions.TRANSACTION.about(self._saga.entity) if found is None else None)
-        if found is None:
+        is_done = not keys or self._review_all(keys)
+        self._postponed = None if is_done else keys
+        self._worker.wait_for(None if is_done else conditions.TRANSACTION.about(self._saga.entity))
+        if not is_done:
             return False
-        self._follow_renames(found)
-        self._known_fields.note(found.values())
-        for key in sorted(found, key=lambda key: found[key].exists):  # the deleted ones first, for their lookalikes
-            self._review(key, found[key])
         self._commit()
         consumer.commit()
         return bool(keys) or not self._trigger.stored.is_surveyed
+
+    def _review_all(self, keys: list[str]) -> bool:
+        """Look at these records.  Returns False if they have to wait for the rest of a transaction."""
+        with self._related.frozen() as is_whole:
+            if not is_whole or (found := self._whole_records(keys)) is None:
+                return False
+            self._follow_renames(found)
+            self._known_fields.note(found.values())
+            for key in sorted(found, key=lambda key: found[key].exists):  # the deleted ones first, for their lookalikes
+                self._review(key, found[key])
+        return True
 
     def _reason_to_wait(self) -> Reason | None:
         while self._check is not None:
@@ -258,7 +335,8 @@ class Coordinator:
             if earlier := [run for span in change_log.spans(entity, key)[1:] if (run := self._run_of(span.key))]:
                 self._carry_out(key, found[key], Verdict(hold=earlier[0].hold))
 
-    def _review(self, key: str, record: Merged) -> None:
+    def _review(self, key: str, record: Merged, hold: str = "") -> None:
+        """Follow a record's change.  With `hold`, it is held for that reason where it would start a run."""
         run, error = self._run_of(key), ""
         if run is not None and (not record.exists or record.deleted_at > run.deleted_at):
             self._note_gone(key, run, record)
@@ -267,20 +345,31 @@ class Coordinator:
         except Invalid as failure:
             matches, error = True, str(failure)
         if run is not None and run.call is not None:
+            if matches and not run.matches and run.reason.startswith(CANCELLED) and not run.is_gone:
+                return  # it has come back while its run is taken back, so it is judged when that has ended
             run.matches = matches and not run.is_gone
+            with suppress(Invalid):  # the flow reports that before the next call
+                if (
+                    run.state == "running"
+                    and not (run.reason or run.doubt)
+                    and self._cancellations.is_cancelled(key, run)
+                ):
+                    run.cancel(CANCELLED)
         elif matches and (run is None or not run.matches):
-            self._note_match(key, record, run, error)
+            self._note_match(key, record, run, error, hold)
         elif run is not None and not matches:
             run.matches = False
             self._end_hold(key, run)
+        if key not in self._runs and self._trigger.marks_as_old(record):
+            self._runs[key] = Run(matches=False, deleted_at=record.deleted_at)
         if (run := self._runs.get(key)) is not None:
             run.fingerprint = self._lookalikes.fingerprint(record) if matches and not error else ""
 
-    def _note_match(self, key: str, record: Merged, run: Run | None, error: str) -> None:
+    def _note_match(self, key: str, record: Merged, run: Run | None, error: str, hold: str) -> None:
         """Handle a record that has begun to match, or for which `where` has failed with `error`."""
         verdict = self._trigger.judge(record, run)
         if verdict.starts:
-            hold = error or self._known_fields.problem or self._lookalikes.reason_to_hold(record)
+            hold = error or hold or self._known_fields.problem or self._lookalikes.reason_to_hold(record)
             verdict = Verdict(starts=not hold, hold=hold)
         if verdict.hold or not error:  # an old record that counted as a match could never begin to match
             self._carry_out(key, record, verdict)
@@ -325,7 +414,7 @@ class Coordinator:
 
     def _start_held(self, key: str, run: Run) -> None:
         record = self._record(key)
-        if run.hold and record.exists:
+        if run.matches and record.exists:
             self._known_fields.accept_missing()
             self._carry_out(key, record, Verdict(starts=True))
 
@@ -339,13 +428,16 @@ class Coordinator:
         if not any(step.pii for step in saga.steps):
             names = [name for name in names if name not in fields.personal]
         try:
-            values = as_none(fields.unseal({name: record.values[name] for name in names}))
+            values = canonical(as_none(fields.unseal({name: record.values[name] for name in names})))
         except ValueError as error:
             raise Invalid(str(error)) from None
-        if (size := len(codec.pack(values))) > VALUES_BYTES_MAX:
-            limit = f"the limit is {VALUES_BYTES_MAX:,}. Choose fewer with `fields` in [sagas.{self._name}]."
+        related = codec.pack(canonical(self._related.of(key, record)))
+        if (size := len(codec.pack(values)) + len(related)) > VALUES_BYTES_MAX:
+            limit = (
+                f"the limit is {VALUES_BYTES_MAX:,}. Choose fewer with `fields` or `related` in [sagas.{self._name}]."
+            )
             raise Invalid(f"The record's fields take {size:,} bytes; {limit}")
-        personal = {name: values.pop(name) for name in names if name in fields.personal}
+        personal = {name: values.pop(name) for name in sorted(names) if name in fields.personal}
         before = self._run_of(key) or Run()
         self._end_hold(key, before)
         number = before.number + 1
@@ -353,7 +445,8 @@ class Coordinator:
         digest = state.digest(self._trigger.stored.salt, self._name, key, number, record.deleted_at)
         id = str(uuid.uuid5(uuid.NAMESPACE_OID, digest))
         run = self._runs[key] = Run("running", id, number, saga.steps, deleted_at=record.deleted_at)
-        run.fingerprint = before.fingerprint
+        run.fingerprint, run.decisions = before.fingerprint, before.decisions
+        run.related, run.cancel_when, run.notes_sending = related, saga.cancel_when, True
         run.values, run.personal = codec.pack(values), cipher.seal(personal, id) if cipher and personal else ""
         run.started = self._clock.time()
 
@@ -371,8 +464,8 @@ class Coordinator:
         self._letters.setdefault(key, {})[letters.row_of(self._name, key, call)] = letter
 
     def _commit(self) -> None:
-        for key in list(self._just_ended()):  # its record may have been deleted and created again meanwhile
-            self._review(key, self._record(key))
+        for key in list(self._just_ended()):  # its record may have been created again, or reinstated, meanwhile
+            self._review(key, self._record(key), hold=CAME_BACK)
         changed = {key: run for key, run in self._runs.items() if run != self._loaded[key] or key in self._letters}
         for key, run in changed.items():
             before, run.epoch = self._loaded[key], self._epoch
@@ -385,7 +478,7 @@ class Coordinator:
 
     def _just_ended(self) -> Iterator[str]:
         for key, run in self._runs.items():
-            if run.is_gone and run.call is None and (before := self._loaded[key]) and before.call is not None:
+            if not run.matches and run.call is None and (before := self._loaded[key]) and before.call is not None:
                 yield key
 
     def _store_runs(self, runs: list[tuple[str, Run]]) -> None:
@@ -393,6 +486,8 @@ class Coordinator:
         with self._store.bucket.batch():
             for key, run in runs:
                 self._rows.put_run(key, run)
+                if (before := self._loaded[key]) and before.call and before.call != run.call:
+                    rows.delete(SENT + before.call.id)
                 for row, letter in self._letters.get(key, {}).items():
                     if letter is None:
                         rows.delete(row)
@@ -417,7 +512,7 @@ def _record_of(run: Run) -> dict[str, Any] | None:
     return {
         "state": run.shown_state,
         "step": call.step.name if call else ", ".join(run.failed),
-        "reason": run.hold or run.reason,
+        "reason": run.shown_reason,
         "saga": run.id,
         "started": datetime.fromtimestamp(run.started, UTC) if run.started else None,
         "updated": datetime.fromtimestamp(run.updated, UTC),

@@ -1,4 +1,4 @@
-"""Finds the names in a saga's `where` and `fields` that no record has had.
+"""Finds the names in a saga's `where`, `cancel_when` and `fields` that no record has had.
 
 Such a name reads as null.  So a misspelt one would start no saga, or one for every record, or send a call without its
 amount.  Only the records show which names exist, since an entity need not list its fields.
@@ -31,7 +31,7 @@ class KnownFields:
         names = listed([f"`{name}`" for name in sorted(self._missing)])
         return (
             f"[sagas.{self._name}] uses {names}, which no record of {self._entity} has had as a field. If that is a "
-            "mistake, correct `where` or `fields`, and run `crdtsync hub reload`."
+            "mistake, correct the name, and run `crdtsync hub reload`."
         )
 
     def note(self, records: Iterable[Merged]) -> None:
@@ -56,9 +56,9 @@ def key_fields(config: HubConfig, entity: str) -> set[str]:
 
 
 def _used_names(config: HubConfig, name: str) -> set[str]:
-    """Return the names in `where` and `fields` that the entity does not list.  `fields` may also name the key."""
+    """Return the names in the conditions and `fields` that the entity does not list.  `fields` may name the key."""
     saga = config.sagas[name]
-    is_expression = saga.where and not expressions.FUNCTION.fullmatch(saga.where)
-    in_where = expressions.roots(saga.where) - {"null"} if is_expression else set()
+    texts = [text for text in (saga.where, saga.cancel_when) if text and not expressions.FUNCTION.fullmatch(text)]
+    in_conditions = {name for text in texts for name in expressions.roots(text)} - {"null"}
     in_fields = set(saga.fields) - key_fields(config, saga.entity)
-    return (in_where | in_fields) - config.entities[saga.entity].fields.keys()
+    return (in_conditions | in_fields) - config.entities[saga.entity].fields.keys()

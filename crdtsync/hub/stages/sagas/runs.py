@@ -4,7 +4,8 @@ The steps are called in order.  If one is refused, the earlier ones are compensa
 out may have been done, so it is compensated too.  A compensation that fails does not stop the others, and the run then
 ends as `failed`.
 
-A step without a compensation cannot be taken back, so it is repeated until it has an answer.
+A step without a compensation cannot be taken back, so it is repeated until it has an answer.  A run has a *doubt*
+if a repeat could do harm.  It then makes no call and does not time out, until a person has decided.
 """
 
 from __future__ import annotations
@@ -20,6 +21,15 @@ from crdtsync.hub.store.links.edit import NEVER
 RunState = Literal["running", "compensating", "completed", "compensated", "failed", "skipped"]
 STATES = ("running", "compensating", "completed", "compensated", "failed", "held", "skipped")  # as they are shown
 DELETED = "The record was deleted."
+CANCELLED = "The record matches `cancel_when`."
+
+Action = Literal["retry", "retry_with_new_key", "skip", "compensate"]  # what a person can decide
+Doubt = Literal["expired", "cancelled", "unclear"]
+DOUBTS: dict[Doubt, str] = {
+    "expired": "{call} may have been done, and {system} may have forgotten its key, so a repeat could do it twice.",
+    "cancelled": "{call} has no answer from {system} and no compensation, and the record matches `cancel_when`.",
+    "unclear": "{call} waits, since `cancel_when` fails for the record.",
+}
 
 
 class Call(Struct, frozen=True):
@@ -28,11 +38,17 @@ class Call(Struct, frozen=True):
     run: str  # its id
     step: Step
     is_compensation: bool = False
+    new_keys: dict[str, int] = {}  # see `Run.new_keys`
+
+    @property
+    def name(self) -> str:
+        return self.step.name + "/compensation" * self.is_compensation
 
     @property
     def id(self) -> str:
         """The idempotency key.  Any node computes the same."""
-        return str(uuid.uuid5(uuid.UUID(self.run), self.step.name + "/compensation" * self.is_compensation))
+        number = self.new_keys.get(self.name)
+        return str(uuid.uuid5(uuid.UUID(self.run), f"{self.name}/{number}" if number else self.name))
 
     @property
     def title(self) -> str:
@@ -50,12 +66,21 @@ class Run(Struct, omit_defaults=True):
     # The record at its start, since a repeated call must have the same body.  Cleared once no step needs it.
     values: bytes = b""  # packed
     personal: str = ""  # its personal fields, sealed
+    related: bytes = b""  # the records of the steps' `related`, packed
+    cancel_when: str = ""  # as the file had it at its start
     reason: str = ""  # why it does not complete
     failed: list[str] = []  # the steps whose compensations have failed
     kept: list[str] = []  # the steps that stay done although it does not complete, since they have no compensation
-    timeouts: int = 0  # of a step that cannot be taken back
     started: float = 0
     updated: float = 0
+    new_keys: dict[str, int] = {}  # by a call's name, how often a person has given it another idempotency key
+    decisions: int = 0  # that people have made about it
+    notes_sending: bool = False  # its calls have rows under `SENT`, which those of release 0.5 lack
+    # About its present call:
+    timeouts: int = 0  # of a step that cannot be taken back
+    doubt: Doubt | None = None
+    allowed_at: float = 0  # when a person has had it repeated although its key may be forgotten
+    ignores_cancellation: bool = False  # a person has had it sent despite `cancel_when`
     # About its record:
     matches: bool = True  # it has matched `where` when it was last looked at
     deleted_at: float = NEVER  # its last deletion before the run
@@ -66,7 +91,18 @@ class Run(Struct, omit_defaults=True):
 
     @property
     def shown_state(self) -> str:
-        return "held" if self.hold else self.state
+        return "held" if self.hold or self.doubt else self.state
+
+    @property
+    def shown_reason(self) -> str:
+        if self.doubt and (call := self.call):
+            return DOUBTS[self.doubt].format(call=call.title, system=call.step.system)
+        return self.hold or self.reason
+
+    @property
+    def stage(self) -> str:
+        """Identifies what the run is waiting for, so that a request about an earlier stage can be ignored."""
+        return f"{self.call.id if self.call else self.id}/{self.state}/{self.decisions}"
 
     @property
     def is_taken_back(self) -> bool:
@@ -78,7 +114,7 @@ class Run(Struct, omit_defaults=True):
         """The call whose answer the run is waiting for, or None if it has ended."""
         if self.state not in ("running", "compensating"):
             return None
-        return Call(self.id, self.steps[self.position], self.state == "compensating")
+        return Call(self.id, self.steps[self.position], self.state == "compensating", self.new_keys)
 
     def succeed(self) -> None:
         """Advance after the present call has succeeded."""
@@ -90,7 +126,7 @@ class Run(Struct, omit_defaults=True):
         elif self.reason:
             self._compensate(self.position)
         else:
-            self.position, self.timeouts = self.position + 1, 0
+            self._move("running", self.position + 1)
 
     def fail(self, reason: str) -> None:
         """Advance after the present step was refused, or its compensation has failed."""
@@ -106,9 +142,30 @@ class Run(Struct, omit_defaults=True):
         if self.steps[self.position].compensation:
             self._compensate(self.position)
 
+    def withdraw(self, reason: str) -> None:
+        """Begin to compensate a running run.  If its present step has no compensation, that counts as not done."""
+        self.reason = reason
+        self._compensate(self.position if self.steps[self.position].compensation else self.position - 1)
+
+    def retry(self, now: float) -> None:
+        """Have the present call sent again, despite its doubt."""
+        if self.doubt == "expired":
+            self.allowed_at = now
+        elif self.doubt:
+            self.ignores_cancellation = True
+        self.doubt, self.timeouts = None, 0
+
+    def renew_key(self, call: Call) -> None:
+        self.new_keys = self.new_keys | {call.name: self.new_keys.get(call.name, 0) + 1}
+
+    def compensate_again(self, steps: list[Step]) -> None:
+        """Reopen a failed run, to call the compensations of these steps."""
+        self.steps, self.failed = steps, [name for name in self.failed if all(name != step.name for step in steps)]
+        self._compensate(len(steps) - 1)
+
     def abandon(self, reason: str) -> list[Call]:
         """End a running run as failed.  Returns the compensations that a person has to decide about."""
-        calls = [Call(self.id, step, True) for step in self.steps[: self.position] if step.compensation]
+        calls = [Call(self.id, step, True, self.new_keys) for step in self.steps[: self.position] if step.compensation]
         self.reason, self.failed = reason, [call.step.name for call in calls]
         self._note_kept(self.position - 1)
         self._end("failed")
@@ -126,8 +183,7 @@ class Run(Struct, omit_defaults=True):
             self._note_kept(last)
         positions = [position for position in range(last + 1) if self.steps[position].compensation]
         if positions:
-            self.state, self.position, self.timeouts = "compensating", positions[-1], 0
-            self.values, self.personal = b"", ""
+            self._move("compensating", positions[-1])
         else:
             self._end("failed" if self.failed else "compensated")
 
@@ -137,5 +193,11 @@ class Run(Struct, omit_defaults=True):
             self.reason += f" These steps stay done, since they have no compensation: {', '.join(self.kept)}."
 
     def _end(self, state: RunState) -> None:
-        self.state, self.steps, self.position, self.timeouts = state, [], 0, 0
-        self.values, self.personal = b"", ""
+        self.steps = []
+        self._move(state, 0)
+
+    def _move(self, state: RunState, position: int) -> None:
+        self.state, self.position = state, position
+        self.timeouts, self.doubt, self.allowed_at, self.ignores_cancellation = 0, None, 0, False
+        if state != "running":
+            self.values, self.personal, self.related, self.cancel_when = b"", "", b"", ""

@@ -10,18 +10,21 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from operator import attrgetter
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct
 
 from crdtsync.hub.kit import codec
-from crdtsync.hub.stages.sagas.runs import Call, Run
+from crdtsync.hub.stages.sagas.runs import Action, Call, Doubt, Run
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 RUNS = state.ROOT + "saga-runs/"  # + saga/key of the record
 ANSWERS = state.ROOT + "saga-answers/"  # + saga/id, until the coordinator has applied it
+REQUESTS = state.ROOT + "saga-requests/"  # + saga/id, likewise
+SENT = state.ROOT + "saga-sent/"  # + idempotency key: since when the service may have a call that is still awaited
+RELATED = state.ROOT + "saga-related/"  # see `related.py`
 EPOCHS = state.ROOT + "saga-epochs/"  # + saga: [number, node] of its latest coordinator
 TRIGGERS = state.ROOT + "saga-triggers/"  # + saga: see `triggers.py`
 FIELDS = state.ROOT + "saga-fields/"  # + saga: see `known_fields.py`
@@ -40,13 +43,23 @@ class Answer(Struct):
         return self.call.id if self.call else state.digest(self.key)
 
 
-_decode_run, _decode_answer = codec.decoder(Run), codec.decoder(Answer)
+class Request(Struct):
+    """Carries a person's decision about a run to its coordinator, or a flow's reason not to make its call."""
+
+    key: str
+    stage: str  # of the run, as the sender has seen it
+    what: Action | Doubt | Literal["withdrawn"]
+    by: str = ""  # the person; empty if it is from a flow
+
+
+_decode_run, _decode_answer, _decode_request = codec.decoder(Run), codec.decoder(Answer), codec.decoder(Request)
 
 
 class SagaRows:
     def __init__(self, store: State, saga: str) -> None:
         self._store, self._saga = store, saga
         self.runs_prefix, self.answers_prefix = f"{RUNS}{saga}/", f"{ANSWERS}{saga}/"
+        self.requests_prefix = f"{REQUESTS}{saga}/"
 
     def versions(self, key: str) -> list[Run]:
         """Return a run's stored values.  There are several if two coordinators have written it concurrently."""
@@ -80,6 +93,24 @@ class SagaRows:
 
     def remove_answers(self, answers: Iterable[Answer]) -> None:
         self._store.rows.delete_all(self.answers_prefix + answer.id for answer in answers)
+
+    def requests(self, most: int) -> list[Request]:
+        return [_decode_request(item.value) for item in islice(self._store.bucket.items(self.requests_prefix), most)]
+
+    def put_request(self, request: Request) -> None:
+        self._store.rows.put(
+            self._request_row(request.key, request.stage, bool(request.by)), msgspec.to_builtins(request)
+        )
+
+    def has_request(self, key: str, stage: str) -> bool:
+        rows = [self._request_row(key, stage, is_decision) for is_decision in (False, True)]
+        return any(self._store.rows.get(row) is not None for row in rows)
+
+    def remove_requests(self, requests: Iterable[Request]) -> None:
+        self._store.rows.delete_all(self._request_row(each.key, each.stage, bool(each.by)) for each in requests)
+
+    def _request_row(self, key: str, stage: str, is_decision: bool) -> str:
+        return self.requests_prefix + state.digest(key, stage, is_decision)
 
     def take_epoch(self) -> tuple[int, str]:
         """Return this node's epoch, which is above that of every earlier coordinator that it knows of."""

@@ -2,12 +2,15 @@
 
 The *cause* is the latest edit of the fields that `where` reads, or the record's creation.  When a saga gets its first
 or another `where`, or its entity another source, the coordinator first looks at all records.  That is the *survey*.
+Unless only `where` has changed, it marks each old record as skipped, whether it matches or not.  The time of a creation
+would not be enough, since a reload of the table renews it.
 
 | a record that has begun to match                                                         | is         |
 |------------------------------------------------------------------------------------------|------------|
 | found by the survey, with a cause from before it                                         | skipped    |
 | found by the survey otherwise, unless it is certainly new: it may have matched before    | held       |
 | found later, with a cause that is old, undated, an undo, or from before a restore        | held       |
+| created before the saga's `where`, or before a restore                                   | held       |
 | one that was skipped, or has the key of an earlier record with a run                     | held       |
 | one whose key may have had a run that is pruned                                          | held       |
 | one whose run was compensated, but for a step that has no compensation                   | held       |
@@ -17,14 +20,15 @@ or another `where`, or its entity another source, the coordinator first looks at
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, NamedTuple
+from functools import lru_cache
+from typing import NamedTuple
 
 from msgspec import Struct
 
 from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.kit import codec, expressions
+from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.merged import Merged, Winner
 from crdtsync.hub.spec import HubConfig
@@ -44,7 +48,9 @@ MAY_BE_OLD = (
     "This record may have been dealt with: it is older than the saga or than a restore of the hub, or a backfill or a "
     "verification has found it."
 )
-WAS_SKIPPED = "This record matches `where` again. It has matched before without a saga, so it may have been dealt with."
+WAS_SKIPPED = (
+    "This record matches `where`, but it is older than the saga or was skipped, so it may have been dealt with."
+)
 FROM_UNDO = "An undo or a resolved conflict has made this record match `where`."
 KEY_USED_AGAIN = (
     "An earlier record had this key, and its saga is {state}. This may be a new record, or that one after a restore, a "
@@ -81,6 +87,7 @@ class Verdict(NamedTuple):
 
 
 _decode = codec.decoder(StoredTrigger)
+_compiled = lru_cache(64)(expressions.predicate)
 
 
 def load_trigger(store: State, saga: str) -> StoredTrigger | None:
@@ -119,13 +126,12 @@ class Trigger:
         assert stored is not None
         self.stored, self._rows, self._row = stored, pipeline.state.rows, TRIGGERS + saga
         self._clock = pipeline.clock
-        self._fields, where = pipeline.mergers[pipeline.config.sagas[saga].entity].fields, stored.rule.where
-        self._where = _predicate(where)
-        self._former_where: Callable[[dict[str, Any]], bool] | None = None
-        with suppress(ValueError):  # its function may be gone
-            self._former_where = _predicate(stored.former.where) if stored.former else None
-        # The fields that `where` reads.  None: it may read any.
-        self._names = None if expressions.FUNCTION.fullmatch(where) else expressions.roots(where) if where else set()
+        spec = pipeline.config.sagas[saga]
+        self._fields, self._cancel_when = pipeline.mergers[spec.entity].fields, spec.cancel_when
+        texts = [text for text in (stored.rule.where, spec.cancel_when) if text]
+        is_code = any(map(expressions.FUNCTION.fullmatch, texts))
+        # The fields that the conditions read.  None: they may read any.
+        self._names = None if is_code else {name for text in texts for name in expressions.roots(text)}
 
     def note_caught_up(self, renames: str) -> None:
         """Record that the survey is over, and that renames are handled up to this mark of the change log."""
@@ -134,20 +140,27 @@ class Trigger:
             self._rows.put(self._row, self.stored)
 
     def matches(self, record: Merged) -> bool:
-        """Return whether a record matches `where`.  Raises Invalid if that fails."""
-        return record.exists and not record.withdrawn and self._evaluate(self._where, record)
+        """Return whether a record matches `where`, and not `cancel_when`.  Raises Invalid if one of those fails."""
+        if not record.exists or record.withdrawn or not evaluate("where", self.stored.rule.where, self._fields, record):
+            return False
+        return not (self._cancel_when and evaluate("cancel_when", self._cancel_when, self._fields, record))
+
+    def marks_as_old(self, record: Merged) -> bool:
+        """Return whether the survey marks a record as skipped, although it does not match."""
+        return record.exists and not (self.stored.is_surveyed or self.stored.former or self._is_certainly_new(record))
 
     def judge(self, record: Merged, run: Run | None) -> Verdict:
         """Apply the module's table to a record that has begun to match.  Its run, if it has one, has ended."""
         cause, former = self._cause(record), self._former_rule(record)
-        is_old = _is_before(cause.time, (former or self.stored.rule).since)
+        since, created = (former or self.stored.rule).since, record.time_of(EXISTS)
+        is_old = _is_before(cause.time, since)
         if run is not None and not run.is_gone and run.state in ("completed", "failed"):
             return Verdict()
         if not (self.stored.is_surveyed or former or self._is_certainly_new(record)):
             return Verdict(hold="" if is_old else DURING_SURVEY)
         if hold := self._doubt_about_earlier_run(record, run):
             return Verdict(hold=hold)
-        if is_old or is_before_recovery(self._rows, cause.time):
+        if _is_before(created, since) or is_before_recovery(self._rows, created):
             return Verdict(hold=MAY_BE_OLD)
         return Verdict(hold=FROM_UNDO) if cause.system == RESOLUTION else Verdict(starts=True)
 
@@ -169,21 +182,20 @@ class Trigger:
         return max(winners, key=lambda winner: winner.time, default=Winner("", NEVER))
 
     def _former_rule(self, record: Merged) -> Rule | None:
-        with suppress(Invalid):
-            if self._former_where is not None and self._evaluate(self._former_where, record):
-                return self.stored.former
+        with suppress(Invalid):  # its function may be gone
+            if (former := self.stored.former) is not None and evaluate("where", former.where, self._fields, record):
+                return former
         return None
 
-    def _evaluate(self, where: Callable[[dict[str, Any]], bool], record: Merged) -> bool:
-        try:
-            return where(self._fields.unseal(record.values))
-        except Exception as error:
-            detail = type(error).__name__ if self._fields.personal else f"{type(error).__name__}: {error!s:.300}"
-            raise Invalid(f"`where` of the saga failed with {detail}.") from None
 
-
-def _predicate(where: str) -> Callable[[dict[str, Any]], bool]:
-    return expressions.predicate(where) if where else lambda values: True
+def evaluate(key: str, condition: str, fields: Fields, record: Merged) -> bool:
+    """Return whether a record meets the condition that the file has under this key.  Raises Invalid if that fails."""
+    try:
+        predicate = expressions.predicate if expressions.FUNCTION.fullmatch(condition) else _compiled
+        return not condition or predicate(condition)(fields.unseal(record.values))
+    except Exception as error:
+        detail = type(error).__name__ if fields.personal else f"{type(error).__name__}: {error!s:.300}"
+        raise Invalid(f"`{key}` of the saga failed with {detail}.") from None
 
 
 def _is_before(edited: float, moment: float) -> bool:

@@ -27,6 +27,7 @@ class Alert(Struct, frozen=True):
     text: str
     remedy: str
     flow: str = ""  # the flow that fails, is degraded or is awaited; empty if it concerns the whole system
+    outward: str = ""  # replaces `text` in notifications, since it has no personal data
 
     @property
     def cause(self) -> str:
@@ -52,8 +53,10 @@ class Kind(NamedTuple):
     follows_outage: bool = False  # a failure in its system can cause it; see `runtime/alerts/outages.py`
     group: str = ""  # the kinds of a group that begin together share a message, whatever their systems
 
-    def alert(self, text: str, system: str = "", subject: str = "", remedy: str = "", flow: str = "") -> Alert:
-        return Alert(self.name, self.level, system, subject, text, remedy or self.remedy, flow)
+    def alert(
+        self, text: str, system: str = "", subject: str = "", remedy: str = "", flow: str = "", outward: str = ""
+    ) -> Alert:
+        return Alert(self.name, self.level, system, subject, text, remedy or self.remedy, flow, outward)
 
 
 KINDS: dict[str, Kind] = {}
@@ -91,6 +94,10 @@ REMOVED = _problem("removed", MINUTE, "the hub has been removed", "Stop it.")
 
 QUESTION = _warning("question", 0, "a decision waits for a person", DECIDE)
 DEAD_LETTERS = _warning("dead_letters", 5 * MINUTE, "dead letters wait", LETTERS, group="letters")
+RESTORE = _warning("restore", 0, "the hub's state is from an earlier copy", SEE_STATUS)
+WEBHOOKS = _warning(
+    "webhooks", MINUTE, "its webhooks fail", "Check their address and their secret, in the sender and in the hub file."
+)
 REPORTS = _warning(
     "reports", MINUTE, "a flow has reports", "Read and drop them. See: crdtsync hub dlq list --kind report", quotes=True
 )

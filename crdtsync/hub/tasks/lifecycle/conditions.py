@@ -122,6 +122,9 @@ SURVEY = _define(
 FORMAT = _define(
     "format", "The change log has no values until every node's hub is upgraded.", Awaited.PERSON, None, Phase.PREPARING
 )
+CANCELLATIONS = _define(
+    "cancellations", "A saga's calls wait until {subject} is read, which may cancel them.", Awaited.SYSTEM, 15 * MINUTE
+)
 WITNESS = _define(
     "witness",
     "The hub has not reached {subject} since its start. Its records may be outdated, so writes wait a minute.",

@@ -13,7 +13,7 @@ const STATES = {
   completed: ["Completed", "all steps were done"],
   compensated: ["Compensated", "all steps were taken back"],
   failed: ["Failed", "a compensation has failed", "bad"],
-  held: ["Held", "a person has to start them", "warn"],
+  held: ["Held", "a person has to decide", "warn"],
   skipped: ["Skipped", "records from before the saga"],
 };
 
@@ -29,7 +29,7 @@ export async function sagas({ hub: { bucket } }) {
   ];
 }
 
-function section({ name, entity, states, steps, unfinished, overdue, waiting_for: wait }, flows, bucket) {
+function section({ name, entity, states, steps, unfinished, stuck = [], overdue, waiting_for: wait }, flows, bucket) {
   const hasLetters = flows.some((flow) => flow.entity === name && flow.dead_letters > 0);
   const lettersLink = h("a", { href: href("dead-letters", "", { bucket, entity: name }) }, "See its dead letters");
   const counts = Object.entries(STATES).map(([state, [label, detail, tone]]) =>
@@ -38,6 +38,7 @@ function section({ name, entity, states, steps, unfinished, overdue, waiting_for
     states.running === null && "No hub has counted these sagas yet.",
     wait && `No saga starts for now. ${wait.reason}`,
     overdue > 0 && `Steps that have timed out, and are repeated because they have no compensation: ${number(overdue)}.`,
+    ...stuck.filter(({ doubt }) => doubt).map(({ key, doubt }) => `${doubt} Decide with: crdtsync hub saga retry|skip|compensate ${name}:${key}`),
     hasLetters && states.failed + states.held > 0 && ["Failed and held sagas go on only after a replay. ", lettersLink],
   ].filter(Boolean);
   return [
