@@ -144,8 +144,9 @@ def test_the_whole_page(reader):
     assert re.search(r"cost .*2\.25.* branch", reader.run(in_text("crdtsync hub why purchase:TEA")))
 
     shop = reader.start(until="Commands:")
-    reader.run()  # adds the shop
-    hub.wait_for(in_text("rows written to erp"))
+    advice = reader.run(f"exec 2>&1; {reader.blocks.pop(0)}")  # adds the shop
+    assert "crdtsync hub reload" in advice and "crdtsync start" not in advice and "warning" not in advice
+    wait_for(hub.output, re.compile(in_text("First copy: all N rows written to erp").replace("N", r"\d+")).search)
     reader.run("crdtsync hub plan hub.toml")  # as `init` suggests
     reader.see()  # the orders
     reader.run()  # changes a price

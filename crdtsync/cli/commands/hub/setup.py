@@ -16,6 +16,7 @@ import click
 from crdtsync.cli.commands.hub.common import plural
 from crdtsync.cli.commands.hub.directories import Advice, advice_for
 from crdtsync.cli.commands.hub.finding import Migrations, stored_decisions
+from crdtsync.cli.commands.start import is_running
 from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import FilePath, output_option
 from crdtsync.cli.output import Printer, say
@@ -147,9 +148,6 @@ def _say_next_steps(file: Path, passwords: dict[str, str], advice: Advice, migra
     if has_errors:
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
     _suggest_plan_and_start(file, advice, is_new=is_new)
-    if not is_new:
-        remark = "in place of the start, if the hub is running and needs no new variable"
-        say(f"  crdtsync hub reload{advice.node_option}      # {remark}")
 
 
 def _suggest_plan_and_start(file: Path, advice: Advice, *, is_new: bool) -> None:
@@ -157,7 +155,13 @@ def _suggest_plan_and_start(file: Path, advice: Advice, *, is_new: bool) -> None
     name, directory = shlex.quote(str(file)), shlex.quote(advice.directory)
     basis = f" --node {directory}" if advice.has_node else " --first-start" if is_new else ""
     say(f"  crdtsync hub plan {name}{basis}      # what a start would do. It changes nothing")
+    reload = f"  crdtsync hub reload{advice.node_option}"
+    if not is_new and is_running(Path(advice.directory)):
+        say(f"{reload}      # the hub is running. Restart it instead if it needs a new variable")
+        return
     say(f"  crdtsync start {directory} --hub {name} {advice.start_options}")
+    if not is_new:
+        say(f"{reload}      # in place of the start, if the hub is running and needs no new variable")
 
 
 def _line(finding: dict[str, Any]) -> str:
