@@ -32,7 +32,7 @@ LATER_KEYS = (
     *("existing", "explicit_deletes_share", "reload_wait", "schema"),
     *("create_table", "opening_count", "all_amounts"),
     *("purpose", "region"),  # the second of `[systems.NAME]`
-    "follow_renames",
+    *("follow_renames", "follow_drops"),
     "ids",  # of `[systems.NAME]`
 )
 
@@ -303,6 +303,7 @@ class Flow(Table):
     may_differ: bool | list[str] = False  # the fields in which its system may differ from the records; True: all
     is_saga: bool = False  # it makes the calls of the saga that is its entity; see `stages/sagas/`
     starts_sagas: bool = False  # it reads the entity of a saga, so a new record has to be told from an old one
+    follow_drops: bool = False  # with `table_like`: its table loses what its model drops, and the data is saved
 
     def tolerates(self, name: str) -> bool:
         """Return whether the system may have another value in a field than the record."""

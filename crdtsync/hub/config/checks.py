@@ -237,8 +237,9 @@ def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
     if flow.table_like and not (flow.outbound and config.model_of(flow)):
         message = f"`table_like` is for a flow that writes, and names a system in which another reads {flow.entity}."
         yield (*keys, "table_like"), message
-    if flow.follow_renames and not flow.table_like:
-        yield (*keys, "follow_renames"), "`follow_renames` is for a flow with `table_like`."
+    for key in ("follow_renames", "follow_drops"):
+        if getattr(flow, key) and not flow.table_like:
+            yield (*keys, key), f"`{key}` is for a flow with `table_like`."
     if not flow.key_paths:
         yield (*keys, "key"), "`key` must not be empty."
     written = {field: path for field, path in flow.map.items() if field not in flow.read_only}

@@ -18,7 +18,7 @@ from crdtsync.hub.spec import Addition, HubConfig, Keys
 from crdtsync.support.portable import sync_directory, sync_file
 
 BYTE_ORDER_MARK = "\ufeff"
-OF_MODEL = ("table_like", "schema", "follow_renames")  # the keys of a flow that need the system in `table_like`
+OF_MODEL = ("table_like", "schema", "follow_renames", "follow_drops")  # a flow's keys that need its model's system
 
 
 class FileEditor:

@@ -67,8 +67,12 @@ class Alterations:
         """Drop what `Catalogue.put_rule` has made under this name."""
 
     def drop_object(self, present: SchemaObject) -> None:
-        """Drop an object of an exact copy for which `is_rule` holds."""
+        """Drop an object of an exact copy that holds no data, and nothing with it but its own parts."""
         raise SchemaRefused("the hub does not drop such an object")
+
+    def replace_enum(self, wanted: SchemaObject) -> None:
+        """Leave an enum of an exact copy with just the values of its model.  It raises while a row has another."""
+        raise SchemaRefused("the hub does not change such an object")
 
     def rename_object(self, present: SchemaObject, wanted: SchemaObject) -> None:
         """The two differ only in their names."""
@@ -94,6 +98,10 @@ class Alterations:
 
     def drop_column(self, table: str, column: str) -> None:
         """Drop a column with its indexes."""
+        raise SchemaRefused("the hub drops no column in this kind of system")
+
+    def move_column(self, table: str, column: str, saved: Sequence[str], saved_as: str) -> None:
+        """Do `save_columns` with the `saved` ones and `drop_column`, so that no write comes between the two."""
         raise SchemaRefused("the hub drops no column in this kind of system")
 
     def drop_table(self, table: str, saved_as: str = "", unless_digest: str = "") -> None:

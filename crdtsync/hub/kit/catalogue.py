@@ -12,6 +12,7 @@ from crdtsync.hub.kit.rules import Rule
 
 OWN_PREFIXES = ("crdtsync_", "_crdtsync")  # of the names of the tables that the hub keeps for itself
 NOT_NULL = "NOT NULL on"  # a kind of `ObjectId`.  A new column gets it once the old rows have their values
+ENUM_VALUE = "enum value"  # another kind.  It is a part of its type
 LARGE_OBJECTS = "pg_largeobject"  # their name in `Catalogue.other_data`
 
 # `other` has no counterpart elsewhere, and is copied as text.  An array is `json`.

@@ -12,13 +12,13 @@ from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.rules.roles import MERGE
 from crdtsync.hub.stages.core.restores import OUTDATED
 from crdtsync.hub.stages.gate.addresses import holds_records
-from crdtsync.hub.store.first_copies import COPIED, INCOMPLETE, is_read
+from crdtsync.hub.store.first_copies import BEGUN, COPIED, INCOMPLETE, is_read
 from crdtsync.hub.store.inventory import draining
 from crdtsync.hub.store.logs import queues
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert
-from crdtsync.hub.tasks.lifecycle.phases import Facts, phase_of
+from crdtsync.hub.tasks.lifecycle.phases import Facts, Phase, phase_of
 from crdtsync.hub.tasks.lifecycle.waits import Waiting
 
 READERS = ("stream", "poll", "scan", "inbox")  # the kinds of task that an inbound flow can have
@@ -46,10 +46,11 @@ class LifeCycles:
         self._copied_at = max((task["succeeded"] for task in self._copying_tasks()), default=0.0)
 
     def add_to(self, row: Row, flow: FlowInfo) -> None:
-        """Give a flow's row its `waiting_for` and `phase`, and degrade it if it has waited for too long."""
+        """Give a flow's row its `waiting_for`, `phase` and `ready`, and degrade it if it has waited for too long."""
         waiting = None if row["state"] == "paused" else self._wait_of(flow, row["direction"])
         row["waiting_for"] = self._described(waiting)
         row["phase"] = phase_of(self._facts(row, flow), waiting.reason.condition.phase if waiting else None).value
+        row["ready"] = row["direction"] == "in" or flow.dry_run or flow.is_saga or self._has_copy(row, flow)
         if waiting is not None and row["waiting_for"]["overdue"]:
             row["degraded"].append(self.overdue("It", row["waiting_for"], flow))
 
@@ -89,6 +90,12 @@ class LifeCycles:
         """Release 0.2 stores nothing about first copies."""
         copied_as: str = self._store.rows.get(COPIED + flow.name, flow.fingerprint)
         return copied_as != flow.fingerprint
+
+    def _has_copy(self, row: Row, flow: FlowInfo) -> bool:
+        """Whether an application can use the outbound flow's target.  A later backfill does not change that."""
+        is_awaited = self._store.rows.get(COPIED + flow.name) == BEGUN or self._is_new(row, flow)
+        is_held = row["state"] == "stopped" or row["phase"] in (Phase.PREPARING, Phase.NEEDS_PERSON)
+        return not (is_awaited or is_held or self._awaits_keys(flow))
 
     def _awaits_keys(self, flow: FlowInfo) -> bool:
         return flow.name in self._tasks[flow.system].get(f"tables/{flow.system}", {}).get(INCOMPLETE, ())

@@ -1,18 +1,68 @@
-"""What `hub forget` reports about the places that migrations and removals have left behind."""
+"""Lists and discards the old data that migrations and removals have left behind, and reports it for `hub forget`."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from crdtsync.errors import BucketNotHeld
 from crdtsync.hub.config.added import stored_additions
-from crdtsync.hub.operations.description import Description
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.operations.description import Description, describe
+from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import partition_state
-from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.operations.reading import Row, wait_until
 from crdtsync.hub.store.inventory import retained
 from crdtsync.hub.store.inventory import usage as usages
 from crdtsync.hub.store.state import State
+
+NAMED_MAX = 10  # tables in a note
+
+
+def listed(store: State) -> list[Row]:
+    """Return system, table and entity for each table of old data.  A partition has a list of its own."""
+    return [{"system": system, "table": each.name, "entity": each.entity} for system, each in retained.load_all(store)]
+
+
+def notes(tables: Sequence[Row]) -> Iterator[str]:
+    """Yield a note for each system that has some of the `listed` tables."""
+    for system, rows in grouped(tables, lambda row: row["system"]).items():
+        names = ", ".join(row["table"] for row in rows[:NAMED_MAX])
+        rest = f", and {len(rows) - NAMED_MAX:,} more" if len(rows) > NAMED_MAX else ""
+        yield f"{system} keeps data from before migrations in {names}{rest}. To drop it, see: crdtsync hub discard"
+
+
+def chosen(store: State, names: Sequence[str] = ()) -> list[Row]:
+    """Return the tables that have one of these names or systems, or all.  Raises NotFound if a name fits none."""
+    tables = [row | {"partition": None} for row in listed(store)]
+    for number in range(describe(store).partition_count):
+        tables += [row | {"partition": number} for row in listed(partition_state(store, number))]
+    if unknown := set(names) - {row[key] for row in tables for key in ("system", "table")}:
+        raise NotFound(f"The hub keeps no old data in {min(unknown)!r}.", hint="`crdtsync hub discard` lists it.")
+    return [row for row in tables if not names or row["system"] in names or row["table"] in names]
+
+
+def discard(store: State, tables: Sequence[Row], *, wait: float = 30) -> list[Row]:
+    """Have the `chosen` tables dropped.  Returns each with a `status`, which is discarded, pending or failed."""
+    stores = [store if row["partition"] is None else partition_state(store, row["partition"]) for row in tables]
+    for each, row in zip(stores, tables, strict=True):
+        retained.request_discard(each, row["system"], row["table"])
+    store.node.sync()
+
+    def outcomes() -> list[Row]:
+        return list(map(_outcome_of_discard, stores, tables))
+
+    deadline = store.clock.monotonic() + wait
+    wait_until(store.clock, lambda: all(row["status"] != "pending" for row in outcomes()), deadline)
+    return outcomes()
+
+
+def _outcome_of_discard(store: State, row: Row) -> Row:
+    if all(each.name != row["table"] for each in retained.load(store, row["system"])):
+        return row | {"status": "discarded", "detail": ""}
+    if refusal := retained.refusal_of_discard(store, row["system"], row["table"]):
+        return row | {"status": "failed", "detail": f"{refusal}. Remove the cause, and discard it again."}
+    return row | {"status": "pending", "detail": "It goes when a hub next looks at the system's copies."}
 
 
 def retained_tables(store: State, hub: Description, entity: str) -> Iterator[Row]:

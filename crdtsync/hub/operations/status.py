@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from crdtsync import errors
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations import contention, health, sagas, schedules, totals
+from crdtsync.hub.operations import contention, health, old_data, sagas, schedules, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
@@ -122,7 +122,8 @@ def status(store: State) -> Row:
     `problems` are why data does not move, and make `healthy` false.  `warnings` stop nothing else, but some need a
     person.  `notes` need no action.  `state` is `failing` with a problem, `degraded` with a warning,
     and otherwise `healthy`.  A hub that has partitions also lists `partitions`, and everything else includes them.
-    `alerts` has each problem and warning again, with its condition and its remedy.
+    `alerts` has each problem and warning again, with its condition and its remedy.  `ready` says whether there is no
+    problem, and every target has its first copy with all keys and indexes.
     """
     store = _with_listed_rows(store)
     hub, beats, now = describe(store), heartbeats(store), store.clock.time()
@@ -173,6 +174,7 @@ def status(store: State) -> Row:
         "derived": life_cycles.derived(),
         "sagas": sagas.status(hub, beats.get(runner_of(beats, MERGE), {}).get("workers", {}), now),
         "first_copy": _first_copy(store, hub, beats),
+        "old_data": old_data.listed(store),
         "open_conflicts": len(conflicts),
         "overdue_conflicts": sum(deadline < now for _, deadline in conflicts),
         "conflicts_by_entity": dict.fromkeys(hub.entities, 0) | Counter(entity for entity, _ in conflicts),
@@ -207,11 +209,14 @@ def _with_verdict(found: Row) -> Row:
         [row["text"] for row in found["alerts"] if row["level"] == level] for level in ("problem", "warning")
     )
     overall = "failing" if problems else "degraded" if warnings else "healthy"
-    return {"healthy": not problems, "state": overall, "problems": problems, "warnings": warnings, **found}
+    is_ready = not problems and all(row["ready"] for row in found["flows"])
+    verdict = {"healthy": not problems, "state": overall, "ready": is_ready}
+    return {**verdict, "problems": problems, "warnings": warnings, **found}
 
 
 def _add_inventory(store: State, hub: Description, found: Row) -> None:
     """What has left the file.  Of a hub that has been removed, nothing else matters."""
+    found["notes"] += old_data.notes(found["old_data"])
     if retirement.is_retired(store):
         found |= {"alerts": [alerts.REMOVED.alert(retirement.explanation(store)).as_row()], "leftovers": []}
         return

@@ -41,6 +41,7 @@ def status(main: Row, partitions: Sequence[Row | str]) -> Row:
         "concurrent_edits": contention.added_up([main, *known]),
         "systems": [row | {"dead_letters": row["dead_letters"] + letters[row["name"]]} for row in main["systems"]],
         "flows": [*main["flows"], *map(_flow, flows.values())],
+        "old_data": [row for each in (main, *known) for row in each.get("old_data", ())],
         "first_copy": _first_copy([stage for each in (main, *known) for stage in each["first_copy"]]),
     }
 
@@ -82,6 +83,7 @@ def _flow(rows: list[Row]) -> Row:
     return worst | {
         "phase": phases.earliest([row.get("phase", "") for row in rows]),
         "waiting_for": max(filter(None, waits), key=lambda each: each["age"], default=None),
+        "ready": all(row.get("ready", True) for row in rows),
         "lag": _over(rows, "lag", sum),
         "freshness": _over(rows, "freshness", max),
         "dead_letters": _over(rows, "dead_letters", sum),

@@ -5,8 +5,7 @@ import time
 
 import pytest
 
-from crdtsync.hub.operations import actions
-from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.operations import old_data
 from crdtsync.hub.store import state
 from tests.hub.applications.sites import Program
 from tests.hub.exact_schemas.dumps import dump
@@ -29,12 +28,11 @@ def objects_of(database):
 
 
 def settle(running, main, branch):
-    """Allow each drop, until both have the same schema and rows.  Any other question fails the test."""
+    """Discard what is saved, until both have the same schema and rows.  A question fails the test."""
     store, deadline = running.pipeline.state, time.monotonic() + PATIENCE
     while True:
-        for question in rows(running, state.OPEN_CONFLICTS):
-            assert question["kind"] == flow_conflicts.DROPPED, question
-            actions.resolve(store, question["id"], by="test", reason="the upgrade", side="main", wait=0)
+        assert not rows(running, state.OPEN_CONFLICTS)
+        old_data.discard(store, [row for row in old_data.chosen(store) if "_saved_" in row["table"]], wait=0)
         status = status_of(running)
         left = status["problems"] or warnings_of(status) or objects_of(main) ^ objects_of(branch)
         if not left:

@@ -17,7 +17,7 @@ NOTICED = 4  # s
 
 def as_peers(text):
     """Make neither database the other's model."""
-    return re.sub(r"(?m)^(table_like|schema|follow_renames) = .*\n", "", text)
+    return re.sub(r"(?m)^(table_like|schema|follow_\w+) = .*\n", "", text)
 
 
 def drop_in(databases):

@@ -33,10 +33,10 @@ SCHEMA = """
 
 @pytest.fixture
 def copied(pair, connect):
-    def start(options=(), more="SELECT"):
+    def start(options=(), more="SELECT", follows_drops=True):
         source, target = pair
         source.run(SCHEMA, more)
-        running = connect(source, target, options=options)
+        running = connect(source, target, options=options, follows_drops=follows_drops)
         in_step(source, target, running)
         return source, target, running
 
@@ -131,7 +131,8 @@ def test_rows_that_come_before_their_enum_value_or_partition_arrive(copied, monk
 
 @long
 def test_rules_and_indexes_are_dropped_and_a_warning_names_what_is_left(copied):
-    source, target, running = copied(more="ALTER TABLE person ADD number int GENERATED ALWAYS AS IDENTITY")
+    numbered = "ALTER TABLE person ADD number int GENERATED ALWAYS AS IDENTITY"
+    source, target, running = copied(more=numbered, follows_drops=False)
     source.run(
         "DROP VIEW initials; DROP INDEX visit_day_idx",
         "ALTER TABLE person DROP CONSTRAINT person_age_check, DROP number",

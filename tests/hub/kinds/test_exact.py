@@ -7,7 +7,7 @@ import pytest
 from tests.hub.helpers import until
 from tests.hub.kinds.test_closest import is_healthy
 from tests.hub.servers import mysql
-from tests.hub.whole_databases.databases import ERRORS, SQLite, has, status_of
+from tests.hub.whole_databases.databases import ERRORS, SQLite, has
 
 long = pytest.mark.long
 SHOP = """
@@ -125,8 +125,8 @@ def test_migrations_follow_on_a_server(database, connect, kind):
     until(lambda: is_healthy(running))
     source.run("DROP VIEW best", "DROP INDEX by_weight ON item")
     has(target, "SHOW INDEX FROM item WHERE key_name = 'by_weight'", [])
-    until(lambda: sum("is no longer in" in text for text in status_of(running)["warnings"]) == 1)
-    assert target.run("SELECT * FROM best") == [("a", 4)]
+    has(target, "SELECT * FROM best", None)
+    until(lambda: is_healthy(running))
 
 
 @long

@@ -106,7 +106,7 @@ def test_a_new_character_set_and_a_move_to_innodb_follow(database, connect, firs
 def test_a_table_without_a_key_loses_a_column_that_has_a_default(database, connect, first, second):
     source, target = database(first), database(second)
     source.run("CREATE TABLE link (tag int, rank int NOT NULL DEFAULT 7)", "INSERT INTO link (tag) VALUES (1)")
-    connect(source, target, options=["--two-way"])
+    connect(source, target, options=["--two-way"], follows_drops=False)
     has(target, "SELECT tag FROM link", [(1,)])
     source.run("ALTER TABLE link DROP COLUMN rank", "INSERT INTO link VALUES (2)")
     has(target, "SELECT * FROM link WHERE tag = 2", [(2, None)])

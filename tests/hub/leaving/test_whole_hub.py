@@ -111,9 +111,7 @@ def test_a_flow_with_a_schedule_does_not_wait_for_its_next_run(database, write_f
 def test_partitions_deliver_and_halt_too(database, write_file, start, tmp_path):
     office, branch = shops(database, "sqlite", "sqlite")
     before, text = [schema(office), schema(branch)], write_file(office, branch)
-    text = re.sub(
-        r"(?m)^(all_columns|table_like|schema|follow_renames|new_tables) = .*|^known_tables = [^]]*]", "", text
-    )
+    text = re.sub(r"(?m)^(all_columns|table_like|schema|follow_\w+|new_tables) = .*|^known_tables = [^]]*]", "", text)
     (tmp_path / "hub.toml").write_text(text.replace("[entities.sale]", "[entities.sale]\npartitions = 2"))
     running = start()
     settle(office, branch)

@@ -18,6 +18,7 @@ from tests.hub.helpers import rows, until
 from tests.hub.warehouse.lakes import Direct, deletion, put
 from tests.hub.warehouse.test_hub import has
 from tests.hub.whole_databases.copying import is_in_step
+from tests.hub.whole_databases.databases import FOLLOW_DROPS
 from tests.hub.whole_databases.test_migrations import rebuild
 
 long = pytest.mark.long
@@ -139,7 +140,7 @@ def saved_in(lake):
 @long
 def test_a_dropped_column_and_table_are_kept_until_an_answer_and_within_reach_of_forget(hub, written, shop, lake):
     shop.run("CREATE TABLE other (id INTEGER PRIMARY KEY)")
-    running = hub(written(shop, lake))
+    running = hub(written(shop, lake).replace(FOLLOW_DROPS, ""))
     has(lake, "customer", "name", [("Ada",), ("Grace",)])
     shop.run("ALTER TABLE customer DROP name")
     assert "Rows with a value in it: 2" in answer(running, "hub")
@@ -158,6 +159,20 @@ def test_a_dropped_column_and_table_are_kept_until_an_answer_and_within_reach_of
 
 
 @long
+def test_with_the_file_of_init_they_are_saved_without_a_question(hub, written, shop, lake):
+    shop.run("CREATE TABLE other (id INTEGER PRIMARY KEY)")
+    running = hub(written(shop, lake))
+    has(lake, "customer", "name", [("Ada",), ("Grace",)])
+    shop.run("ALTER TABLE customer DROP name")
+    until(lambda: "name" not in lake.frame("customer").columns, 60)
+    shop.run("DROP TABLE customer")
+    until(lambda: not (lake.root / "customer").exists(), 90)
+    names, whole = sorted(saved_in(lake))
+    assert lake.rows(names, "name") == [("Ada",), ("Grace",)] and lake.rows(whole, "id") == [(1,), (2,)]
+    assert is_in_step(running) and not rows(running, state.CLOSED_CONFLICTS)
+
+
+@long
 def test_another_type_and_key_follow_if_nothing_is_lost(hub, written, shop, lake):
     shop.run("UPDATE customer SET name = id")
     running = hub(written(shop, lake))
@@ -172,7 +187,7 @@ def test_another_type_and_key_follow_if_nothing_is_lost(hub, written, shop, lake
 
 @long
 def test_a_type_that_past_versions_do_not_fit_is_a_question(hub, written, shop, lake):
-    running = hub(written(shop, lake, "history"))
+    running = hub(written(shop, lake, "history").replace(FOLLOW_DROPS, ""))
     has(lake, "customer", "name", [("Ada",), ("Grace",)])
     shop.run("UPDATE customer SET credit = 11 WHERE id = 1")
     has(lake, "customer", "id", [(1,), (1,), (2,)])

@@ -1,6 +1,6 @@
 import pytest
 
-from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, init
+from tests.hub.whole_databases.databases import FOLLOW_DROPS, MariaDB, Postgres, SQLite, init
 
 
 @pytest.fixture
@@ -22,10 +22,11 @@ def connect(hub, tmp_path, monkeypatch, request):
     """`connect(source, *targets)` runs `hub init`, and starts the file as it is.  Returns the hub."""
     monkeypatch.setattr("crdtsync.hub.schema.tables.keeper.LOOK_SECONDS_MAX", 0.2)
 
-    def start(source, *targets, options=()):
+    def start(source, *targets, options=(), follows_drops=True):
         done = init(tmp_path, source, *targets, options=options)
         assert done.code == 0 and ": error: " not in done.err, done.err
-        running = hub((tmp_path / "hub.toml").read_text())
+        text = (tmp_path / "hub.toml").read_text()
+        running = hub(text if follows_drops else text.replace(FOLLOW_DROPS, ""))
         request.addfinalizer(running.stop)  # before the databases go
         return running
 

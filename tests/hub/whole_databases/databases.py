@@ -13,6 +13,7 @@ from tests.hub.helpers import until
 from tests.hub.servers import mysql
 
 ERRORS = (sqlite3.Error, psycopg2.Error, pymysql.MySQLError)
+FOLLOW_DROPS = "follow_drops = true\n"  # without this line of `hub init`, the hub asks about drops
 DEADLOCK = 1213  # an error number of MySQL
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from crdtsync.hub.operations.description import describe
 from tests.hub.helpers import until
-from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, init, status_of
+from tests.hub.whole_databases.databases import FOLLOW_DROPS, MariaDB, Postgres, SQLite, init, status_of
 
 TWO_WAY = ["--two-way"]
 
@@ -27,7 +27,7 @@ class Site:
     """Two databases with customers, and the hub between them."""
 
     def __init__(self, database, hub, folder, request):
-        self._request = request
+        self._request, self.follows_drops = request, True
         self._database, self._hub, self.file, self.running = database, hub, folder / "hub.toml", None
 
     def prepare(self, kinds=("sqlite", "sqlite"), options=TWO_WAY, *statements, both_migrate=False):
@@ -37,6 +37,8 @@ class Site:
             each.run(f"CREATE TABLE customer ({numbered(each)}, name varchar(20) UNIQUE)", *statements)
         self.source.run("INSERT INTO customer (name) VALUES ('ann')")
         assert init(self.file.parent, self.source, self.target, options=options).code == 0
+        if not self.follows_drops:
+            self.edit(FOLLOW_DROPS, "")
         return self.source, self.target
 
     def _make(self, kind, name):
@@ -91,3 +93,11 @@ class Site:
 @pytest.fixture
 def site(database, hub, tmp_path, request):
     return Site(database, hub, tmp_path, request)
+
+
+@pytest.fixture
+def asking_site(database, hub, tmp_path, request):
+    """Its file lacks `follow_drops`, as those of release 0.5 do."""
+    made = Site(database, hub, tmp_path, request)
+    made.follows_drops = False
+    return made

@@ -4,7 +4,8 @@ import pytest
 
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from tests.hub.kinds.conftest import database
-from tests.hub.whole_databases.sites import TWO_WAY, has, site
+from tests.hub.whole_databases.sites import TWO_WAY, has
+from tests.hub.whole_databases.sites import asking_site as site
 from tests.hub.whole_databases.test_lossy_migrations import answer, ends_well, start_with
 from tests.hub.whole_databases.test_migrations import rebuild
 

@@ -223,7 +223,7 @@ def test_a_column_is_dropped_in_a_copy_that_is_behind(databases, connect, monkey
     """The drop gives the copy's rows other names, under which no deletion would find them."""
     source, target = databases
     source.run("CREATE TABLE log (level int, old int)", "INSERT INTO log VALUES (1, 7), (1, 8), (2, 7), (3, 7)")
-    running = connect(source, target, options=options)
+    running = connect(source, target, options=options, follows_drops=False)
     has(target, LEVELS, [(1, 2), (2, 1), (3, 1)])
     assert is_in_step(running)
     with monkeypatch.context() as backlog:

@@ -216,7 +216,7 @@ def test_a_table_that_is_not_exact_gets_its_key_to_an_exact_one(databases, hub, 
     flow = text.rpartition("[[flows]]")[2].partition("\n[entities")[0]
     others = flow.replace('entity = "*"\n', 'entity = "*"\nexcept = ["letters"]\n')
     own = flow.replace('entity = "*"\n', 'entity = "letters"\nmap = { email = "email" }\n')
-    own = re.sub(r"(?m)^(all_columns|follow_renames) = .*\n", "", own)
+    own = re.sub(r"(?m)^(all_columns|follow_\w+) = .*\n", "", own)
     with hub(text.replace(flow, f"{others}\n[[flows]]{own}")) as running:
         has(target, FOREIGN_KEYS, [(True,)])
         come_to_follow(running)
@@ -345,7 +345,7 @@ def test_a_flow_without_a_model_awaits_no_keys(databases, hub, tmp_path, first, 
         database.run("CREATE TABLE customers (id integer PRIMARY KEY, email text UNIQUE)")
     source.run("INSERT INTO customers VALUES (1, 'a@example.com')")
     assert init(tmp_path, source, target, options=options).code == 0
-    text, count = re.subn(r"(?m)^(table_like|follow_renames) = .*\n", "", (tmp_path / "hub.toml").read_text())
+    text, count = re.subn(r"(?m)^(table_like|follow_\w+) = .*\n", "", (tmp_path / "hub.toml").read_text())
     assert count and '\nschema = "whole"' in text
     with hub(text) as running:
         become_equal(source, target)

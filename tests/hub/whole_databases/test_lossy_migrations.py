@@ -13,7 +13,8 @@ from crdtsync.hub.store import state
 from tests.hub.helpers import rows, until
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, init, status_of
-from tests.hub.whole_databases.sites import TWO_WAY, has, site
+from tests.hub.whole_databases.sites import TWO_WAY, has
+from tests.hub.whole_databases.sites import asking_site as site
 from tests.hub.whole_databases.test_migrations import SQLITE, long, pairs, rebuild, waits_for
 
 __all__ = ["database", "site"]
@@ -95,7 +96,7 @@ def test_an_answer_for_always_covers_other_columns_until_it_is_withdrawn(site):
     columns = "id int PRIMARY KEY, a int, b int, c int, d int"
     source, target = start_with(site, SQLITE, columns, "(1, 1, 1, 1, 1), (2, 2, 2, 2, 2)", [])
     source.run("ALTER TABLE item DROP a", "ALTER TABLE item DROP b")
-    answer(site, "source", 2, always=True)
+    answer(site, "source", always=True)
     source.run("ALTER TABLE item DROP c")
     has(target, "SELECT * FROM item", [(1, 1), (2, 2)])
     ends_well(site)
@@ -131,7 +132,8 @@ def test_an_answer_for_always_covers_a_rebuilt_table_only_if_that_keeps_a_younge
     source.run("ALTER TABLE item ADD a text")  # as an older dump would bring it back
     has(target, "SELECT count(a) FROM item", [(0,)])
     rebuild(source, "item", "id int PRIMARY KEY, a text", "id, a")
-    until(lambda: len(questions(site)) == 2, 60)
+    until(lambda: questions(site), 60)
+    assert all(f": {name} of item" in questions(site)[0]["reason"] for name in ("c", "young"))
     assert target.run("SELECT c FROM item") == [(1,), (2,)]
 
 
@@ -200,7 +202,6 @@ def test_a_dropped_table_waits_while_a_column_holds_its_local_ids(site):
     source.run("DROP TABLE customer")
     site.warns("The column 'owner' of item still holds its ids")
     source.run("ALTER TABLE item DROP owner")
-    answer(site, "source", 2)
     answer(site, "source")
     has(target, "SELECT * FROM item", [(1,), (2,)])
     has(target, "SELECT * FROM customer", None)

@@ -239,6 +239,7 @@ def test_a_helper_table_is_named_after_another(name, expected):
 @PAIRS
 @long
 def test_a_dropped_table_destroys_nothing(site, kinds):
+    site.follows_drops = False
     source, target = site.prepare(kinds)
     site.start()
     add_notes(source)

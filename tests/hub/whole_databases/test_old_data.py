@@ -7,7 +7,8 @@ from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.removal import Removal, Request
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
-from tests.hub.whole_databases.sites import has, site
+from tests.hub.whole_databases.sites import asking_site as site
+from tests.hub.whole_databases.sites import has
 from tests.hub.whole_databases.test_lossy_migrations import answer, saved_tables, start_with, widen_key
 from tests.hub.whole_databases.test_migrations import SQLITE, long, pairs, rebuild, waits_for
 

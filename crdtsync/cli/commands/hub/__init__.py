@@ -8,6 +8,7 @@ import click
 
 from crdtsync.cli.commands.hub import (
     conflicts,
+    discard,
     dlq,
     flows,
     history,
@@ -47,6 +48,7 @@ SECTIONS = {
         "reconcile": "List the differences between systems.",
         "backfill": "Read or deliver all records of a flow again.",
         "forget": "Erase a person's data everywhere.",
+        "discard": "List or drop the data that was saved during migrations.",
     },
     "Leave": {
         "remove": "Take out a table, a system or the whole hub. The rows stay.",
@@ -74,7 +76,7 @@ class HubGroup(click.Group):
 COMMANDS = (
     setup.init, setup.check, plan.plan, flows.status, flows.backfill, flows.pause, flows.resume, views.events,
     conflicts.conflicts, dlq.dlq, records.why, history.history, history.undo, verify.verify, records.reconcile,
-    records.forget, views.report, views.view, reload.reload, remove.remove,
+    records.forget, discard.discard, views.report, views.view, reload.reload, remove.remove,
 )  # fmt: skip
 
 

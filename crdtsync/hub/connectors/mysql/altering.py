@@ -91,8 +91,8 @@ class MySQLAlterations(Alterations):
     def drop_object(self, present: SchemaObject) -> None:
         assert isinstance(present, MySQLObject)
         kind, name, table = present.id
-        if kind == "trigger":
-            alter(self._db, [f"DROP TRIGGER IF EXISTS {quote(name)}"])
+        if kind in ("trigger", "view", "function", "procedure", "sequence"):
+            alter(self._db, [f"DROP {kind.upper()} IF EXISTS {quote(name)}"])
         elif kind == "index":
             # The server drops the index that it has made for a foreign key as soon as another can serve.
             if f"KEY {quote(name)} " in (found := self._table(table)).definition:
@@ -130,12 +130,23 @@ class MySQLAlterations(Alterations):
         alter(self._db, [_saving(table, ", ".join(map(quote, columns)), saved_as)])
 
     def drop_column(self, table: str, column: str) -> None:
+        self._drop_column(table, column, [])
+
+    def move_column(self, table: str, column: str, saved: Sequence[str], saved_as: str) -> None:
+        """No table can be created under the lock, so the new one is filled again there."""
+        self.save_columns(table, saved, saved_as)
+        source, target, names = table_name(table), table_name(saved_as), ", ".join(map(quote, saved))
+        filling = [f"TRUNCATE {target}", f"INSERT INTO {target} ({names}) SELECT {names} FROM {source}"]
+        self._drop_column(table, column, [f"LOCK TABLES {source} WRITE, {target} WRITE", *filling])
+
+    def _drop_column(self, table: str, column: str, first: list[str]) -> None:
         """An index of several columns would stay without this one, and a unique one would get stricter."""
         if column in (found := self._table(table)).columns:
             keys = [f"DROP FOREIGN KEY {name}" for name, _, key in foreign_key_lines(found) if column in key.columns]
             indexes = [each.sql for each in found.indexes if column in each.columns and each.unique]
             self._alter(table, *keys)
-            self._alter(table, *(f"DROP INDEX {name}" for name in indexes), f"DROP COLUMN {quote(column)}")
+            clauses = [*(f"DROP INDEX {name}" for name in indexes), f"DROP COLUMN {quote(column)}"]
+            alter(self._db, [*first, f"ALTER TABLE {table_name(table)} {', '.join(clauses)}"])
 
     def drop_table(self, table: str, saved_as: str = "", unless_digest: str = "") -> None:
         """No lock lasts from one of these statements to the next, so the table first leaves its name."""

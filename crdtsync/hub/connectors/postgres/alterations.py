@@ -11,11 +11,12 @@ from crdtsync.hub.connectors.postgres import rules
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
+from crdtsync.hub.connectors.postgres.schema import dropping
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import VALIDATION, SchemaWriter
 from crdtsync.hub.connectors.sql import ddl, quote, quoted
 from crdtsync.hub.kit.alterations import Alterations, counting
-from crdtsync.hub.kit.catalogue import Column, ForeignKey, ObjectId, SchemaObject, SchemaRefused, TableDefinition
+from crdtsync.hub.kit.catalogue import Column, ForeignKey, ObjectId, SchemaObject, TableDefinition
 
 DIGEST = "SELECT concat(count(*), ':', sum(hashtextextended(ROW(t.*)::text, 0))) FROM {} t"
 NUMBERS, TIMES = ("integer", "float", "decimal"), ("date", "datetime")
@@ -97,8 +98,8 @@ class PostgresAlterations(Alterations):
     def drop_unique_key(self, table: str, columns: tuple[str, ...]) -> None:
         for index, names, constraint in self._about(table, aspects.UNIQUE_KEYS):
             if set(names) == set(columns):
-                dropping = f"ALTER TABLE {table_name(table)} DROP CONSTRAINT {quote(constraint or '')}"
-                self._run(dropping if constraint else f"DROP INDEX {index}")
+                altering = f"ALTER TABLE {table_name(table)} DROP CONSTRAINT {quote(constraint or '')}"
+                self._run(altering if constraint else f"DROP INDEX {index}")
 
     def drop_rule(self, table: str, name: str) -> None:
         self._run(
@@ -109,9 +110,11 @@ class PostgresAlterations(Alterations):
 
     def drop_object(self, present: SchemaObject) -> None:
         assert isinstance(present, PostgresObject)
-        if not present.drop:
-            raise SchemaRefused("the hub does not drop such an object")
-        self._run(present.drop)
+        self._run(dropping.statement_for(present))
+
+    def replace_enum(self, wanted: SchemaObject) -> None:
+        assert isinstance(wanted, PostgresObject)
+        self._writer.replace_enum(wanted)
 
     def rename_object(self, present: SchemaObject, wanted: SchemaObject) -> None:
         assert isinstance(present, PostgresObject) and isinstance(wanted, PostgresObject)
@@ -143,23 +146,34 @@ class PostgresAlterations(Alterations):
         self._writer.change_around_views(ObjectId("column", column.name, found.name), statements)
 
     def save_columns(self, table: str, columns: Sequence[str], saved_as: str) -> None:
-        self._run(_saving(table, quoted(columns), saved_as))
+        if (found := self._table(table)) is not None:
+            self._run(_saving(found, columns, saved_as))
+
+    def move_column(self, table: str, column: str, saved: Sequence[str], saved_as: str) -> None:
+        """The drop is tried first, so that a table which refuses it is not kept locked for the copying."""
+        if (found := self._table(table)) is not None:
+            drop = f"ALTER TABLE {table_name(table)} DROP COLUMN {quote(column)}"
+            trial = ["SAVEPOINT trial", drop, "ROLLBACK TO trial"]
+            self._run(f"LOCK TABLE {table_name(table)}", *trial, _saving(found, saved, saved_as), drop)
 
     def drop_column(self, table: str, column: str) -> None:
         self._run(f"ALTER TABLE {table_name(table)} DROP COLUMN IF EXISTS {quote(column)}")
 
     def drop_table(self, table: str, saved_as: str = "", unless_digest: str = "") -> None:
-        if self._table(table) is None:
+        if (found := self._table(table)) is None:
             return
         with self._writer.changing() as transaction:
             transaction.add(f"LOCK TABLE {table_name(table)}")
             if saved_as and transaction.query(DIGEST.format(table_name(table)))[0][0] != unless_digest:
-                transaction.add(_saving(table, "*", saved_as))
+                transaction.add(_saving(found, [each.name for each in found.columns], saved_as))
             transaction.query(f"DROP TABLE {table_name(table)}")
 
 
-def _saving(table: str, columns: str, saved_as: str) -> str:
-    return f"CREATE TABLE IF NOT EXISTS {table_name(saved_as)} AS SELECT {columns} FROM {table_name(table)}"
+def _saving(table: TableDefinition, columns: Sequence[str], saved_as: str) -> str:
+    """A value of a user's own type is saved as text, so that the type can still be changed or dropped."""
+    built_in = {column.name for column in table.columns if column.dialect}
+    values = ", ".join(quote(name) + ("" if name in built_in else "::text") for name in columns)
+    return f"CREATE TABLE IF NOT EXISTS {table_name(saved_as)} AS SELECT {values} FROM {table_name(table.name)}"
 
 
 def _cast(old: Column, new: Column, declared: str) -> str:

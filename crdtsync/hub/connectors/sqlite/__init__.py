@@ -10,7 +10,7 @@
 | `catalogue.py`    | describes and creates tables, in terms that all databases share     |
 | `details.py`, `rules.py` | read and add the rules of a copy of another kind             |
 | `objects.py`, `object_writer.py` | read and create the objects of an exact copy         |
-| `definitions.py`  | changes a table by editing its SQL                                  |
+| `definitions.py`, `unique_constraints.py` | change a table by editing its SQL           |
 | `change_table.py` | the recorded changes, and the positions that reveal a restore       |
 | `triggers.py`     | the SQL that records them                                           |
 | `installation.py` | renews the triggers after a migration, and notes what they missed   |

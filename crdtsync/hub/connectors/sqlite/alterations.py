@@ -10,31 +10,23 @@ from xxhash import xxh3_64
 
 from crdtsync.hub.connectors.sql import ddl, quote, quoted
 from crdtsync.hub.connectors.sql.definitions import default_span
-from crdtsync.hub.connectors.sql.tokens import Token, find, listed, tokens
+from crdtsync.hub.connectors.sql.tokens import find, listed, tokens
 from crdtsync.hub.connectors.sqlite import object_writer
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
-from crdtsync.hub.connectors.sqlite.definitions import add_line, column_line, editing_schema, remove_line, replace_line
+from crdtsync.hub.connectors.sqlite.definitions import (
+    CONSTRAINTS,
+    add_line,
+    column_line,
+    remove_line,
+    replace_line,
+    without_clause,
+)
 from crdtsync.hub.connectors.sqlite.details import lines_of
 from crdtsync.hub.connectors.sqlite.guards import LEXICON
 from crdtsync.hub.connectors.sqlite.layout import foreign_keys_of, layout_of
 from crdtsync.hub.connectors.sqlite.objects import SQLiteObject
 from crdtsync.hub.kit.alterations import Alterations, counting
 from crdtsync.hub.kit.catalogue import Column, ForeignKey, SchemaObject, SchemaRefused, TableDefinition
-
-# The words that begin a constraint in a column's definition.
-CONSTRAINTS = (
-    "CONSTRAINT",
-    "PRIMARY",
-    "NOT",
-    "NULL",
-    "UNIQUE",
-    "CHECK",
-    "DEFAULT",
-    "COLLATE",
-    "REFERENCES",
-    "GENERATED",
-)
-DROPPED_INDEX = "crdtsync_dropped_index"
 
 
 class SQLiteAlterations(Alterations):
@@ -81,10 +73,10 @@ class SQLiteAlterations(Alterations):
         with self._changing() as db:
             while found := _unique_index(db, table, columns):
                 name, is_constraint = found
-                if is_constraint:
-                    _drop_unique_constraint(db, table, name, columns)
-                else:
+                if not is_constraint:
                     db.execute(f"DROP INDEX {quote(name)}")
+                elif not _drop_constraint(db, table, columns, "UNIQUE", "UNIQUE"):
+                    raise SchemaRefused("the hub cannot find it in the table's SQL")
 
     def drop_rule(self, table: str, name: str) -> None:
         with self._changing() as db:
@@ -109,8 +101,10 @@ class SQLiteAlterations(Alterations):
                 for key in list(foreign_keys_of(db, table)):
                     if name == f"({', '.join(key.columns)}) to {key.table}":
                         _drop_constraint(db, table, key.columns, "FOREIGN", "REFERENCES", key.table)
-            else:
+            elif kind in ("index", "trigger", "view"):
                 db.execute(f"DROP {kind.upper()} IF EXISTS {quote(name)}")
+            else:
+                super().drop_object(present)
 
     def rename_object(self, present: SchemaObject, wanted: SchemaObject) -> None:
         if present.id.kind != "index":
@@ -144,24 +138,35 @@ class SQLiteAlterations(Alterations):
 
     def save_columns(self, table: str, columns: Sequence[str], saved_as: str) -> None:
         with self._changing() as db:
-            db.execute(f"CREATE TABLE IF NOT EXISTS {quote(saved_as)} AS SELECT {quoted(columns)} FROM {quote(table)}")
+            _save_columns(db, table, columns, saved_as)
 
     def drop_column(self, table: str, column: str) -> None:
-        query = (
-            "SELECT name, sql FROM sqlite_master WHERE type = 'index' AND sql NOT NULL AND tbl_name = ? COLLATE NOCASE"
-        )
         with self._changing() as db:
-            if column in layout_of(db, table).columns:
-                for index, statement in db.rows(query, table):
-                    if column.lower() in (each.name for each in tokens(statement.partition("(")[2], LEXICON)):
-                        db.execute(f"DROP INDEX {quote(index)}")
-                db.execute(f"ALTER TABLE {quote(table)} DROP COLUMN {quote(column)}")
+            _drop_column(db, table, column)
+
+    def move_column(self, table: str, column: str, saved: Sequence[str], saved_as: str) -> None:
+        with self._changing() as db:
+            _save_columns(db, table, saved, saved_as)
+            _drop_column(db, table, column)
 
     def drop_table(self, table: str, saved_as: str = "", unless_digest: str = "") -> None:
         with self._changing() as db:
             if saved_as and db.has(table) and _digest(db, table) != unless_digest:
                 db.execute(f"CREATE TABLE {quote(saved_as)} AS SELECT * FROM {quote(table)}")
             db.execute(f"DROP TABLE IF EXISTS {quote(table)}")
+
+
+def _save_columns(db: Transaction, table: str, columns: Sequence[str], saved_as: str) -> None:
+    db.execute(f"CREATE TABLE IF NOT EXISTS {quote(saved_as)} AS SELECT {quoted(columns)} FROM {quote(table)}")
+
+
+def _drop_column(db: Transaction, table: str, column: str) -> None:
+    query = "SELECT name, sql FROM sqlite_master WHERE type = 'index' AND sql NOT NULL AND tbl_name = ? COLLATE NOCASE"
+    if column in layout_of(db, table).columns:
+        for index, statement in db.rows(query, table):
+            if column.lower() in (each.name for each in tokens(statement.partition("(")[2], LEXICON)):
+                db.execute(f"DROP INDEX {quote(index)}")
+        db.execute(f"ALTER TABLE {quote(table)} DROP COLUMN {quote(column)}")
 
 
 def _digest(db: Transaction, table: str) -> str:
@@ -194,7 +199,7 @@ def _drop_constraint(
         if (at := find(found, of_column)) is None or (parent and found[at + 1].name != parent.lower()):
             continue
         if place < len(layout.columns) and {found[0].name} == _lower(columns):
-            replace_line(db, table, line, _without_clause(line, found, at))
+            replace_line(db, table, line, without_clause(line, found, at))
             return True
         if place >= len(layout.columns) and (start := find(found, of_table)) is not None:
             parts = listed(line, found, find(found, "(", start=start) or 0)
@@ -202,15 +207,6 @@ def _drop_constraint(
                 remove_line(db, table, line)
                 return True
     return False
-
-
-def _without_clause(line: str, found: Sequence[Token], at: int) -> str:
-    """A column's definition without the constraint that begins at this place of its tokens."""
-    start = at - 2 if at > 2 and found[at - 2].word == "CONSTRAINT" else at
-    end = find(found, *CONSTRAINTS, start=at + 1)
-    while end is not None and (found[end - 1].word == "SET" or line[found[end].end :].split()[:1] == ["DEFERRABLE"]):
-        end = find(found, *CONSTRAINTS, start=end + 1)
-    return line[: found[start - 1].end] + ("" if end is None else f" {line[found[end].start :]}")
 
 
 def _unique_index(db: Transaction, table: str, columns: Sequence[str]) -> tuple[str, bool] | None:
@@ -222,22 +218,3 @@ def _unique_index(db: Transaction, table: str, columns: Sequence[str]) -> tuple[
         ):
             return name, origin == "u"
     return None
-
-
-def _drop_unique_constraint(db: Transaction, table: str, index: str, columns: Sequence[str]) -> None:
-    """Its index becomes an ordinary one, which can be dropped.  SQLite numbers the others in the order of the SQL."""
-    stem, _, number = index.rpartition("_")
-    ordinary = f"CREATE INDEX {DROPPED_INDEX} ON {quote(table)} ({quoted(columns)})"
-    with editing_schema(db):
-        if not _drop_constraint(db, table, columns, "UNIQUE", "UNIQUE"):
-            raise SchemaRefused("the hub cannot find it in the table's SQL")
-        db.execute("UPDATE sqlite_master SET name = ?, sql = ? WHERE name = ?", (DROPPED_INDEX, ordinary, index))
-        query = "SELECT name FROM sqlite_master WHERE type = 'index' AND sql IS NULL AND tbl_name = ? COLLATE NOCASE"
-        for later in sorted(int(name.rpartition("_")[2]) for (name,) in db.rows(query, table)):
-            if later > int(number):
-                db.execute(
-                    "UPDATE sqlite_master SET name = ? WHERE name = ?", (f"{stem}_{later - 1}", f"{stem}_{later}")
-                )
-    db.execute(f"DROP INDEX {DROPPED_INDEX}")
-    if (finding := db.one(f"PRAGMA integrity_check({quote(table)})")) != "ok":
-        raise SchemaRefused(f"{object_writer.NEEDS_REBUILDING} ({finding})")

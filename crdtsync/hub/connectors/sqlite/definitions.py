@@ -2,22 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
+from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.definitions import nullable
+from crdtsync.hub.connectors.sql.tokens import Token, find, tokens
 from crdtsync.hub.connectors.sqlite.database import Transaction
 from crdtsync.hub.connectors.sqlite.details import lines_of
 from crdtsync.hub.connectors.sqlite.guards import LEXICON
 from crdtsync.hub.connectors.sqlite.layout import layout_of
+from crdtsync.hub.connectors.sqlite.unique_constraints import prepare_indexes
+from crdtsync.hub.kit.catalogue import SchemaRefused
+
+# The words that begin a constraint in a column's definition.
+CONSTRAINTS = (
+    "CONSTRAINT",
+    "PRIMARY",
+    "NOT",
+    "NULL",
+    "UNIQUE",
+    "CHECK",
+    "DEFAULT",
+    "COLLATE",
+    "REFERENCES",
+    "GENERATED",
+)
 
 
 @contextmanager
 def editing_schema(db: Transaction) -> Iterator[None]:
-    """Within it, `sqlite_master` can be written.  SQLite reads it again at the end of the outermost one."""
-    if db.one("PRAGMA writable_schema"):
-        yield
-        return
+    """Within it, `sqlite_master` can be written.  SQLite reads it again at the end."""
     version = db.one("PRAGMA schema_version")
     db.execute("PRAGMA writable_schema = ON")
     try:
@@ -29,11 +44,33 @@ def editing_schema(db: Transaction) -> Iterator[None]:
 
 def edit_definition(db: Transaction, table: str, old: str, new: str) -> None:
     """It does nothing unless `old` occurs just once.  The change must leave the stored rows valid."""
-    if (entry := db.entry(table)) is not None and entry.definition.count(old) == 1:
-        with editing_schema(db):
-            update = "UPDATE sqlite_master SET sql = ? WHERE type = 'table' AND name = ?"
-            db.execute(update, (entry.definition.replace(old, new), entry.name))
-        layout_of(db, table)  # raises before the commit if SQLite cannot read the result
+    if (entry := db.entry(table)) is None or entry.definition.count(old) != 1:
+        return
+    definition = entry.definition.replace(old, new)
+    has_other_keys = _unique_lines(definition) != _unique_lines(entry.definition)
+    indexes = list(prepare_indexes(db, entry, definition)) if has_other_keys else []
+    with editing_schema(db):
+        db.execute("UPDATE sqlite_master SET sql = ? WHERE type = 'table' AND name = ?", (definition, entry.name))
+        for index in indexes:
+            db.execute("UPDATE sqlite_master SET name = ?, sql = ? WHERE rowid = ?", index)
+    layout_of(db, table)  # raises before the commit if SQLite cannot read the result
+    for index in (each for each in indexes if each.sql):
+        db.execute(f"DROP INDEX {index.name}")
+    if indexes and (finding := db.one(f"PRAGMA integrity_check({quote(table)})")) != "ok":
+        raise SchemaRefused(f"a row does not keep to it ({finding})", is_passing=True)
+
+
+def _unique_lines(definition: str) -> list[str]:
+    return [line for line in lines_of(definition) if find(tokens(line, LEXICON), "UNIQUE") is not None]
+
+
+def without_clause(line: str, found: Sequence[Token], at: int) -> str:
+    """A column's definition without the constraint that begins at this place of its tokens."""
+    start = at - 2 if at > 2 and found[at - 2].word == "CONSTRAINT" else at
+    end = find(found, *CONSTRAINTS, start=at + 1)
+    while end is not None and (found[end - 1].word == "SET" or line[found[end].end :].split()[:1] == ["DEFERRABLE"]):
+        end = find(found, *CONSTRAINTS, start=end + 1)
+    return line[: found[start - 1].end] + ("" if end is None else f" {line[found[end].start :]}")
 
 
 def column_line(db: Transaction, table: str, column: str) -> str:

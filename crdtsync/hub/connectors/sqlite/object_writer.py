@@ -12,15 +12,15 @@ from crdtsync.hub.connectors.sql.definitions import empty, nullable
 from crdtsync.hub.connectors.sql.tokens import find, tokens
 from crdtsync.hub.connectors.sqlite import guards
 from crdtsync.hub.connectors.sqlite.database import Transaction
-from crdtsync.hub.connectors.sqlite.definitions import add_line, column_line, replace_line
+from crdtsync.hub.connectors.sqlite.definitions import add_line, column_line, replace_line, without_clause
 from crdtsync.hub.connectors.sqlite.guards import LEXICON
-from crdtsync.hub.connectors.sqlite.layout import foreign_keys_of, layout_of
+from crdtsync.hub.connectors.sqlite.layout import ROW_ID, Layout, foreign_keys_of, layout_of
 from crdtsync.hub.connectors.sqlite.objects import SQLiteObject
 from crdtsync.hub.kit.catalogue import NOT_NULL, SchemaObject, SchemaRefused
 
 # The first that occurs in a declared type says how values are stored.
 AFFINITIES = ("INT", "CHAR|CLOB|TEXT", "BLOB|^$", "REAL|FLOA|DOUB", "")
-INDEXING = ("PRIMARY", "UNIQUE", "AUTOINCREMENT")
+INDEXING = ("PRIMARY", "AUTOINCREMENT")
 NEEDS_REBUILDING = "SQLite would have to build the table again"
 
 
@@ -83,6 +83,8 @@ def _add_part(db: Transaction, wanted: SQLiteObject) -> None:
 
 def _add_column(db: Transaction, table: str, name: str, line: str) -> None:
     first, optional = empty(line, LEXICON), nullable(line, LEXICON)
+    if (unique := find(found := tokens(first, LEXICON), "UNIQUE")) is not None:  # which ADD COLUMN refuses
+        first = without_clause(first, found, unique)
     db.execute(f"ALTER TABLE {quote(table)} ADD COLUMN {first}")
     if first != optional:
         store_values(db, table, name)
@@ -98,9 +100,13 @@ def _change_column(db: Transaction, table: str, name: str, line: str) -> None:
     replace_line(db, table, old, line)
     changed = layout_of(db, table)
     is_stored_alike = _affinity(layout.columns[name].declared) == _affinity(changed.columns[name].declared)
-    if not is_stored_alike or changed.indexes != layout.indexes:
+    if not is_stored_alike or _is_keyed_by_row_id(changed) != _is_keyed_by_row_id(layout):
         raise SchemaRefused(NEEDS_REBUILDING)
     _check_rows(db, table)
+
+
+def _is_keyed_by_row_id(layout: Layout) -> bool:
+    return any(index.sql == ROW_ID for index in layout.indexes)
 
 
 def store_values(db: Transaction, table: str, column: str) -> None:

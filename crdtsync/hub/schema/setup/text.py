@@ -48,6 +48,7 @@ FLOWS = """\
 # table_like creates missing tables like those of that system, and adds their new columns.
 # schema = "whole" also copies their indexes, constraints, types, views, functions and triggers, and follows migrations.
 # follow_renames gives those tables and their columns the new names that a migration gives them in that system.
+# follow_drops drops what a migration drops there, and saves its data until you run `crdtsync hub discard`.
 # existing = "ask" lets a person decide before the hub overwrites rows that a target had already.
 # explicit_deletes_share = 0.5 does so if over half of a table, and over 100 rows, are deleted within a minute."""
 LAKE = """\
@@ -133,7 +134,7 @@ def _target_flows(target: Target, source: Address, subjects: list[Subject], dire
     def flow(entity: Value, own: Mapping[str, Value]) -> str:
         keys = {"system": target.address.name, "entity": entity, "direction": direction, **own}
         keys |= {"all_columns": "map" not in own, "table_like": source.name, "schema": "whole", **WRITING}
-        keys["follow_renames"] = True
+        keys |= {"follow_renames": True, "follow_drops": True}
         if target.address.is_lake:
             del keys["schema"]
             keys |= LAKE_KEYS

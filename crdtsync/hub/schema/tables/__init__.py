@@ -2,7 +2,7 @@
 
 A table's *model* is the table of the same entity in the system that `table_like` names.
 
-- The hub alters only the tables that it has created.  It drops data only after a person's answer.
+- The hub alters only the tables that it has created.  It saves what it drops, unless a person has given that up.
 - With `schema = "whole"`, a table whose model is of the same kind is an exact copy, with all that belongs to it.
 - A flow without a `map` writes only the columns that its table is known to have.  When the table gains one, all records
   are delivered again.  So a change that comes before its column is late, and no dead letter.
@@ -22,7 +22,8 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `leftovers`        | the other rules that an exact copy has to lose, and renamed ones |
 | `dropped_columns`  | keeps or drops the columns that a model has dropped              |
 | `dropped_tables`   | likewise, its tables                                             |
-| `remembered_drops` | whether an answer with `--always` covers such a drop             |
+| `dropped_objects`  | drops the views, functions and types that a model has dropped    |
+| `drop_answers`     | whether `follow_drops` or an earlier answer covers a drop        |
 | `conversions`      | follows a narrower or another type                               |
 | `new_keys`         | takes a copy away whose model has another primary key            |
 | `questions`        | asks a person before those four lose data                        |

@@ -67,6 +67,10 @@ class Scope:
         elif table is not None and not known.is_ours:
             self.foreign.add(name)
 
+    @property
+    def follows_drops(self) -> bool:
+        return all(each.flow.follow_drops for each in self.likenesses.values())
+
     def sound_references(self, name: str, model: Catalogue) -> int:
         """How many of a table's foreign keys hold in the copy."""
         child = self.likenesses[name]

@@ -9,6 +9,8 @@ log has replaced it, as after an UPDATE that prepares the migration.  Otherwise 
 | all fit           | converts the column                                                 |
 | some are outdated | delivers the rows, and converts it afterwards                       |
 | some are lost     | asks.  It then does the same, or replaces a column of another kind  |
+
+With `follow_drops`, the hub saves the column in place of asking.
 """
 
 from __future__ import annotations
@@ -122,10 +124,10 @@ class Conversions:
             except PastValuesUnfit:
                 if _is_in_a_key(change):
                     raise
-                _replace_in_history(copies, change, case)
+                _replace_in_history(copies, change, _with_answer(copies, change, case))
         elif not is_logged:
             copies.waiting.add(flow.entity)
-        elif misfits.lost.rows and not case.answer:
+        elif misfits.lost.rows and not (case := _with_answer(copies, change, case)).answer:
             copies.waiting.add(flow.entity)
             if not case.conflict:
                 _ask(copies, change, case, misfits.lost)
@@ -160,6 +162,12 @@ class Conversions:
             _widen(copies, change, wider)
         elif copies.pipeline.clock.time() > since + OUTDATED_SECONDS:
             raise SchemaRefused("some of its values still do not fit. Correct those rows")
+
+
+def _with_answer(copies: Copies, change: _Change, case: Case) -> Case:
+    if case.answer or not change.flow.follow_drops:
+        return case
+    return copies.cases.put(msgspec.structs.replace(case, answer="keep", detail=change.declared))
 
 
 def _misfits(copies: Copies, change: _Change) -> _Misfits:
@@ -280,7 +288,7 @@ def _replace_in_history(copies: Copies, change: _Change, case: Case) -> None:
             f"{flow.system} do not fit. The table waits.",
             [Effect(flow.system, flow.resource, "change", values)],
             follow="Give it that type. All past versions lose their values in it, and that cannot be undone.",
-            keep=f"The same, but first save its values in {case.saved_name(flow.resource)}.",
+            keep=f"Give it that type, but first save its values in {case.saved_name(flow.resource)}.",
             reader=change.likeness.model_flow,
         )
 
@@ -299,6 +307,6 @@ def _ask(copies: Copies, change: _Change, case: Case, lost: Effect) -> None:
         f"fit it: {lost.rows:,}. The table waits in both directions. Answer, or correct those rows.",
         [lost],
         follow=f"Give it that type in {flow.system} too, with the values of {flow.table_like}. That cannot be undone.",
-        keep=f"The same, but first save its present values in {case.saved_name(flow.resource)}.",
+        keep=f"Give it that type, but first save its present values in {case.saved_name(flow.resource)}.",
         reader=change.likeness.model_flow,
     )

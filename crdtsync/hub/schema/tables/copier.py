@@ -23,6 +23,7 @@ from crdtsync.hub.kit.catalogue import (
     TableDefinition,
 )
 from crdtsync.hub.schema.tables.choice import Choice, Scope, lacking
+from crdtsync.hub.schema.tables.dropped_objects import DroppedObjects
 from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges
 from crdtsync.hub.schema.tables.leftovers import Leftovers, with_name
 from crdtsync.hub.schema.tables.retries import Retries
@@ -110,7 +111,7 @@ class Copier:
     def __init__(self, store: State, system: str, model: str) -> None:
         self._system, self._model_system = system, model
         self._model, self._target, self._copied = Listing(), Listing(), Copied(store, system, model)
-        self._retries = Retries[ObjectId](store.clock)
+        self._retries, self._dropped = Retries[ObjectId](store.clock), DroppedObjects(store.clock)
         self._held: dict[ObjectId, ObjectId] = {}
         self._late_keys: dict[ObjectId, ObjectId] = {}  # see `Pass.late_keys`
         self._settled: tuple[Scope, set[str]] | None = None  # of the last pass, unless a schema has changed since
@@ -128,7 +129,7 @@ class Copier:
 
     @property
     def is_retry_due(self) -> bool:
-        return self._retries.is_any_due
+        return self._retries.is_any_due or self._dropped.retries.is_any_due
 
     @property
     def is_blocked(self) -> bool:
@@ -166,6 +167,7 @@ class Copier:
     def _unsettle(self) -> None:
         self._settled = None
         self._retries.shorten_pauses()
+        self._dropped.retries.shorten_pauses()
 
     def can_copy(self, table: str) -> bool:
         return ObjectId.of_table(table) in self._model.objects
@@ -243,13 +245,13 @@ class Copier:
         self._held, self._late_keys, self._settled = work.held, work.late_keys(), (replace(scope), unfilled)
         self._warnings = list(self._about_namesakes(choice))
         self._warnings += [*self._about_triggers(choice, scope), *self._about_leftovers(scope, removed)]
-        self.notes = list(self._about_omissions(choice))
+        self.notes = [*self._about_omissions(choice), *self._dropped.notes(self._system, self._model_system)]
         if work.made:
             log.info("%s: copied from %s: %s", self._system, self._model_system, summary(work.made))
         return [*work.made, *removed]
 
     def _follow_leftovers(self, catalogue: Catalogue, scope: Scope) -> list[ObjectId]:
-        """Rename what the model has renamed, and drop the rules that it has given up.  Returns those objects."""
+        """Rename what the model has renamed, and drop what it has given up.  Returns those objects."""
         self._undropped, renamed = {}, []
         for old, new in self._leftovers(scope).renamed():
             self._copied.note({new.id: self._copied.digests[old.id]})
@@ -260,7 +262,11 @@ class Copier:
             self._read_target(catalogue)
         if dropped := self._drop(catalogue, list(self._leftovers(scope).given_up())):
             self._read_target(catalogue)
-        return [*renamed, *dropped]
+        model, present = self._model.objects, self._target.objects
+        if others := self._dropped.follow(alterations_of(catalogue), model, present, self._copied.digests, scope):
+            log.info("%s: dropped as in %s: %s", self._system, self._model_system, summary(others))
+            self._read_target(catalogue)
+        return [*renamed, *dropped, *others]
 
     def _drop_ordinary_indexes(self, catalogue: Catalogue, scope: Scope) -> list[ObjectId]:
         """They go after the new ones have come, which may replace them.  No row waits if the copy refuses."""
@@ -409,7 +415,7 @@ class Copier:
         present = self._target.objects
         left = {id for id in self._copied.digests if id in present and id not in self._model.objects}
         of_kept = {need for id in left if id.kind == "column" for need in present[id].needs if need.kind == "sequence"}
-        for id in sorted(left.difference(of_kept, removed)):
+        for id in sorted(left.difference(of_kept, removed, self._dropped.handled)):
             is_in_scope = id.kind not in ("column", NOT_NULL) and (not id.table or id.table in scope.exact)
             if error := self._undropped.get(id):
                 if not error.is_passing:

@@ -85,11 +85,17 @@ class Copies:
             KnownTables(self.pipeline.config, self.pipeline.state, self.system).add(name)
         return name
 
-    def save_column(self, case: Case, flow: Flow, table: TableDefinition, column: str) -> None:
-        """Copy a column with the rows' keys into a table of its own."""
+    def save_column(self, case: Case, flow: Flow, table: TableDefinition, column: str, *, drops: bool = False) -> None:
+        """Copy a column with the rows' keys into a table of its own.  With `drops`, the table then loses it."""
         keys: Sequence[str] = sql.key_columns(flow) or [each.name for each in table.columns]
         name = self.prepare_saving(case, flow.resource, self.row_key(flow))
-        self.alterations.save_columns(flow.resource, list(dict.fromkeys([*keys, column])), name)
+        columns = list(dict.fromkeys([*keys, column]))
+        if drops and self.pipeline.routes[flow.name].two_way:  # an application may still be writing it
+            self.alterations.move_column(flow.resource, column, columns, name)
+        else:
+            self.alterations.save_columns(flow.resource, columns, name)
+            if drops:
+                self.alterations.drop_column(flow.resource, column)
         log.warning("%s: saved the column %s of %s in the table %s", self.system, column, flow.resource, name)
 
     def note_altered(self, flow: Flow, field: str, types: tuple[Column, Column] | None = None) -> None:

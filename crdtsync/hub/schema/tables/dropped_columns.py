@@ -1,4 +1,6 @@
-"""The columns that a model has dropped.  The copy keeps each until a person has answered, and its rows go on arriving.
+"""The columns that a model has dropped.  The table's rows go on arriving.
+
+With `follow_drops`, the values move to a table of their own.  Otherwise the copy keeps them until a person answers.
 
 A column that the model gets under the name of a kept one is another column.  The kept values move to a table of their
 own, so that they are neither lost nor taken for new ones.
@@ -14,7 +16,7 @@ import logging
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.rules.migrations.models import load_model
-from crdtsync.hub.schema.tables import remembered_drops
+from crdtsync.hub.schema.tables import drop_answers
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges
 from crdtsync.hub.schema.tables.known import Known
@@ -35,9 +37,7 @@ def make_room(copies: Copies, likeness: Likeness, table: TableDefinition) -> Non
         elif name in likeness.names().values():
             copies.waiting.add(flow.entity)
             with copies.attempt(f"make room for the new column {name!r} of {flow.resource}"):
-                if case.answer != "follow" and copies.alterations.count_rows(flow.resource, name):
-                    copies.save_column(case, flow, table, name)
-                copies.alterations.drop_column(flow.resource, name)
+                _drop(copies, flow, case, table)
                 _note_gone(copies, flow, case, f"{flow.table_like} has a new column of that name.")
 
 
@@ -52,22 +52,33 @@ def follow(copies: Copies, likeness: Likeness, table: TableDefinition, earlier: 
             continue
         case = copies.cases.find("column", flow.entity, field)
         case = copies.cases.put(case or copies.cases.new("column", flow.entity, field, flow.table_like))
-        if (case := remembered_drops.with_answer(copies, case)) is None:
+        if (case := drop_answers.with_answer(copies, case)) is None:
             continue
         with copies.attempt(f"drop {place}"):
-            if case.answer == "follow" and flow.is_keyless and not earlier.has_caught_up(flow, likeness.model_flow):
+            is_due = case.answer in ("follow", "save")
+            if is_due and flow.is_keyless and not earlier.has_caught_up(flow, likeness.model_flow):
                 copies.is_unfinished = True
                 copies.notes.append(f"{flow.system} drops {place} once it has the present rows of {flow.table_like}.")
-            elif case.answer == "follow":
-                copies.alterations.drop_column(flow.resource, name)
+            elif is_due:
+                _drop(copies, flow, case, table)
                 log.info("%s: dropped %s, as %s has", flow.system, place, flow.table_like)
                 _note_gone(copies, flow, case, "")
+            elif not (case.answer or case.conflict):
+                _ask(copies, flow, case)
             elif not case.answer:
-                case = case if case.conflict else _ask(copies, flow, case)
                 copies.notes.append(
                     f"{flow.system} keeps {place}, which {flow.table_like} has dropped. To decide about it, see: "
                     f"crdtsync hub conflicts show {case.conflict}"
                 )
+
+
+def _drop(copies: Copies, flow: Flow, case: Case, table: TableDefinition) -> None:
+    """Save the column's values first, unless a person has given them up."""
+    name = flow.column_for(case.field)
+    if case.answer != "follow" and copies.alterations.count_rows(flow.resource, name):
+        copies.save_column(case, flow, table, name, drops=True)
+    else:
+        copies.alterations.drop_column(flow.resource, name)
 
 
 def _dropped_fields(copies: Copies, likeness: Likeness, table: TableDefinition) -> list[str]:
@@ -83,10 +94,10 @@ def _dropped_fields(copies: Copies, likeness: Likeness, table: TableDefinition) 
     return found
 
 
-def _ask(copies: Copies, flow: Flow, case: Case) -> Case:
+def _ask(copies: Copies, flow: Flow, case: Case) -> None:
     name = flow.column_for(case.field)
     values = copies.alterations.count_rows(flow.resource, name)
-    return copies.cases.ask(
+    copies.cases.ask(
         case,
         f"{flow.table_like} has dropped a column that {flow.system} still has: {name} of {flow.resource}. Rows with a "
         f"value in it: {values:,}. The table's rows go on arriving.",

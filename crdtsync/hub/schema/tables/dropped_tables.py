@@ -1,7 +1,7 @@
 """The copies of the tables that a model has dropped.  Their flows have ended; see `schema/new_tables/endings.py`.
 
-The copy keeps each until a person has answered.  It loses its foreign keys at once, since those would refuse the
-deletions in other tables, or lose rows to them.
+With `follow_drops`, the rows move to another table.  Otherwise the copy keeps each until a person has answered.  It
+loses its foreign keys at once, since those would refuse the deletions in other tables, or lose rows to them.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from crdtsync.hub.kit.catalogue import SchemaRefused, TableDefinition
 from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.rules.migrations.models import load_model, store_models
-from crdtsync.hub.schema.tables import keys, remembered_drops
+from crdtsync.hub.schema.tables import drop_answers, keys
 from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow, RowKey
@@ -57,26 +57,34 @@ def _follow(copies: Copies, case: Case, name: str, row_key: RowKey | None) -> No
         copies.retained.add(name, case.entity, row_key)
     for key in table.foreign_keys if table and not case.answer else ():  # as when its system was down until now
         copies.alterations.drop_foreign_key(name, key)
-    judged = remembered_drops.with_answer(copies, case)
+    judged = drop_answers.with_answer(copies, case)
     case = judged or case
     if case.answer == "follow" and not is_in_use:
         drop(copies, case, name)
-    elif case.entity in successions(copies.pipeline.state, case.model) and not is_in_use:
+    elif (case.answer == "save" or case.entity in successions(copies.pipeline.state, case.model)) and not is_in_use:
+        case = replace(case, detail=_digest_if_empty(copies, name)) if table else case
         drop(copies, case, name, copies.prepare_saving(case, name, row_key))
     elif table is None:
         copies.cases.lapse(case, "The table is gone, or has a flow again.")
         copies.cases.put(replace(case, conflict="", is_done=True))
+    elif judged and not (case.answer or case.conflict):
+        _ask(copies, case, table)
     elif judged and not case.answer:
-        case = case if case.conflict else _ask(copies, case, table)
         copies.notes.append(
             f"{copies.system} keeps the table {name}, which {case.model} has dropped. To decide about it, see: "
             f"crdtsync hub conflicts show {case.conflict}"
         )
 
 
-def _ask(copies: Copies, case: Case, table: TableDefinition) -> Case:
+def _digest_if_empty(copies: Copies, name: str) -> str:
+    """The rows are counted again, since one may have come before the digest was taken."""
+    digest = "" if copies.alterations.count_rows(name) else copies.alterations.digest_rows(name)
+    return digest if digest and not copies.alterations.count_rows(name) else ""
+
+
+def _ask(copies: Copies, case: Case, table: TableDefinition) -> None:
     rows = copies.alterations.count_rows(table.name)
-    return copies.cases.ask(
+    copies.cases.ask(
         case,
         f"{case.model} has dropped a table that {copies.system} still has: {table.name}. Its rows: {rows:,}. The hub "
         "no longer reads or writes it.",

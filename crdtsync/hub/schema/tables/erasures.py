@@ -9,6 +9,7 @@ If a table's own entity has ended, `withdrawals.py` finds its records from those
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from itertools import chain, islice
@@ -19,8 +20,9 @@ from crdtsync.hub.config.ids import column_of, id_columns, is_database
 from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.numbering import NumbersRows
+from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.batching import chunks
-from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.catalogue import Catalogue, SchemaRefused
 from crdtsync.hub.kit.spelling import split_key
 from crdtsync.hub.records.claims import Claims
 from crdtsync.hub.records.stored import load_published, read_merged, read_published
@@ -38,6 +40,8 @@ from crdtsync.hub.store.first_copies import has_had_first_copy
 from crdtsync.hub.store.inventory import retained
 from crdtsync.hub.store.inventory.retained import RetainedTable
 from crdtsync.hub.store.state import State
+
+log = logging.getLogger("crdtsync.hub")
 
 KEYS_AT_ONCE = 500
 WITHDRAWN_MAX = 50_000  # keys of one entity in one step
@@ -116,10 +120,29 @@ class RetainedTables:
             for name, reason in reasons.items()
         ]
 
+    def _discard(self) -> bool:
+        """Drop the tables that a person has discarded, and return whether there were any."""
+        if not (names := retained.discarded(self._store, self._system)):
+            return False
+        catalogue = self._worker.connector.catalogue()
+        self.remove_outdated(catalogue)
+        for name in filter(self.__contains__, names):
+            try:
+                alterations_of(catalogue).drop_table(name)
+            except SchemaRefused as error:
+                retained.refuse_discard(self._store, self._system, name, str(error))
+            else:
+                log.info("%s: discarded the table %s", self._system, name)
+                self.remove(name)
+        catalogue.forget()
+        return True
+
     # -- erasing
 
     def erase_forgotten(self) -> bool:
         """Returns whether it has tried a table.  One that fails holds up no flow, and is tried again."""
+        if self._tables and self._discard():
+            return True
         for table in list(self._tables.values()):
             self._follow_owners(table)
         now = self._pipeline.clock.monotonic()

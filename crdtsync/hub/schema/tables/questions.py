@@ -1,17 +1,22 @@
-"""Asks a person before a copy loses data by following a migration, and stores the answers."""
+"""Asks a person before a copy loses data by following a migration, and stores the answers.
+
+All that one migration would cost a copy is one question.  So the cases are gathered until the migration has ended.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from typing import Literal
+from collections.abc import Collection, Iterable, Sequence
+from typing import Literal, NamedTuple
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.records import flow_conflicts
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.rules.migrations.models import load_model
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.gate import allowances
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs.allowance import Allowance
@@ -19,6 +24,8 @@ from crdtsync.hub.store.state import State
 
 CASES = state.ROOT + "copy-questions/"  # + system: a list of `Case`
 NAME_BYTES_MAX = 63
+QUIET_SECONDS = 3.0  # without a new case, after which a migration counts as ended
+PATIENCE_SECONDS = 60.0  # after which the hub asks although it has not
 
 Topic = Literal["column", "table", "type", "key"]  # the first two were dropped, and the others have changed
 OFFERS = {"column": Allowance("dropped-column"), "table": Allowance("dropped-table")}
@@ -33,7 +40,7 @@ class Case(Struct, frozen=True):
     model: str  # a system
     id: str  # part of the name under which its data is saved
     conflict: str = ""
-    answer: Literal["", "follow", "keep"] = ""
+    answer: Literal["", "follow", "keep", "save"] = ""  # the last saves the data of a drop, and follows it
     detail: str = ""  # the new type, or the digest of a table that can go without a loss
     is_done: bool = False  # the table is gone
     noticed: float = 0  # when the keeper found the change
@@ -43,6 +50,21 @@ class Case(Struct, frozen=True):
         schema, dot, name = table.rpartition(".")
         suffix, stem = f"_saved_{self.id}", "_".join(filter(None, [name, self.field.replace(".", "_")]))
         return schema + dot + stem.encode()[: NAME_BYTES_MAX - len(suffix)].decode(errors="ignore") + suffix
+
+
+class _Part(NamedTuple):
+    """It is what one case adds to a question.  The fields are the arguments of `Cases.ask`."""
+
+    case: Case
+    reason: str
+    effects: Sequence[Effect]
+    follow: str
+    keep: str
+    reader: Flow | None
+
+
+def _joined(sentences: Iterable[str]) -> str:
+    return " ".join(dict.fromkeys(filter(None, sentences)))
 
 
 def load_cases(store: State, system: str) -> list[Case]:
@@ -55,6 +77,7 @@ class Cases:
     def __init__(self, store: State, system: str) -> None:
         self._store, self._system = store, system
         self._cases = {(each.topic, each.entity, each.field): each for each in load_cases(store, system)}
+        self._gathered: list[_Part] = []  # during the present look
 
     def about(self, topic: Topic) -> list[Case]:
         return [each for each in self._cases.values() if each.topic == topic]
@@ -102,13 +125,41 @@ class Cases:
         self, case: Case, reason: str, effects: Sequence[Effect], *, follow: str, keep: str = "",
         reader: Flow | None = None,
     ) -> Case:  # fmt: skip
-        """The status shows the question at the `reader` of a table that waits.  Without one, nothing waits."""
-        always = OFFERS[case.topic].sentence(self._system) if case.topic in OFFERS else ""
-        flow, kind = reader or self._whole_copy(case), flow_conflicts.LOSSY if reader else flow_conflicts.DROPPED
+        """Add a case to its migration's question.  Call it at each look until the case has a `conflict`.
+
+        The status shows the question at the `reader` of a table that waits.  Without one, nothing waits.
+        """
+        self._gathered.append(_Part(case, reason, effects, follow, keep, reader))
+        return self.put(case)
+
+    def open_questions(self, config: HubConfig) -> bool:
+        """Ask about the cases that this look has gathered.  Returns whether there are any, so another look is due."""
+        for model, parts in grouped(self._gathered, lambda each: each.case.model).items():
+            ages = [self._store.clock.time() - each.case.noticed for each in parts]
+            if max(ages) >= PATIENCE_SECONDS or (min(ages) >= QUIET_SECONDS and not self._misses_table(config, model)):
+                self._open(parts)
+        return bool(self._gathered)
+
+    def _misses_table(self, config: HubConfig, system: str) -> bool:
+        """A table becomes a case only when it has been missing for a while."""
+        flows = config.flows_of(system) if system in config.followed else ()
+        return any(model.is_missing for flow in flows if (model := load_model(self._store, system, flow.resource)))
+
+    def _open(self, parts: list[_Part]) -> None:
+        reader = next((each.reader for each in parts if each.reader), None)
         id = flow_conflicts.open_conflict(
-            self._store, flow, kind, reason, follow=follow, keep=keep, always=always, effects=effects
+            self._store,
+            reader or self._whole_copy(parts[0].case),
+            flow_conflicts.LOSSY if reader else flow_conflicts.DROPPED,
+            _joined(each.reason for each in parts),
+            follow=_joined(each.follow for each in parts),
+            keep=_joined(each.keep for each in parts),
+            always="" if reader else _joined(OFFERS[each.case.topic].sentence(self._system) for each in parts),
+            effects=[effect for each in parts for effect in each.effects],
         )
-        return self.put(replace(case, conflict=id))
+        for case in (each.case for each in parts):
+            self._cases[case.topic, case.entity, case.field] = replace(case, conflict=id)
+        self._save()
 
     def closed_conflicts(self) -> list[str]:
         """Return those that `take_answers` has yet to look at."""
@@ -117,7 +168,7 @@ class Cases:
 
     def take_answers(self) -> None:
         """A question that has lapsed can be asked again."""
-        closed = self.closed_conflicts()
+        closed, self._gathered = self.closed_conflicts(), []
         for case in [each for each in self._cases.values() if each.conflict in closed]:
             if conflict := flow_conflicts.answered_for_always(self._store, case.conflict):
                 allowances.allow(self._store, self._whole_copy(case), case.model, OFFERS[case.topic], conflict)
@@ -128,11 +179,11 @@ class Cases:
                 self.put(replace(case, conflict=""))
 
     def _answer_alike(self, answered: Case) -> None:
-        """One migration often drops several."""
-        for case in self.about(answered.topic):
-            if case.model == answered.model and self._store.rows.get(state.OPEN_CONFLICTS + case.conflict):
-                self.put(replace(case, answer="follow"))
-                self.lapse(case, f"The answer to {answered.conflict} covers it.")
+        """The questions about earlier migrations may still be open."""
+        alike = (case for case in self.about(answered.topic) if case.model == answered.model)
+        for case in [each for each in alike if self._store.rows.get(state.OPEN_CONFLICTS + each.conflict)]:
+            self.put(replace(case, answer="follow"))
+            self.lapse(case, f"The answer to {answered.conflict} covers it.")
 
     def _whole_copy(self, case: Case) -> Flow:
         """A dropped table has no flow left, so questions and remembered answers have the name of the copy's system."""

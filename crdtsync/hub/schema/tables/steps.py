@@ -65,6 +65,7 @@ class LookSteps:
             self.exact.report,
             self._follow_rules,
             self._follow_dropped_columns,
+            self._ask,
             self._publish,
         ]
 
@@ -157,6 +158,9 @@ class LookSteps:
             earlier = self.models.earlier_changes[each.flow.table_like]
             dropped_columns.follow(look.copies, each, look.tables[each.flow.resource], earlier)
         look.take_alterations()
+
+    def _ask(self, look: Look) -> None:
+        look.is_unfinished |= self.cases.open_questions(look.config)
 
     def _publish(self, look: Look) -> None:
         """Show the results in the status, and release the rows of the tables that have followed their models."""

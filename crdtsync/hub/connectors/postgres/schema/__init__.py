@@ -7,5 +7,6 @@
 | `relations`  | tables and partitions with their columns, which take more than that |
 | `extensions` | which extensions can be created, and the rows in their tables       |
 | `reading`    | names the objects, and finds what each needs                        |
+| `dropping`   | the statements that drop objects, and the values of enums           |
 | `writing`    | creates objects, and follows their changes                          |
 """

@@ -15,7 +15,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres import guards
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, reason_of, unavailable_on_error
 from crdtsync.hub.connectors.postgres.relations import table_name
-from crdtsync.hub.connectors.postgres.schema import reading
+from crdtsync.hub.connectors.postgres.schema import dropping, reading
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, PostgresObject
 from crdtsync.hub.connectors.postgres.schema.relations import default_change
 from crdtsync.hub.connectors.postgres.sessions import PostgresSession, open_session
@@ -40,6 +40,8 @@ IN_THE_WAY = (
     errors.InvalidFunctionDefinition,
 )
 REBUILT_KINDS = ("view", "materialized view", "policy", *GUARDED_KINDS)
+USERS_OF_ENUMS = (*REBUILT_KINDS, "check", "index", "foreign key", "function", "procedure", "cast")
+UNFIT_VALUE = "22P02"  # an SQLSTATE
 LARGE_BYTES = 32 << 20  # of a table whose users would notice if an index locked it
 DIGITS = {"smallint": 5, "integer": 10, "bigint": 19}
 MODIFIERS = re.compile(r"\((\d+)(?:,(\d+))?\)")
@@ -214,22 +216,21 @@ class SchemaWriter:
 
     def _rebuild_around(self, present: PostgresObject, change: list[str]) -> None:
         """Take the views and triggers that use an object out of the way of its change, and put them back."""
-        objects, gone = reading.read_objects(self._db), list[PostgresObject]()
-        ids = {present.id}
-        while more := [
-            each
-            for each in objects
-            if each.id not in ids
-            and not ids.isdisjoint(each.needs)
-            and (each.id.kind in REBUILT_KINDS or not (ids - {present.id}).isdisjoint(each.needs))
-        ]:
-            gone += more
-            ids.update(each.id for each in more)
-        gone = in_order(gone)
-        dropping = [each.drop for each in reversed(gone) if each.drop]
-        restoring = [statement for each in gone for statement in each.statements]
+        gone = _dependants(reading.read_objects(self._db), {present.id}, REBUILT_KINDS)
         with self._transaction() as transaction:
-            self._run(transaction, self._keeping_grants([present, *gone], [*dropping, *change, *restoring]))
+            self._run(transaction, self._keeping_grants([present, *gone], _around(gone, change)))
+
+    def replace_enum(self, wanted: PostgresObject) -> None:
+        """No statement drops a value, so the columns move to a new type, and all else that uses it is made again."""
+        with self._attempt((*PASSING, UNFIT_VALUE)):
+            objects = reading.read_objects(self._db)
+            if any((each.id, each.statements) == (wanted.id, wanted.statements) for each in objects):
+                return
+            columns = dropping.columns_of_type(wanted, objects)
+            gone = _dependants(objects, {wanted.id, *(each.id for each, _ in columns)}, USERS_OF_ENUMS)
+            statements = self._keeping_grants(gone, _around(gone, dropping.enum_replacement(wanted, columns)))
+            with self._transaction() as transaction:
+                self._run(transaction, [*dropping.enum_trial(wanted, columns), *statements])
 
     def _keeping_grants(self, dropped: list[PostgresObject], statements: list[str]) -> list[str]:
         views = [each.id.name for each in dropped if each.id.kind in ("view", "materialized view")]
@@ -250,6 +251,21 @@ class SchemaWriter:
                 f"ALTER TABLE {parent} ATTACH PARTITION {default} DEFAULT",
             ]
             self._run(transaction, moving)
+
+
+def _dependants(objects: list[PostgresObject], changed: set[ObjectId], kinds: Sequence[str]) -> list[PostgresObject]:
+    """Return the objects of these kinds that need a `changed` one, and all that needs those, in order."""
+    found: dict[ObjectId, PostgresObject] = {}
+    more = [each for each in objects if each.id.kind in kinds and not changed.isdisjoint(each.needs)]
+    while more := [each for each in more if each.id not in found and each.id not in changed]:
+        found |= {each.id: each for each in more}
+        more = [each for each in objects if not found.keys().isdisjoint(each.needs)]
+    return in_order(list(found.values()))
+
+
+def _around(gone: list[PostgresObject], change: list[str]) -> list[str]:
+    restoring = (statement for each in gone for statement in each.statements)
+    return [*(each.drop for each in reversed(gone) if each.drop), *change, *restoring]
 
 
 def _cancel(settings: Settings, session: PostgresSession) -> None:
