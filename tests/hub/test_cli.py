@@ -55,7 +55,7 @@ def test_of_many_flows_a_terminal_shows_those_that_need_attention(example, monke
 
     assert "VERIFICATION" in shown()
     monkeypatch.setattr("crdtsync.cli.commands.hub.flows.SHORT_VIEW_ABOVE", 3)
-    until(lambda: "FLOW " not in shown(), 30)
+    until(lambda: "FLOW " not in (text := shown()) and "Not ready" not in text, 30)
     _, erp, shop, _, verdict, last = shown().splitlines()
     assert (erp.split()[0], shop.split()[0]) == ("erp", "shop") and "is healthy" in verdict and "--all" in last
     assert "VERIFICATION" in shown("--all") and "VERIFICATION" in example("status").out

@@ -6,21 +6,25 @@ import functools
 import math
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from crdtsync.cli.commands.hub.common import Row, lines_of, plural, progress_bar, user, with_whole_hub
-from crdtsync.cli.options import output_option
+from crdtsync.cli.options import Duration, Function, output_option
 from crdtsync.cli.output import Printer, say
 from crdtsync.cli.units import duration, size
 from crdtsync.daemon.escape import safe
+from crdtsync.errors import Unreachable
 
 if TYPE_CHECKING:
     from crdtsync.hub.store.state import State
 
+POLL_SECONDS = 1.0
+START_SECONDS = 10.0  # for which a wrong `--node` may be the directory of a node that is starting
 SHORT_VIEW_ABOVE = 10  # flows, with each direction counted
 COLUMNS_SHOWN = 10  # those with the most concurrent edits
 FLOW_COLUMNS = ("flow", "direction", "state", "lag", "freshness", "backfill", "dead_letters")
@@ -33,12 +37,43 @@ VERIFICATION_STATES = {"decision": "waits for a decision", "gap": "unverified ga
 name_argument = click.argument("name", metavar="FLOW|SYSTEM")
 
 
+class _NotYet(Exception):
+    """The status is not what `--wait` waits for."""
+
+
+def _repeated_while_waiting(attempt: Function) -> Function:
+    """Each attempt connects anew, since the node may still be starting, and may not even have its directory."""
+
+    @functools.wraps(attempt)
+    def command(wait: float | None, **given: Any) -> Any:
+        from crdtsync.hub.operations.errors import NotFound
+
+        began, shown = time.monotonic(), ""
+        while time.monotonic() < began + (wait or 0):
+            try:
+                return attempt(**given, waits=True, may_repeat=True)
+            except (_NotYet, NotFound, Unreachable, ConnectionError, click.UsageError) as error:
+                if isinstance(error, click.UsageError) and time.monotonic() > began + START_SECONDS:
+                    raise
+                if shown != str(error):
+                    say(f"Waiting. {safe(shown := str(error))}")
+            time.sleep(POLL_SECONDS)
+        return attempt(**given, waits=wait is not None, may_repeat=False)
+
+    return command
+
+
 @click.command("status")
-@click.option("--strict", is_flag=True, help="Exit with 1 if the hub is degraded too, as by drift or dead letters.")
+@click.option("--strict", is_flag=True, help="Exit with 1 also if the hub is degraded, or a copy is not ready.")
+@click.option(
+    "--wait", type=Duration(min=0), is_flag=False, flag_value="24h", metavar="[SECONDS]",
+    help="Wait until all copies are ready, and exit with 1 if they are not by then.  [without a value: 24h]",
+)  # fmt: skip
 @click.option("--all", "show_all", is_flag=True, help="List every flow, also on a terminal.")
+@_repeated_while_waiting
 @functools.partial(with_whole_hub, only_reads=True)
 @output_option
-def status(store: State, output: str, strict: bool, show_all: bool) -> int:
+def status(store: State, output: str, strict: bool, show_all: bool, waits: bool, may_repeat: bool) -> int:
     """Show nodes, systems and flows, and what needs attention.
 
     On a terminal, a hub with many flows shows its systems, and only the flows that need attention or are being copied.
@@ -49,9 +84,18 @@ def status(store: State, output: str, strict: bool, show_all: bool) -> int:
     from crdtsync.hub.operations.status import status as status_of
 
     found = status_of(store)
+    passes = found["ready" if strict or waits else "healthy"] and not (strict and found["warnings"])
+    if may_repeat and not passes:
+        raise _NotYet([*found["problems"], *found["warnings"], _unready(found)][0])
     is_short = not show_all and sys.stdout.isatty() and len(found["flows"]) > SHORT_VIEW_ABOVE
     Printer(output).one(found, _short_lines(found) if is_short else _status_lines(found))
-    return 0 if found["healthy"] and not (strict and found["warnings"]) else 1
+    return 0 if passes else 1
+
+
+def _unready(found: Row) -> str:
+    counts = Counter(row["system"] for row in found["flows"] if not row["ready"])
+    flows = ", ".join(f"{plural(count, 'flow')} to {name}" for name, count in counts.items())
+    return f"Not ready yet: {flows}."
 
 
 def _status_lines(found: Row) -> Iterator[str]:
@@ -118,7 +162,11 @@ def _closing_lines(found: Row) -> Iterator[str]:
     if columns := [f"{row['entity']}.{row['field']} {row['count']:,}" for row in found["concurrent_edits"]]:
         yield safe(f"Concurrent edits: {', '.join(columns[:COLUMNS_SHOWN])}.")
     counts = f"{plural(found['open_conflicts'], 'open conflict')}, {plural(found['dead_letters'], 'dead letter')}"
-    yield f"The hub is {found['state'] if found['healthy'] else 'not healthy'}: {counts}."
+    verdict = found["state"] if found["healthy"] else "not healthy"
+    if found["healthy"] and not found["ready"]:
+        yield safe(_unready(found))
+        verdict = "still copying" if verdict == "healthy" else verdict
+    yield f"The hub is {verdict}: {counts}."
 
 
 def _schedule_row(row: Row) -> Row:
