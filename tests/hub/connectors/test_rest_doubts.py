@@ -10,6 +10,7 @@ import pytest
 from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.hub.connectors.http import api
 from crdtsync.hub.connectors.http.rest import absence
+from crdtsync.hub.operations import letters
 from crdtsync.hub.store import state
 from tests.hub.connectors.messaging import connect  # noqa: F401
 from tests.hub.connectors.rest_api import rest  # noqa: F401
@@ -297,6 +298,33 @@ def test_a_new_record_with_an_old_id_gets_a_row_of_its_own(hub, shop):
     shop.run("UPDATE customers SET name = 'Diana' WHERE name = 'Di'")
     until(lambda: shop.names() == (["Bob", "Cy", "Diana"],) * 2, SECONDS)
     assert not rows(running, state.DEAD_LETTERS)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_same", [True, False], ids=["the same person", "another"])
+def test_without_a_time_of_creation_a_person_says_whether_an_id_was_used_again(hub, shop, is_same):
+    shop.run("ALTER TABLE customers ADD secret TEXT")
+    shop.run("UPDATE customers SET secret = 'of ' || name")
+    running = ready(hub(shop.file('match = "email"')))
+    until(lambda: shop.names() == (["Ann", "Bob", "Cy"],) * 2, SECONDS)
+    shop.rest.edit(1, mail="cy@y")
+    shop.run("UPDATE customers SET email = 'rob@x', name = 'Rob' WHERE name = 'Bob'")
+    until(lambda: shop.run("SELECT 1 FROM customers WHERE email = 'cy@y'") and "Rob" in shop.names()[1], SECONDS)
+    replace_record(shop.rest, 2, mail="di@x", name="Di")
+    until(lambda: rows(running, state.DEAD_LETTERS), SECONDS)
+    (letter,) = rows(running, state.DEAD_LETTERS)
+    assert "The record 2 of crm" in letter["reason"] and shop.names()[0] == ["Ann", "Cy", "Rob"]
+    if is_same:
+        letters.replay(running.pipeline.state, [letter["id"]])
+    else:
+        shop.run("UPDATE customers SET name = 'Anna' WHERE name = 'Ann'")
+        until(lambda: len(rows(running, state.DEAD_LETTERS)) == 2, SECONDS)
+        shop.run("DELETE FROM customers WHERE name = 'Anna'")
+    until(lambda: shop.names() == (["Cy", "Di", "Rob"],) * 2, SECONDS)
+    assert shop.run("SELECT secret FROM customers WHERE name = 'Di'") == [("of Ann" if is_same else None,)]
+    shop.run("UPDATE customers SET name = 'Diana' WHERE name = 'Di'")
+    until(lambda: shop.names() == (["Cy", "Diana", "Rob"],) * 2, SECONDS)
+    until(lambda: not rows(running, state.DEAD_LETTERS), SECONDS)
 
 
 # -- two records with one key

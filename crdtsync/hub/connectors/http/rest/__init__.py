@@ -11,6 +11,7 @@
 | `pairs`         | translates between the hub's keys and ids that the API generates         |
 | `existing`      | pairs the records that both have at the first start                      |
 | `owners`        | notices two records with one key                                         |
+| `reused_ids`    | notices a record that may have got a deleted one's id                    |
 | `reader`        | makes events of listings and single reads                                |
 | `hints`         | turns a webhook into a read                                              |
 | `writer`        | finds the record of a write, and hands that to one of the next two       |

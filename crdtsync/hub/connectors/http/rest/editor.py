@@ -45,9 +45,13 @@ class Editor:
         if self._pairs is not None and self._pairs.has_lost(write.key, ref):
             return self._gone(write, Reading(ref, None, time.time(), is_replaced=True))
         reading = self._resource.read(ref) if self._calls.read and self._needs_read(write, ref) else None
+        self._reader.reused_ids.accept(ref, write.changed)
         if reading is not None:
             if reading.record is None:
                 return self._gone(write, reading)
+            if self._reader.reused_ids.is_doubtful(ref, reading.record):
+                reason = f"The record {ref} of {self._flow.system} may be another one by now, and was not changed."
+                return Result("rejected", f"{reason} Decide that with the dead letter of its event.", curable=True)
             if self._is_another(write, ref, reading.record) and not self._looks_renamed(write, reading.record):
                 return self._update_by_key(write, ref)
             if result := self._without_request(write, reading):
@@ -168,6 +172,10 @@ class Editor:
         elif reading is not None and reading.record is not None and self._is_another(write, ref, reading.record):
             found = self._other_with_key(write, ref)
             return self.delete(write, found) if found else self._deleted(write)
+        if reading and reading.record and self._pairs and self._reader.reused_ids.is_doubtful(ref, reading.record):
+            self._pairs.separate(ref)
+            self._reader.reused_ids.forget(ref)
+            return Result()
         was_sent = self._deletions.add(write)
         response = self._preconditions.send(self._calls.delete, ref, None, reading)
         if 200 <= response.status < 300:
@@ -212,6 +220,8 @@ class Editor:
     def _deleted(self, write: Write, reading: Reading | None = None) -> Result:
         if self._pairs is not None:
             self._pairs.forget(write.key)
+        if reading is not None:
+            self._reader.reused_ids.forget(reading.ref)
         if self._reader.owners is not None and reading is not None and reading.record is not None:
             self._reader.owners.release(reading.record)
         self._finder.note_deletion(whole(write, self._flow))

@@ -8,6 +8,7 @@ from crdtsync.hub.connector import Event, Receipt, Request
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.http.records import search
 from crdtsync.hub.connectors.http.rest.reader import Reader
+from crdtsync.hub.connectors.http.rest.reused_ids import DOUBTED
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.spec import Flow
 
@@ -38,9 +39,11 @@ def completed(events: list[Event], readers: Mapping[str, Reader]) -> list[Event]
     others = [event for event in events if not _is_hint(event)]
     for resource, hints in grouped(filter(_is_hint, events), lambda event: event.resource).items():
         if resource in readers:
+            for replayed in (each for each in hints if each.type == DOUBTED):
+                readers[resource].reused_ids.accept(replayed.ref, replayed.data)
             others += readers[resource].fetch(list(dict.fromkeys(hint.ref for hint in hints)), is_hint=True)
     return others
 
 
 def _is_hint(event: Event) -> bool:
-    return event.type == HINT and event.ref is not None
+    return event.type in (HINT, DOUBTED) and event.ref is not None

@@ -152,13 +152,21 @@ class Pairs:
                 if record and _has_marks(record, creation) and self._creations.get(key) and not self._is_taken(key):
                     self.pair(key, ref)
                     return key
-            id = refs.id_in(ref)
-            key = f"{self._system}-{id}"
-            if (former := self._get("key", id)) is not None:
-                key += f"~{digest([former, ref])[:8]}"
-                self._put("id", key, id)
-            self._assign(ref, key)
-            return key
+            return self._assign_own_key(ref)
+
+    def separate(self, ref: str) -> None:
+        """Give the API's record a new key, since it is not the one that had its id."""
+        with self._shared.lock:
+            self._assign_own_key(ref)
+
+    def _assign_own_key(self, ref: str) -> str:
+        id = refs.id_in(ref)
+        key = f"{self._system}-{id}"
+        if (former := self._get("key", id)) is not None:
+            key += f"~{digest([former, ref])[:8]}"
+            self._put("id", key, id)
+        self._assign(ref, key)
+        return key
 
     def _is_taken(self, key: str) -> bool:
         return self._get("id", key) is not None

@@ -11,6 +11,7 @@ from crdtsync.hub.connectors.http.rest import absence, refs, shape
 from crdtsync.hub.connectors.http.rest.owners import Owners, UnstoredNotes
 from crdtsync.hub.connectors.http.rest.pairs import Pairs
 from crdtsync.hub.connectors.http.rest.resource import Reading, Resource, Unreadable
+from crdtsync.hub.connectors.http.rest.reused_ids import ReusedIds
 from crdtsync.hub.connectors.http.rest.values import Record, with_value
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
@@ -25,6 +26,7 @@ class Reader:
         self.owners = owners if shape.needs_unique_keys(self._flow, flows) else None
         self.has_listed_nothing = False  # in its last scan.  The hub then asks a person before it deletes
         self._references, self._is_read = shape.reference_paths(self._flow), shape.is_read(self._flow, flows)
+        self.reused_ids = ReusedIds(self._flow, notes if is_hub else UnstoredNotes(notes), is_read=self._is_read)
 
     def events(self, page: Listed) -> list[Event]:
         """Raises Unavailable."""
@@ -35,6 +37,8 @@ class Reader:
         event = self._event(reading)
         if self.owners is not None and reading.record is not None and not event.error:
             self.owners.claim(reading.record, event.ref)
+        if reading.record is not None and not event.error:
+            self.reused_ids.accept(event.ref, reading.record)
         return self._translated([event])[0]
 
     def _event(self, reading: Reading) -> Event:
@@ -56,6 +60,7 @@ class Reader:
     def _checked(self, events: list[Event]) -> list[Event]:
         if self.owners is not None:
             self.owners.check([event for event in events if not event.deleted])
+        self.reused_ids.check(events)
         return self._translated(events)
 
     def with_null_references(self, record: Record) -> Record:
