@@ -21,6 +21,7 @@ from crdtsync.hub.kit.trace_context import batch_headers
 
 RESPONSE_BYTES_MAX = 64 << 20
 RETRY_AFTER_MAX = 3600
+OUTAGE_LOOK_SECONDS = 20
 BYTES_PER_SECOND_MIN = 1000
 TIMEOUT_ADVICE = ". Raise `timeout`, or ask for smaller pages."
 
@@ -59,6 +60,11 @@ class Response:
         except ValueError:
             return 0
         return min(max(seconds, 0), RETRY_AFTER_MAX)
+
+    @property
+    def next_look(self) -> float:
+        """Like `retry_after`, for a shop.  Its estimate of an outage is no limit: WordPress always says ten minutes."""
+        return min(self.retry_after, OUTAGE_LOOK_SECONDS) if self.status >= 500 else self.retry_after
 
 
 def _hide_queries(record: logging.LogRecord) -> bool:

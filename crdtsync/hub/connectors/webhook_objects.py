@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 from crdtsync.hub.kit.hub_objects import HubObject
 
 WEBHOOK = "webhook"
+DISABLED_AT = "webhooks disabled at"  # a note: when the shop last gave up on a webhook although the hub was running
 AMBIGUOUS = "Webhooks lead to several hubs with a system of this name. Delete this one in the shop if it is this hub's."
 
 

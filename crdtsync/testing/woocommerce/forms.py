@@ -6,6 +6,7 @@ import html
 import itertools
 import re
 import secrets
+import unicodedata
 from collections.abc import Callable
 from typing import Any
 
@@ -39,6 +40,11 @@ def plain_text(text: str) -> str:
 def user_name(text: str) -> str:
     """A user's first or last name, or that of a term, as it is stored."""
     return BARE_AMPERSAND.sub("&amp;", plain_text(text))
+
+
+def collated(text: str) -> str:
+    """Return the form in which the shop's database compares a name, which ignores case and accents."""
+    return "".join(each for each in unicodedata.normalize("NFD", text.lower()) if not unicodedata.combining(each))
 
 
 def slug(name: str) -> str:

@@ -31,6 +31,11 @@ class ProductActions(StandIn):
         with self.lock:
             self.shop.create({"sku": sku, **_fields(title, price, stock), **fields})
 
+    def add_import_placeholder(self, sku: str) -> None:
+        """Reserve a SKU as the CSV importer does, which later edits the product or deletes it permanently."""
+        with self.lock:
+            self.add_product(sku, f"Import placeholder for {sku}", "", None, status="importing")
+
     def add_variation(
         self, parent: Item, sku: str, option: str | Mapping[str, str], price: Price, stock: int | None, **fields: Any
     ) -> None:

@@ -197,7 +197,7 @@ class Shop:
                 named = {f"Option {number}": each for number, each in enumerate(product.name.split(", "), 1)}
                 product.options = self.offer(product.parent, named)
             product.name = ", ".join(product.options.values())
-        elif not product.slug and product.status == "publish":
+        elif not product.slug and product.status in ("publish", "importing"):
             slug = forms.slug(product.name)
             product.slug = f"{slug}-{product.id}" if slug in self.slugs else slug
             self.slugs[product.slug] = product

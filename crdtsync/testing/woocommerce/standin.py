@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+import json
 import re
 import secrets
 from collections.abc import Callable, Iterable, Mapping
@@ -46,6 +47,7 @@ class WooCommerceStandIn(ProductActions):
 
     `writes` counts the writes through the API, and `money_moved` the refunds, captures and voids that they have caused.
     While `down` is true, the API answers 503.  While `plain_permalinks` is true, its addresses only redirect.
+    While `in_maintenance` is true, it answers as WordPress does during an update.  `php_notice` precedes each body.
     """
 
     def __init__(
@@ -70,6 +72,7 @@ class WooCommerceStandIn(ProductActions):
         super().__init__(port=port)
         self.money_moved = 0  # the refunds, captures and voids that requests to the API have caused
         self.plain_permalinks = False  # while true, the API's addresses only redirect
+        self.in_maintenance, self.php_notice = False, ""
         api_key = Key(key or f"ck_{secrets.token_hex(20)}", key_secret or f"cs_{secrets.token_hex(20)}", permissions)
         self._site = Site(self, self.shop)
         routes = OrderApi(self._site, self._orders, self._fulfillments).routes
@@ -100,11 +103,16 @@ class WooCommerceStandIn(ProductActions):
     def handle(self, request: Request) -> Response:
         if self.plain_permalinks:
             return Response(301, b"", {"Location": f"{self.url}{request.path}/", "Content-Type": "text/html"})
+        if self.in_maintenance:
+            message = "Briefly unavailable for scheduled maintenance. Check back in a minute."
+            return Response(503, ApiError(503, "wp_die", message).body, {"Retry-After": "600"})
         moved, sent = self._orders.money_moved, len(self._sent)
         response = self._api.handle(request)
         self.money_moved += self._orders.money_moved - moved
         for email in self._sent[sent:]:
             email.by_api = True
+        if self.php_notice and not isinstance(response.body, bytes):
+            response.body = (self.php_notice + json.dumps(response.body)).encode()
         return response
 
     def _read(self, kind: str, number: int) -> Json:

@@ -39,6 +39,11 @@ class Taxonomy(dict[int, Term]):
         stored = forms.user_name(name).lower()
         return next((term for term in self.values() if term.name.lower() == stored and term.parent is parent), None)
 
+    def looked_up(self, name: str) -> Term | None:
+        """Return the first term that the database finds for a name, as it does for a product's attributes."""
+        form = forms.collated(forms.user_name(name))
+        return next((term for term in self.values() if forms.collated(term.name) == form), None)
+
     def add(self, name: str, parent_id: int = 0) -> Term:
         if parent_id and parent_id not in self:
             raise ApiError(400, "missing_parent", "Parent term does not exist.")
@@ -129,7 +134,8 @@ class Terms:
             if "options" not in entry or not (shared or (entry.get("name") and not entry.get("id"))):
                 continue
             if shared:
-                options = sorted({shared.terms.found_or_added(each).name for each in entry["options"]}, key=str.lower)
+                terms = [shared.terms.looked_up(each) or shared.terms.add(each) for each in entry["options"]]
+                options = sorted({term.name for term in terms}, key=str.lower)
             else:
                 options = [part.strip() for each in entry["options"] for part in each.split("|")]
             attribute = Attribute(shared.name if shared else forms.plain_text(entry["name"]), options, shared)
@@ -145,6 +151,6 @@ class Terms:
             shared = self.attributes.get(entry.get("id", 0))
             key = shared.slug if shared else forms.slug(entry.get("name", ""))
             if key in attributes and (value := forms.plain_text(entry.get("option", ""))):
-                term = shared.terms.named(value) if shared else None
+                term = shared.terms.looked_up(value) if shared else None
                 options[key] = term.name if term else forms.slug(value) if shared else value
         return options

@@ -12,6 +12,7 @@ from crdtsync.hub import config
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Request, Unavailable, Write
 from crdtsync.hub.connectors.httpclient import Response
+from crdtsync.hub.connectors.webhook_objects import DISABLED_AT
 from crdtsync.hub.connectors.woocommerce.events import translate
 from crdtsync.hub.kit.alias_scopes import ITSELF
 from crdtsync.testing.woocommerce import WooCommerceStandIn
@@ -380,10 +381,18 @@ def test_disabled_webhooks_are_reported_and_reactivated(shop, connect):
         shop.edit("TEA", price="5")
         while shop.pending_webhooks:
             time.sleep(0.002)
-    start_of(connect(reactivate_webhooks=False))
+    start_of(woo := connect(reactivate_webhooks=False))
+    assert woo.stored_notes.get(DISABLED_AT)
     assert "product.updated is disabled" in connect().check()[0].message
-    start_of(connect())
+    start_of(woo := connect())
     assert not shop.disabled_webhooks
+    assert not woo.stored_notes.get(DISABLED_AT)  # they may have failed only while the hub was stopped
+    for _ in range(7):
+        shop.edit("TEA", price="5")
+        while shop.pending_webhooks:
+            time.sleep(0.002)
+    start_of(woo)
+    assert woo.stored_notes.get(DISABLED_AT)
 
 
 @pytest.mark.parametrize("query_auth", [False, True])

@@ -217,7 +217,7 @@ class Api:
     def _decode(self, response: Response, url: str, advice: str) -> Node:
         if response.status != 200:
             message = f"{without_secrets(url)} answered HTTP {response.status}. {advice}"
-            raise Unavailable(message.strip(), retry_after=response.retry_after)
+            raise Unavailable(message.strip(), retry_after=response.next_look)
         try:
             if isinstance(answer := jsontext.loads(response.body), dict):
                 return answer

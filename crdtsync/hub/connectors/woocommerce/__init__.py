@@ -6,6 +6,7 @@ See docs/reference/connectors/woocommerce.md.
 |------------------------------------------------|-----------------------------------------------------------------|
 | `connector`, `settings`                        | the entry point: defaults, checks and webhooks                  |
 | `api`, `clock_changes`                         | the REST client, and the times that it must not send            |
+| `bodies`                                       | finds the JSON among a plugin's notices                         |
 | `reader`, `duplicates`                         | polls, scans and fetches; finds products that share a SKU       |
 | `events`, `order_events`, `order_object`       | translate what the shop sends                                   |
 | `order_lines`, `order_amounts`                 | what a line has sold; the amounts of an order and its refunds   |

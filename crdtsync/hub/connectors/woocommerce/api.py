@@ -8,6 +8,7 @@ import re
 import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from urllib.parse import quote, urlencode, urlsplit
 from crdtsync.hub.connector import Result, Unavailable
 from crdtsync.hub.connectors.httpclient import HttpClient, Response, without_secrets
 from crdtsync.hub.connectors.woocommerce import clock_changes
+from crdtsync.hub.connectors.woocommerce.bodies import error_status, json_in
 from crdtsync.hub.connectors.woocommerce.events import Item, modified
 from crdtsync.hub.connectors.woocommerce.settings import Settings
 from crdtsync.hub.kit import jsontext
@@ -38,7 +40,7 @@ class Refused(Unavailable):
     """An error response in the API's own format."""
 
     def __init__(self, message: str, response: Response, code: str, details: Any = None) -> None:
-        super().__init__(message, retry_after=response.retry_after)
+        super().__init__(message, retry_after=response.next_look)
         self.status, self.code = response.status, code
         self.details: Item = details if isinstance(details, dict) else {}
 
@@ -196,17 +198,16 @@ class Api:
         if body is not None:
             headers["Content-Type"], body = "application/json", jsontext.dumps(body)
         response = self.http.request(method, f"{url}?{urlencode(query, quote_via=quote)}", headers=headers, body=body)
-        try:
-            content = jsontext.loads(response.body.removeprefix(b"\xef\xbb\xbf"))  # some themes print a byte order mark
-        except ValueError:
-            content = None
+        content = json_in(response.body)
+        if response.status == 200 and (status := error_status(content)):
+            response = replace(response, status=status)
         if 200 <= response.status < 300 and content is not None:
             return content, response
         failed, advice = f"{method} {url} returned {response.status}", _advice(url, response)
         if isinstance(content, dict) and "code" in content:
             kind = Gone if is_gone(code := str(content["code"])) else Refused
             raise kind(f"{failed}: {content.get('message')} {advice}".strip(), response, code, content.get("data"))
-        raise Unavailable(f"{failed} without JSON. {advice}".strip(), retry_after=response.retry_after)
+        raise Unavailable(f"{failed} without JSON. {advice}".strip(), retry_after=response.next_look)
 
     def _signed(self, method: str, url: str, query: Mapping[str, Any]) -> dict[str, Any]:
         """One-legged OAuth 1.0a, the only method that WooCommerce accepts over plain HTTP."""

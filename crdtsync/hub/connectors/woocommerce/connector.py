@@ -28,9 +28,10 @@ from crdtsync.hub.connectors import shop_catalogue
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.connectors.kept_values import KeptValues, is_two_way
 from crdtsync.hub.connectors.shop_catalogue import PARENTS
-from crdtsync.hub.connectors.webhook_objects import leads_to, webhook_objects
+from crdtsync.hub.connectors.webhook_objects import DISABLED_AT, leads_to, webhook_objects
 from crdtsync.hub.connectors.woocommerce import emails, settings, whole_rows
-from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused
+from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, is_gone
+from crdtsync.hub.connectors.woocommerce.bodies import error_status
 from crdtsync.hub.connectors.woocommerce.cancellations import CancellationWriter
 from crdtsync.hub.connectors.woocommerce.catalogue.families import held_back
 from crdtsync.hub.connectors.woocommerce.catalogue.own_forms import OwnForms
@@ -88,6 +89,7 @@ class WooCommerce(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, C
         # An order does not show which flow has shipped it, so the most cautious one completes it.
         self._completing = min(shipping, key=lambda flow: (flow.options.complete, flow.options.capture), default=None)
         self.warned: set[int] = set()
+        self._has_seen_webhooks = False
 
     @cached_property
     def api(self) -> Api:
@@ -185,6 +187,11 @@ class WooCommerce(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, C
             item = jsontext.loads(body)
         except ValueError:
             item = None
+        if (status := error_status(item)) and (
+            is_gone(code := str(item["code"])) or (status == 404 and "invalid" in code)
+        ):
+            log.info("%s: a webhook is about one of the %s that has been deleted since.", self.system.name, resource)
+            return Receipt(poll=polls)
         if not isinstance(item, dict) or type(item.get("id")) is not int:
             data = item if isinstance(item, dict) else {"body": body.decode(errors="replace")}
             found = f"the API's error {data['code']}" if "code" in data else "no JSON object with an id"
@@ -349,7 +356,10 @@ class WooCommerce(Connector, CanPoll, CanReceive, CanScan, CanFetch, CanWrite, C
         for hook in disabled:
             if hook["id"] not in self.warned:
                 outcome = self._activate(hook)
+                if self._has_seen_webhooks or hook["id"] in self.warned:  # or else the hub's own absence explains it
+                    self.stored_notes.put(DISABLED_AT, self.clock.time())
                 log.warning("%s: the shop disabled the webhook for %s. %s", self.system.name, hook["topic"], outcome)
+        self._has_seen_webhooks = True
 
     def _activate(self, hook: Item) -> str:
         reason = ""

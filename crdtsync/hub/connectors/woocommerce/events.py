@@ -53,10 +53,17 @@ def as_current(event: Event) -> Event:
     return event
 
 
+def is_placeholder(product: Item) -> bool:
+    """The CSV importer and the editor reserve a product before they fill it, and may delete it without a trace."""
+    return product.get("status") in ("importing", "auto-draft")
+
+
 def is_record(resource: str, item: Item) -> bool:
     """Staff are no customers.  A variable product is a record if it holds stock, or if a flow writes it."""
     if resource == "customers":
         return item.get("role") not in STAFF
+    if resource == "products" and is_placeholder(item):
+        return False
     if resource != "products" or item.get("type") != "variable" or item.get("status") == "trash":
         return True
     return item.get("manage_stock") is True or mark_of(item).is_record

@@ -63,6 +63,8 @@ class Reader:
         return View(self._api, self._notes, self._columns, is_read="products" in self._product_resources)
 
     def product(self, item: Item, parent: Item | None = None) -> Event:
+        if parent and self._variation_query:  # the variation shows only its own image, which may be its parent's too
+            parent = parent | {"images": []}
         return translate("products", item, parent, null_levels=self._null_levels)
 
     # -- polls and scans

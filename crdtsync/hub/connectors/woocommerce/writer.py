@@ -21,6 +21,7 @@ from crdtsync.hub.connectors.woocommerce.events import (
     as_current,
     deletion,
     departure,
+    is_placeholder,
     is_record,
     key_of,
 )
@@ -182,7 +183,7 @@ class Writer:
         elif reason := unusable or _shared_sku(items) or stranger:
             # The deletion of a parent with this SKU may be on its way in the other flow.
             is_parents = bool(stranger) and items[0]["type"] == "variable" and is_catalogue(self._flow)
-            self._results[write.key] = Result("rejected", reason, curable=is_parents)
+            self._results[write.key] = Result("rejected", reason, curable=is_parents or any(map(is_placeholder, items)))
         elif items:
             changed = self._kept.changes(write, _ref(items[0]), items[0])
             if items[0]["type"] == "variable":  # its variations inherit its values, so a null never erases one
@@ -192,6 +193,8 @@ class Writer:
 
     def _is_another_records(self, sku: str, item: Item) -> str:
         """Why the product that the shop has found for a SKU is not that record's, or ""."""
+        if is_placeholder(item):
+            return f"An import in WooCommerce has reserved this SKU, as the product {item['id']}. Nothing was written."
         theirs = key_of(item)
         if theirs != sku and (self._has_record(self._flow, theirs) or (self._two_way and theirs != stored_sku(sku))):
             return (

@@ -36,6 +36,19 @@ def dropped_options(wanted: Mapping[str, str], variation: Item) -> list[str]:
     ]
 
 
+def merged_values(wanted: Mapping[str, Sequence[str]], product: Item) -> list[str]:
+    """Return a sentence about each value that the shop has replaced by one that its database counts as equal."""
+    entries = product.get("attributes") or ()
+    return [
+        f"WooCommerce takes {value!r} for another value of the shared attribute {name!r}, since it ignores accents. "
+        "Spell it like that one, or make it differ in a letter."
+        for name, values in wanted.items()
+        if (entry := _entry_named(entries, name)) is not None and entry["id"]
+        for value in values
+        if _spelled(entry, value) is None
+    ]
+
+
 def _is_option(entry: Item, product: Item) -> bool:
     return product.get("type") == "variable" and bool(entry.get("variation"))
 

@@ -14,7 +14,12 @@ from crdtsync.hub.connector import Notes
 from crdtsync.hub.connectors.shop_catalogue import OBJECT, folded
 from crdtsync.hub.connectors.woocommerce import product_values
 from crdtsync.hub.connectors.woocommerce.api import Api, Refused, path_of
-from crdtsync.hub.connectors.woocommerce.catalogue.attributes import Attributes, options_of, without_unused
+from crdtsync.hub.connectors.woocommerce.catalogue.attributes import (
+    Attributes,
+    merged_values,
+    options_of,
+    without_unused,
+)
 from crdtsync.hub.connectors.woocommerce.catalogue.changes import Change
 from crdtsync.hub.connectors.woocommerce.catalogue.marks import Mark, mark_of
 from crdtsync.hub.connectors.woocommerce.events import Item, key_of
@@ -115,6 +120,10 @@ class Families:
             for change in changes:
                 change.fields.pop("attributes", None)
                 change.fail(f"Its parent cannot be given its options. {reason}", *OPTIONS)
+        for change in (each for each in changes if "attributes" in each.fields):
+            if faults := merged_values({name: [value] for name, value in change.wanted.options.items()}, parent):
+                del change.fields["attributes"]
+                change.fail(" ".join(faults), *OPTIONS)
 
     # -- afterwards
 
@@ -141,14 +150,14 @@ class Families:
         return list(self._api.all(path_of("products", parent["id"]), {})) if parent["variations"] else []
 
     def _update(self, parent: Item, attributes: list[Item], mark: Mark, **fields: Any) -> str:
-        """Returns why the shop has refused it, or ""."""
+        """Write the parent, and give it what the shop has stored.  Returns why the shop has refused it, or ""."""
         if attributes != parent["attributes"]:
             fields["attributes"] = attributes
         if not mark.is_in(parent):
             fields |= _meta(mark)
         try:
             if fields:
-                self._api.call("PUT", f"products/{parent['id']:d}", body=fields)
+                parent.update(self._api.call("PUT", f"products/{parent['id']:d}", body=fields))
         except Refused as error:
             return error.rejection().reason
         return ""

@@ -69,7 +69,7 @@ def mark_of(item: Item) -> Mark:
 
 
 def own_images(item: Item) -> list[Item]:
-    """A variation without an image shows its product's."""
+    """A variation without an image shows its product's, except in the context `edit`."""
     if item.get("type") != "variation":
         return list(item.get("images") or ())
     image = item.get("image")

@@ -11,7 +11,15 @@ from crdtsync.hub.connectors.woocommerce.api import Api
 from crdtsync.hub.connectors.woocommerce.catalogue import images, marks
 from crdtsync.hub.connectors.woocommerce.catalogue.attributes import attributes_of, options_of
 from crdtsync.hub.connectors.woocommerce.catalogue.categories import Categories
-from crdtsync.hub.connectors.woocommerce.events import MALFORMED, Item, departure, is_record, key_of, malformed
+from crdtsync.hub.connectors.woocommerce.events import (
+    MALFORMED,
+    Item,
+    departure,
+    is_placeholder,
+    is_record,
+    key_of,
+    malformed,
+)
 from crdtsync.hub.connectors.woocommerce.texts import as_text, is_same_key
 
 
@@ -21,7 +29,8 @@ def kind_of(item: Item) -> Kind:
 
 def is_parent(item: Item) -> bool:
     """Whether it is a record of `parent_products`.  A draft without a SKU has no slug either."""
-    return item.get("type") == "variable" and bool(key_of(item)) and not marks.mark_of(item).is_unclaimed
+    is_variable = item.get("type") == "variable" and not is_placeholder(item)
+    return is_variable and bool(key_of(item)) and not marks.mark_of(item).is_unclaimed
 
 
 class View:

@@ -10,7 +10,7 @@ from crdtsync.hub.connector import Event, Notes, Result, Write
 from crdtsync.hub.connectors.kept_values import KeptValues
 from crdtsync.hub.connectors.shop_catalogue import OBJECT, PARENTS, is_catalogue
 from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, path_of
-from crdtsync.hub.connectors.woocommerce.catalogue.attributes import Attributes, dropped_options
+from crdtsync.hub.connectors.woocommerce.catalogue.attributes import Attributes, dropped_options, merged_values
 from crdtsync.hub.connectors.woocommerce.catalogue.changes import Change, Planner, without_catalogue
 from crdtsync.hub.connectors.woocommerce.catalogue.families import Families
 from crdtsync.hub.connectors.woocommerce.catalogue.images import FailedUploads
@@ -156,6 +156,8 @@ class CatalogueWriter:
                 self._view.categories.note_default(result.event.data)
             if change.kind == "variation" and "attributes" in change.fields and result.status == "ok":
                 change.faults += dropped_options(change.wanted.options, result.event.data)
+            elif "attributes" in change.fields and result.status == "ok":
+                change.faults += merged_values(change.wanted.attributes, result.event.data)
         if not change.faults or result.status in ("stale", "retry"):
             return
         reasons = [*change.faults, result.reason]
