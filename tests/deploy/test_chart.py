@@ -207,6 +207,16 @@ def test_a_load_balancer_has_session_affinity_only_on_request(values, affinity):
     assert render(f"--set={values}")["Service", "crdtsync"]["spec"]["sessionAffinity"] == affinity
 
 
+def test_redis_clients_get_a_port_on_request():
+    objects = render("--set=service.redis=true")
+    (container,) = objects["StatefulSet", "crdtsync"]["spec"]["template"]["spec"]["containers"]
+    assert {"name": "CRDTSYNC_REDIS", "value": "0.0.0.0:6379"} in container["env"]
+    assert {"name": "redis", "containerPort": 6379} in container["ports"]
+    for name in ("crdtsync", "crdtsync-peers"):
+        assert {"name": "redis", "port": 6379, "targetPort": "redis"} in objects["Service", name]["spec"]["ports"]
+    assert "6379" not in str(render())
+
+
 def test_the_pods_can_have_a_service_account():
     def pod(*flags):
         return render(*flags)["StatefulSet", "crdtsync"]["spec"]["template"]["spec"]

@@ -39,6 +39,8 @@ persistence:
 
 service:
   type: ClusterIP
+  # true: the pods also serve Redis clients, on port 6379.
+  redis: false
   annotations: {}
   # ClientIP or None. Empty: ClientIP, except for a LoadBalancer, since the default controller on AWS refuses that.
   sessionAffinity: ""

@@ -48,6 +48,20 @@ def test_slack_gets_no_mention_and_no_link(webhooks, monkeypatch, options):
     assert "<" not in sent and "githubusercontent" not in sent
 
 
+def test_the_link_of_a_teams_workflow_keeps_its_path(webhooks, monkeypatch):
+    webhook, post, urls = webhooks(), requests.post, []
+
+    def post_locally(url, **options):
+        urls.append(url)
+        return post(f"http://{webhook.address}", **options)
+
+    monkeypatch.setattr(requests, "post", post_locally)
+    link = "https://teams.powerplatform.example:443"
+    link += "/powerautomate/automations/direct/workflows/3abc5/triggers/manual/paths/invoke"
+    Messenger(f"{link}?api-version=1&sp=%2Ftriggers%2Fmanual%2Frun&sv=1.0&sig=iXXXU").send(MESSAGE)
+    assert urls == [link]
+
+
 def test_teams_gets_no_mention_and_no_link(webhooks, monkeypatch):
     webhook, post = webhooks(), requests.post
     monkeypatch.setattr(requests, "post", lambda url, **options: post(f"http://{webhook.address}", **options))

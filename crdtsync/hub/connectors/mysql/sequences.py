@@ -17,6 +17,8 @@ from crdtsync.hub.kit.catalogue import OWN_PREFIXES
 NEXTVAL = r"nextval\((?:`(?:[^`]|``)+`\.)?{name}\)"
 STATE = "next_not_cached_value, start_value, increment, minimum_value, maximum_value"
 
+GALERA_CONTROL = "wsrep_auto_increment_control"
+
 
 class MySQLSequences(Sequences, ServerSeries):
     """MySQL itself has none.  A position counts the numbers in the server's cache as used."""
@@ -88,6 +90,12 @@ class MySQLSequences(Sequences, ServerSeries):
     def how_to_set(self, series: Series) -> str:
         with unavailable_on_error():
             settings = ("auto_increment_increment", series.step), ("auto_increment_offset", series.offset)
+            galera = dict(
+                self._db.texts(f"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('wsrep_on', '{GALERA_CONTROL}')")
+            )
+            if galera.get("wsrep_on") == galera.get(GALERA_CONTROL) == "ON":
+                advice = how_to_set(self._db, (GALERA_CONTROL, "OFF"), *settings)
+                return f"Galera sets both itself. Change that on each of its nodes, and write to only one. {advice}"
             return how_to_set(self._db, *settings, is_ordered=False)
 
     def _listed(self, query: str) -> list[Any]:

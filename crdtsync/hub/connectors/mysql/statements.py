@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import cache
 from typing import NamedTuple
 
 from crdtsync.hub.connectors.mysql.binlog import HEADER, KIND_AT, Kind, Reader, inflated
@@ -11,19 +12,15 @@ from crdtsync.hub.connectors.mysql.charsets import utf8
 from crdtsync.hub.connectors.mysql.tables import QUOTED, Name
 
 LOAD_FIELDS = 13  # further bytes in the event of LOAD DATA
-AUTO_INCREMENT = 3  # the code of a session's variables in the event of a statement
-EARLIER_VARIABLES = {0: 4, 1: 8, 6: 0}  # the bytes of the flags and of sql_mode; the catalog says its own length
-# The marks of a comment that the server executes are skipped, and its content is not.
-TOKEN = re.compile(
-    r"""/\*M?!\d*|\*/|/\*.*?\*/|(?:--\s|\#)[^\n]*|'(?:[^'\\]|\\.)*'"""
-    r"""|(`(?:[^`]|``)*`|"(?:[^"]|"")*"|[\w$\x80-\U0010ffff]+|[.,()=])""",
-    re.DOTALL,
-)
+SQL_MODE, AUTO_INCREMENT = 1, 3  # the codes of a session's variables in the event of a statement
+ANSI_QUOTES, NO_BACKSLASH_ESCAPES = 1 << 2, 1 << 20  # within sql_mode
+VARIABLE_BYTES = {0: 4, SQL_MODE: 8, 6: 0, AUTO_INCREMENT: 4}  # of the first ones; the catalog says its own length
 MODIFIERS = {"OR", "REPLACE", "ONLINE", "IGNORE"}
 WITHOUT_ROWS = {"GRANT", "REVOKE", "FLUSH", "ANALYZE", "OPTIMIZE", "INSTALL", "UNINSTALL", "SET"}
 DEFINITIONS = {"CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "REPAIR"}
 # After DROP or RENAME in ALTER TABLE, these words name no column.
 NO_COLUMNS = {"INDEX", "KEY", "PRIMARY", "FOREIGN", "CONSTRAINT", "CHECK", "PARTITION"}
+NO_COLUMN_PAIRS = (["PERIOD", "FOR"], ["PERIOD", "IF"], ["SYSTEM", "VERSIONING"])  # the first word alone names one
 # The parts of ALTER TABLE that leave the values of all rows as they are.
 HARMLESS = re.compile(
     r"(ADD|DROP|RENAME) (CONSTRAINT|INDEX|KEY|UNIQUE|FOREIGN|FULLTEXT|SPATIAL|CHECK)\b|ALTER .*\b(DEFAULT|VISIBLE)\b"
@@ -36,6 +33,7 @@ RESERVATION = re.compile(rf"ALTER TABLE {QUOTED}\.{QUOTED} AUTO_INCREMENT = \d+"
 class Statement(NamedTuple):
     database: str  # the session's default
     text: str
+    sql_mode: int = 0
 
 
 class Migration(NamedTuple):
@@ -53,25 +51,45 @@ def statement_in(event: bytes) -> Statement:
     variables = reader.number(2)
     reader.take(variables + (LOAD_FIELDS if event[KIND_AT] == Kind.EXECUTE_LOAD_QUERY else 0))
     database, text = reader.take(name_size + 1)[:-1], event[reader.at :]
-    return Statement(utf8(database), utf8(inflated(text) if event[KIND_AT] == Kind.QUERY_COMPRESSED else text))
+    text = inflated(text) if event[KIND_AT] == Kind.QUERY_COMPRESSED else text
+    return Statement(utf8(database), utf8(text), _variable_in(event, SQL_MODE))
 
 
 def increment_offset_in(event: bytes) -> int:
-    """The `auto_increment_offset` of a statement's session.  Unless it is 1, it follows a few other variables."""
+    """Return the `auto_increment_offset` of a statement's session."""
+    return _variable_in(event, AUTO_INCREMENT) >> 16 or 1
+
+
+def _variable_in(event: bytes, wanted: int) -> int:
+    """Return one of the first variables of a statement's session, or 0 if the event lacks it."""
     reader = Reader(event, HEADER + 11)
-    end = reader.number(2) + reader.at
-    while reader.at < end:
-        code = reader.number(1)
-        if code == AUTO_INCREMENT:
-            return reader.number(4) >> 16
-        if code not in EARLIER_VARIABLES:
-            break
-        reader.take(EARLIER_VARIABLES[code] or reader.number(1))
-    return 1
+    size = reader.number(2)
+    reader.take(LOAD_FIELDS if event[KIND_AT] == Kind.EXECUTE_LOAD_QUERY else 0)
+    end = reader.at + size
+    while reader.at < end and (code := reader.number(1)) in VARIABLE_BYTES:
+        if code == wanted:
+            return reader.number(VARIABLE_BYTES[code])
+        reader.take(VARIABLE_BYTES[code] or reader.number(1))
+    return 0
 
 
-def _tokens(text: str) -> Iterator[str]:
-    return (match[1] for match in TOKEN.finditer(text) if match[1])
+@cache
+def _token_pattern(sql_mode: int) -> re.Pattern[str]:
+    """Strings and comments are skipped.  Of a comment that the server executes, only the marks are."""
+    string = "Q[^Q]*Q" if sql_mode & NO_BACKSLASH_ESCAPES else r"Q(?:[^Q\\]|\\.)*Q"
+    single, double = (string.replace("Q", quote) for quote in "'\"")
+    # Double quotes stay a token in every mode, since the server's own statements may have them around a name.
+    quoted = '"[^"]*"' if sql_mode & ANSI_QUOTES else double
+    return re.compile(
+        rf"/\*M?!\d*|\*/|/\*.*?\*/|(?:--\s|\#)[^\n]*|{single}"
+        rf"|(`(?:[^`]|``)*`|(?:{quoted})+|[\w$\x80-\U0010ffff]+|[.,()=])",
+        re.DOTALL,
+    )
+
+
+def _tokens(statement: Statement) -> Iterator[str]:
+    pattern = _token_pattern(statement.sql_mode & (ANSI_QUOTES | NO_BACKSLASH_ESCAPES))
+    return (match[1] for match in pattern.finditer(statement.text) if match[1])
 
 
 def _unquoted(token: str) -> str:
@@ -80,13 +98,13 @@ def _unquoted(token: str) -> str:
 
 def mentions(statement: Statement, databases: set[str]) -> bool:
     """Whether a statement that changes rows may reach one of the databases, whose names are in lower case."""
-    names = (_unquoted(token).lower() for token in _tokens(statement.text))
+    names = (_unquoted(token).lower() for token in _tokens(statement))
     return statement.database.lower() in databases or not databases.isdisjoint(names)
 
 
 def migration_in(statement: Statement) -> Migration | None:
     """None for a statement that changes rows, such as UPDATE.  One about other things has no tables."""
-    tokens = list(_tokens(statement.text))
+    tokens = list(_tokens(statement))
     words = [token.upper() for token in tokens]
     if words[:2] == ["SET", "STATEMENT"] and "FOR" in words:
         start = words.index("FOR") + 1
@@ -121,7 +139,7 @@ def renames_in(statement: Statement) -> list[Renaming]:
     tables = migration.tables
     if migration.verb == "RENAME":
         return [Renaming(old, new, {}) for old, new in zip(tables[::2], tables[1::2], strict=False)]
-    tokens = list(_tokens(statement.text))
+    tokens = list(_tokens(statement))
     words = [token.upper() for token in tokens]
     if migration.verb == "DROP" or (migration.verb == "CREATE" and words[1] == "OR"):
         return [Renaming(table, None, {}) for table in tables]
@@ -132,6 +150,7 @@ def renames_in(statement: Statement) -> list[Renaming]:
         first = _after_condition(words, at + 1 + (words[at + 1 : at + 2] == ["COLUMN"]))
         names = [*map(_unquoted, tokens[first : first + 3]), "", ""]
         is_column = words[at + 1 : at + 2] == ["COLUMN"] or not NO_COLUMNS.intersection(words[at + 1 : at + 2])
+        is_column &= words[at + 1 : at + 3] not in NO_COLUMN_PAIRS
         if words[at] == "CHANGE" or (words[at] == "DROP" and is_column):
             columns[names[0].lower()] = names[1] if words[at] == "CHANGE" else ""
         elif words[at : at + 2] == ["RENAME", "COLUMN"]:

@@ -15,6 +15,9 @@ spec:
   ports:
     - {name: clients, port: 7410, targetPort: clients}
     - {name: web, port: 7420, targetPort: web}
+    {{- if .Values.service.redis }}
+    - {name: redis, port: 6379, targetPort: redis}
+    {{- end }}
 ---
 # For nodes. They become ready only after they have found each other, so it lists pods that are not ready.
 apiVersion: v1
@@ -32,3 +35,6 @@ spec:
     - {name: peers, port: 7400, targetPort: peers}
     - {name: clients, port: 7410, targetPort: clients}
     - {name: web, port: 7420, targetPort: web}
+    {{- if .Values.service.redis }}
+    - {name: redis, port: 6379, targetPort: redis}
+    {{- end }}

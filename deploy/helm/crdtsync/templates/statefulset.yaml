@@ -65,6 +65,9 @@ spec:
             - {name: CRDTSYNC_LISTEN, value: "{{ .Values.bindAddress }}:7400"}
             - {name: CRDTSYNC_SERVE, value: "{{ .Values.bindAddress }}:7410"}
             - {name: CRDTSYNC_HTTP, value: "{{ .Values.bindAddress }}:7420"}
+            {{- if .Values.service.redis }}
+            - {name: CRDTSYNC_REDIS, value: "{{ .Values.bindAddress }}:6379"}
+            {{- end }}
             - {name: CRDTSYNC_ADVERTISE, value: "$(POD_NAME).{{ include "crdtsync.peers" . }}:7400"}
             - {name: CRDTSYNC_JOIN, value: "{{ include "crdtsync.peers" . }}:7400"}
             - {name: CRDTSYNC_BOOTSTRAP_EXPECT, value: "{{ .Values.replicas }}"}
@@ -84,6 +87,9 @@ spec:
             - {name: peers, containerPort: 7400}
             - {name: clients, containerPort: 7410}
             - {name: web, containerPort: 7420}
+            {{- if .Values.service.redis }}
+            - {name: redis, containerPort: 6379}
+            {{- end }}
           # /livez passes while a node waits for its peers or copies their state, so neither has a time limit.
           startupProbe:
             httpGet: {path: /livez, port: web, scheme: {{ $scheme }}}
