@@ -44,6 +44,13 @@ def ruled_fields(flow: Flow, fields: Mapping[str, Field]) -> list[str]:
     return [name, *(location_field(name, each) for each in fields[name].locations)]
 
 
+def spread(amount: int, levels: Mapping[str, int]) -> dict[str, int]:
+    """Divide a change of their sum among ledgers.  Goods that appear go to the first."""
+    if amount >= 0:
+        return {next(iter(levels)): amount}
+    return {name: -units for name, units in allocate(-amount, levels).items()}
+
+
 def allocate(units: int, levels: Mapping[str, int]) -> dict[str, int]:
     """From which ledgers to take units: the first that has them all, or else from each in turn what it has.
 

@@ -138,6 +138,8 @@ def resolve(
         _check_flow_conflict(store, row, side)
     value = _side(row, side) if side else _typed(store, row, value, cipher)
     request = {"resolve": id, "value": value, "by": by[:200], "reason": reason[:2000]}
+    if not side:
+        request["given_at"] = store.clock.time()
     if always:
         _check_always(row, side)
         request["always"] = True

@@ -15,10 +15,12 @@ from msgspec.structs import replace
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.records.claims import Claims
+from crdtsync.hub.stages.merge import level_conflicts
+from crdtsync.hub.stages.merge.doubted_counts import HELD_LEVELS
 from crdtsync.hub.store.logs import cursors, metrics, verifications
 from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.histogram import Histogram
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import OPEN_CONFLICTS, State
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert
 
@@ -93,6 +95,8 @@ def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | Non
         state, detail = "off", report.unlisted
     elif report.drift:
         state, detail = "drift", report.example
+    elif doubt := _doubt_about_levels(store, hub, reader):
+        state, detail = doubt
     else:
         is_off = reader.verify_every is not None and not reader.verify_every
         state, detail = "verified" if report.finished else "off" if is_off else "pending", ""
@@ -108,6 +112,18 @@ def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | Non
         "foreign": report.foreign,
         "repaired": report.repaired,
     }
+
+
+def _doubt_about_levels(store: State, hub: Description, flow: FlowInfo) -> tuple[str, str] | None:
+    """Return a state with its detail while stock levels differ.  A pass leaves those to the ledger's own comparison."""
+    if not flow.inbound or all(each.merge != "ledger" for each in hub.entities[flow.entity].fields.values()):
+        return None
+    for _, row in store.rows.items(OPEN_CONFLICTS):
+        is_about_level = (row["kind"], row["entity"]) == (level_conflicts.KIND, flow.entity)
+        if is_about_level and any(side["system"] == flow.system for side in row["sides"]):
+            return "decision", f"See: crdtsync hub conflicts show {row['id']}"
+    is_held = store.rows.get(HELD_LEVELS + flow.links) or any(store.bucket.keys(f"{HELD_LEVELS}{flow.entity}:"))
+    return ("gap", "Stock levels differ, and are not written until they are explained.") if is_held else None
 
 
 def has_fallen_behind(store: State, flow: FlowInfo) -> bool:

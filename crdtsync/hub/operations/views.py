@@ -14,6 +14,7 @@ from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition
+from crdtsync.hub.operations.previews import with_results
 from crdtsync.hub.operations.reading import Row, chunks, instant, is_key, record_keys, shown
 from crdtsync.hub.operations.status import outbound_lags
 from crdtsync.hub.records.merged import Merged
@@ -216,7 +217,8 @@ def stored_conflict(store: State, id: str) -> Row:
 
 
 def conflict(store: State, id: str) -> Row:
-    return _conflict(describe(store), stored_conflict(store, id))
+    hub = describe(store)
+    return _conflict(hub, with_results(store, hub, stored_conflict(store, id)))
 
 
 def _conflict(hub: Description, row: Row) -> Row:
@@ -227,6 +229,7 @@ def shown_conflict(row: Row, *, personal: bool) -> Row:
     """A stored conflict as operators get it."""
     sides = [
         {"system": side["system"], "value": shown(side["value"], personal=personal), "time": instant(side["time"])}
+        | {name: shown(side[name]) for name in ("results", "more") if name in side}
         for side in row["sides"]
     ]
     times = {name: instant(row[name]) for name in ("time", "deadline", "closed")}

@@ -23,6 +23,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import QUERY, STORE, Field, location_field
 from crdtsync.hub.stages.merge import starts
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
+from crdtsync.hub.stages.merge.doubted_counts import HELD
 from crdtsync.hub.stages.merge.lost_updates import is_number, lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
@@ -272,7 +273,9 @@ def _note(store: State, record: str, merged: Merged, name: str, spec: Field) -> 
 def _account_notes(store: State, record: Record, links: dict[str, LinkInfo], name: str) -> Iterator[str]:
     """What is unexplained about a level in each system, and what became of the last such difference."""
     for prefix, link in links.items():
-        if record.merged.open_conflict(doubt := doubt_name(name, link.name)):
+        if (kind := record.merged.open_conflict(doubt := doubt_name(name, link.name))) == HELD:
+            yield f"The level in {link.system} may be a count. It is compared once all sources are read again."
+        elif kind:
             yield f"The level in {link.system} may be a count: conflict {record.merged.conflicts[doubt].id} is open."
         if (account := stored_accounts(store, record.entity, prefix, record.key).get(name)) is None:
             continue

@@ -5,6 +5,7 @@ A first count that waits for the commit is included.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Sequence
 
 from crdtsync.hub.records.record import Record
@@ -40,9 +41,14 @@ def level_at_count(work: Work, record: Record, names: Sequence[str]) -> int:
 
 def level_at(work: Work, record: Record, name: str, moment: float) -> int:
     """Without the movements after a time that follows the latest count.  It reads all the ledger's entries."""
+    return level_of(work, record, name) - sum(movements_after(work, record, name, moment))
+
+
+def movements_after(work: Work, record: Record, name: str, moment: float, until: float = math.inf) -> list[int]:
+    """Return their amounts, oldest first."""
     entries = work.state.bucket.map(record.name).ledger(name).entries
-    later = sum(entry["amount"] for entry in entries if "id" in entry and entry["at"].timestamp() > moment)
-    return level_of(work, record, name) - later
+    dated = sorted((entry["at"].timestamp(), entry["amount"]) for entry in entries if "id" in entry)
+    return [amount for at, amount in dated if amount and moment < at <= until]
 
 
 def is_counted(record: Record, name: str) -> bool:

@@ -19,7 +19,7 @@ from crdtsync.hub.rules.privacy import dependents
 from crdtsync.hub.runtime import continuity, counters, merging
 from crdtsync.hub.spec import Entity, Field, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.merge import doubted_counts, level_conflicts
+from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.stages.sagas import changes as saga_changes
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import retirement
@@ -259,11 +259,11 @@ def drop_leftovers(pipeline: Pipeline) -> None:
             flow_conflicts.lapse(store, id, "The flow was removed.")
         elif row["kind"] in ("deletions", "restore") and row["flow"] in routes.keys() - read:
             flow_conflicts.lapse(store, id, "The flow no longer reads its system.")
-        elif row["kind"] == level_conflicts.KIND and not (doubted_counts.is_doubt(row) or _is_judged(pipeline, row)):
+        elif row["kind"] == level_conflicts.KIND and not _is_judged(pipeline, row):
             flow_conflicts.lapse(store, id, "No flow writes this level to the system any more.")
 
 
 def _is_judged(pipeline: Pipeline, conflict: dict[str, Any]) -> bool:
     place = (conflict["sides"][0]["system"], conflict["entity"])
     routes = (route for route in pipeline.routes.values() if (route.flow.system, route.flow.entity) == place)
-    return any(conflict["field"] in route.offers for route in routes)
+    return level_conflicts.is_about_count(conflict) or any(conflict["field"] in route.offers for route in routes)

@@ -11,14 +11,14 @@ from crdtsync.hub.kit.trace_context import TraceMark
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.claims import Claims
-from crdtsync.hub.records.merged import Merged, Winner
+from crdtsync.hub.records.merged import Merged, Winner, doubt_name
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import counters, undoing
 from crdtsync.hub.runtime.upkeep import pieces
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import overlaps
 from crdtsync.hub.stages.kept import erasure
-from crdtsync.hub.stages.merge import doubted_counts, level_conflicts, oversold, starts
+from crdtsync.hub.stages.merge import level_conflicts, oversold, starts
 from crdtsync.hub.stages.merge.lost_updates import set_lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.merge.publishing import publish
@@ -35,8 +35,8 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
     if "undo" in request:
         undoing.carry_out(pipeline, request)
     elif "resolve" in request:
-        always = request.get("always", False)
-        resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"], always=always)
+        options = {name: request[name] for name in ("always", "given_at") if name in request}
+        resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"], **options)
     elif "starts" in request:
         resolve_starts(pipeline, request["starts"], request["side"], request["by"], request["reason"])
     elif "counter" in request:
@@ -51,8 +51,13 @@ def _is_former(pipeline: Pipeline, entity: str) -> bool:
     return entity not in pipeline.config.whole.entities and pipeline.state.has_had(entity)
 
 
-def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, always: bool = False) -> None:
-    """Decide an open conflict.  A value that does not fit leaves it open, with the reason."""
+def resolve(
+    pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, always: bool = False, given_at: float = 0
+) -> None:
+    """Decide an open conflict.  A value that does not fit leaves it open, with the reason.
+
+    `given_at` is when a person has given the value, unless they have chosen a side.
+    """
     with pipeline.work() as work:
         row = work.get(state.OPEN_CONFLICTS + id)
         # The main hub also asks about the migrations of its partitions' tables.
@@ -63,11 +68,8 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, al
         if flow_conflicts.is_about_flow(row):
             flow_conflicts.resolve(pipeline.state, row, value, by, reason, always=always)
             return
-        if doubted_counts.is_doubt(row):
-            resolve_doubt(pipeline, work, row, value, by, reason)
-            return
         if row["kind"] == level_conflicts.KIND:
-            level_conflicts.resolve(work, row, value, by, reason)
+            _resolve_level(pipeline, work, row | {"value": value, "by": by, "reason": reason}, given_at)
             return
         merger, record, name = pipeline.mergers[row["entity"]], work.record(row["entity"], row["key"]), row["field"]
         try:
@@ -105,11 +107,26 @@ def resolve_starts(pipeline: Pipeline, ids: list[str], side: str, by: str, reaso
                 pipeline.mergers[row["entity"]].starts.resolve(work, record, row, values[side], by, reason)
 
 
-def resolve_doubt(pipeline: Pipeline, work: Work, row: dict[str, Any], value: Any, by: str, reason: str) -> None:
-    """Decide whether a database's level was a count."""
+def _resolve_level(pipeline: Pipeline, work: Work, row: dict[str, Any], given_at: float) -> None:
+    """`row` has the answer.  A level that a person has given is a count of that moment, even if a side has it too."""
+    value, key, now = row["value"], state.OPEN_CONFLICTS + row["id"], work.clock.time()
+    if type(value) is not int:
+        refusal = f"The resolution by {row['by']} was refused: a level needs a whole number."
+        work.late[key] = work.get(key) | {"reason": refusal}
+        return
+    ours, answered = row["sides"][1], min(max(given_at or now, row["time"]), now)
+    side = None if given_at else next((each for each in (ours, *row["sides"]) if each["value"] == value), None)
+    if not level_conflicts.is_about_count(row):
+        outcome = {"status": "resolved", "winner": side["system"] if side else "", "closed": answered}
+        work.late |= {state.CLOSED_CONFLICTS + row["id"]: row | outcome, key: None}
+        return
     merger, record = pipeline.mergers[row["entity"]], work.record(row["entity"], row["key"])
-    if (at := doubted_counts.resolve(merger.conflicts, record, row, value, by, reason)) is not None:
+    slot = doubt_name(row["field"], row["link"])
+    merger.conflicts.close(record, slot, "resolved", value, by=row["by"], reason=row["reason"])
+    record.touch(())
+    if side is not ours:
         record.cause.correlation, record.cause.system = row["correlation"], RESOLUTION
+        at = side["time"] if side else answered
         record.cause.time = merger.overrule(work, record, row["field"], value, at, is_dated=True)
 
 
@@ -152,14 +169,21 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
 def _erase_examples(pipeline: Pipeline, entity: str, keys: set[str]) -> None:
     """Those with which questions about a flow show a record.  Each begins with its key."""
     rows, starts = pipeline.state.rows, tuple(f"{key}: " for key in keys)
+    names = {f"{entity}:{key}" for key in keys}
     for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS):
         for id, row in list(rows.items(prefix)):
             effects = [
                 effect | {"examples": [each for each in effect["examples"] if not f"{each}: ".startswith(starts)]}
                 for effect in (row.get("effects", ()) if row["entity"] == entity else ())
             ]
-            if effects and effects != row["effects"]:
-                rows.put(prefix + id, row | {"effects": effects})
+            sides = [
+                side | {"results": [each for each in side["results"] if each["record"] not in names]}
+                if "results" in side
+                else side
+                for side in row["sides"]
+            ]
+            if effects and (effects, sides) != (row["effects"], row["sides"]):
+                rows.put(prefix + id, row | {"effects": effects, "sides": sides})
     for flow in (flow for flow in pipeline.config.flows_about(entity) if flow.outbound):
         claims = Claims(pipeline.state, flow)
         claims.put({key: replace(claim, example="") for key, claim in claims.of(list(keys)).items() if claim.example})

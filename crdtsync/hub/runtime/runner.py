@@ -117,6 +117,7 @@ class Hub:
         self.context = WorkerContext(config, self.pipeline.state, self.pipeline.stats)
         self.partitions: PartitionHost | None = None  # runs those of the file's partitions that this node holds
         self._adopt()
+        heartbeats.adopt_former_cluster(self.pipeline.state)
         expect_witnesses(config, self.pipeline.state, self.context.witnesses)
         self._coordination = coordination_for(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}

@@ -52,6 +52,7 @@ OPEN_CONFLICTS = ROOT + "open/"  # + id
 CLOSED_CONFLICTS = ROOT + "conflicts/"  # + id
 DEAD_LETTERS = ROOT + "dead/"  # + id
 DOCUMENTS = ROOT + "documents/"  # + digest of flow and document: the movements that an order has posted
+WENT_BACK = ROOT + "went-back/"  # + flow of movements: when its database was last found to have lost writes
 REREADS = ROOT + "rereads/"  # + system/digest: [flow, reference, request id] of a document to fetch again
 CONTESTED = ROOT + "contested/"  # + the same: [flow, reference, its time], to fetch once a failed node is back
 ALIASES = ROOT + "aliases/"  # + digest of flow and alias: {key: reference}

@@ -165,7 +165,7 @@ def test_a_forgotten_write_is_not_booked_although_the_product_has_sold_since(wor
         world.sync()
     settle(world)
     (conflict,) = world.conflicts()
-    assert "before its node failed or its state was restored" in conflict["cause"]
+    assert "which of its own writes have arrived" in conflict["cause"]
     assert world.level() == 41
 
 

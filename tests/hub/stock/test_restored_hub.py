@@ -7,6 +7,7 @@ import pytest
 import crdtsync
 from crdtsync.hub.operations import actions
 from crdtsync.hub.stages.core.restores import RESTORED
+from crdtsync.hub.stages.merge.doubted_counts import HELD_LEVELS
 from crdtsync.hub.store import state
 from tests.hub.helpers import ready, rows, until
 from tests.hub.identity.support import until_healthy
@@ -65,6 +66,7 @@ def test_its_own_level_supersedes_no_offline_sale(erp, hub, tmp_path, was_writte
     with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:
         store, ledger = running.pipeline.state, node.map("product:A").ledger("stock")
         until(has_recovered)
+        until(lambda: not rows(running, HELD_LEVELS))
         assert ledger.counted_at.timestamp() < sold_at
         ledger.post("online", -2, at=sold_at)
         ledger.post("offline", -10, at=sold_at)

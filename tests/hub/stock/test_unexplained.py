@@ -352,9 +352,10 @@ def test_a_write_without_an_answer_is_never_booked_as_an_adjustment(stocked, sho
     world.channels["shop"].deliver(["A"])
     shop.forget_answers()
     shop.sell("A", sold)
+    found = shop.level("A")
     world.restart()
     world.deliver()
-    assert shop.level("A") <= 50 + amount
+    assert shop.level("A") == (50 + amount if found == 50 else found)  # a level in doubt waits for the orders
     for _ in range(3):
         world.wait()
     assert shop.level("A") == world.level() == 50 + amount - sold

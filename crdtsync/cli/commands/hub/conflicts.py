@@ -97,7 +97,8 @@ def show(store: State, output: str, id: str, partition: int | None) -> None:
     from crdtsync.hub.operations.views import find_conflict
 
     row = find_conflict(_state_of(store, partition), id)
-    Printer(output).one(row, _flow_conflict_lines(row) if row["flow"] else _field_conflict_lines(row))
+    lines = _flow_conflict_lines(row) if row["flow"] else _field_conflict_lines(row)
+    Printer(output).one(row, [*lines, *_result_lines(row)])
     if output == "table" and row["status"] == "open":
         choice = "--value COUNT" if row["kind"] == "negative" else "(--side SIDE | --value VALUE)"
         choice = "--side SIDE" if row["flow"] or row["kind"] == "creation" else choice
@@ -106,6 +107,20 @@ def show(store: State, output: str, id: str, partition: int | None) -> None:
         say(f"To settle it: crdtsync hub conflicts resolve {id} {choice} --reason TEXT")
         if row["kind"] == "start":
             say("With --all, that side is chosen in every row in which this counter differed.")
+        if row["kind"] == "unexplained":
+            say("A --value is a count made now: the level becomes exactly that, and only later movements change it.")
+
+
+def _result_lines(row: Row) -> Iterator[str]:
+    """Yield for each answer what the systems have now, and what they will have."""
+    for side in (side for side in row["sides"] if side.get("results") and row["status"] == "open"):
+        cells = []
+        for each in side["results"]:
+            now = ", ".join(f"{system} {as_json(value)}" for system, value in each["now"].items())
+            cells.append([each["record"], each["field"] or "(the row)", now, as_json(each["value"])])
+        yield from ("", safe(f"With --side {side['system']}:"), *table(cells, ("record", "field", "now", "afterwards")))
+        if side.get("more"):
+            yield f"Further results that are not listed: {side['more']:,}."
 
 
 def _field_conflict_lines(row: Row) -> list[str]:

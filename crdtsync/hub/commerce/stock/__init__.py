@@ -15,7 +15,8 @@
 - Orders from before an account's first level do not move it.  The account of a product that the hub creates starts from
   the level that was sent, and takes orders before the answer comes.
 - A write that may or may not have been applied leaves a *doubt*, and so does a level that differs when its account is
-  opened.  A difference that the hub's own write may have caused is never booked.
+  opened, or after a restore or a failover.  While such a level differs, it is not written.  The difference is never
+  booked: it is exactly an amount that the hub may have written, or the flow corrects it, or a person is asked.
 - An adjustment's id is derived from the account, so a standby that has missed a verdict does not book it again.
 - A conflict's sides never change, or a person would decide about an amount that they have not seen.
 - A webhook that differs from the polled document of its version is fetched after the next poll.

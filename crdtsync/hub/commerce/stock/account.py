@@ -11,6 +11,7 @@ The structs are stored as lists of their fields, so only append.
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from functools import reduce
 from typing import Any, Literal, NamedTuple
 
@@ -20,6 +21,7 @@ from msgspec.structs import replace
 from crdtsync.hub.commerce.stock.documents import AMOUNT_MAX
 
 DIFFERENCES_MAX = 16
+AMOUNTS_MAX = 64  # of a doubt
 WRITES_MAX = 32  # whose times are kept
 ESTIMATES = 3  # that a product which never rests needs for a verdict
 ESTIMATES_MAX = 10  # where each of them may be due to an order that was cancelled before it was read
@@ -50,13 +52,27 @@ class Verdict(Struct, array_like=True, gc=False):
     time: float
 
 
-class Doubt(Struct, array_like=True, gc=False):
-    """How far the shop's level may differ through the hub's own doing, as after a lost answer."""
+class Doubt(Struct, array_like=True):
+    """The shop may have got an amount from the hub that the expected level lacks, as after a lost answer."""
 
     lowest: int
     highest: int
     since: float
     stirred: float  # when the account last changed.  Until that is past, a sale may hide the difference
+    others: list[int] = []  # the further amounts that are possible
+    lost_until: float = 0  # after a restore or a failover, the hub's writes up to this time are unknown
+    stock: int | None = None  # what the ledgers had at that time, when the hub last looked
+    is_of_write: bool = False  # an attempt went unanswered.  Otherwise the doubt may be only about a first level
+    is_asked: bool = False  # the account's conflict is about it
+
+    @property
+    def amounts(self) -> set[int]:
+        return {0, self.lowest, self.highest, *self.others}
+
+    def allow(self, amounts: Iterable[int]) -> None:
+        """Replace the possible amounts.  One for which there is no room leads to a question if it is the true one."""
+        kept = sorted(sorted({0, *amounts}, key=abs)[:AMOUNTS_MAX])
+        self.lowest, self.others, self.highest = kept[0], kept[1:-1], kept[-1]
 
 
 class Suspicion(Struct, array_like=True, gc=False):
@@ -75,7 +91,6 @@ class Lasting(NamedTuple):
     seen: float
     at: float
     is_late: bool
-    is_doubtful: bool  # the hub may have caused it
     since: float  # the earliest time at which it can have arisen
 
 
@@ -116,7 +131,12 @@ class Account(Struct, array_like=True):
         """Infinite if there is nothing to judge."""
         if self.differences:
             return self.differences[0].seen
-        return self.doubt.stirred if self.doubt else math.inf
+        return self.doubt.stirred if self.doubt and not self.doubt.is_asked else math.inf
+
+    @property
+    def is_held(self) -> bool:
+        """Whether nothing may be written, because the hub does not know what the shop has received."""
+        return self.doubt is not None and (self.doubt.is_asked or self.unexplained != self.disputed)
 
     # -- what happens in the shop
 
@@ -185,8 +205,6 @@ class Account(Struct, array_like=True):
         wanted = min(level + target - self.expected, ceiling)
         if level <= ceiling:  # a count has taken away what the shop has lost too
             wanted = max(wanted, level)
-        if self.doubt is not None and wanted > max(level, target):
-            wanted = max(level, target, wanted - self.doubt.highest)
         return wanted if least is None else max(wanted, min(level, least))
 
     def _change_since(self, counted_at: float) -> int:
@@ -219,10 +237,33 @@ class Account(Struct, array_like=True):
             self.differences += [part for part in parts if part.amount]
         return self.differences != before
 
-    def add_doubt(self, amount: int, now: float) -> None:
-        """The shop may differ by this amount through the hub's own doing.  That is never booked as an adjustment."""
-        lowest, highest = (self.doubt.lowest, self.doubt.highest) if self.doubt else (0, 0)
-        self.doubt = Doubt(lowest + min(amount, 0), highest + max(amount, 0), now, now)
+    def add_doubt(self, amount: int, now: float) -> Doubt:
+        """Note that the shop may or may not have got this amount.  It is never booked as an adjustment."""
+        doubt = self.doubt = replace(self.doubt, since=now, stirred=now) if self.doubt else Doubt(0, 0, now, now)
+        doubt.allow(each + extra for each in doubt.amounts for extra in (0, amount))
+        return doubt
+
+    def take_received(self, target: int) -> bool:
+        """Accept a difference that is exactly an amount in doubt, and is still due.  Returns whether there was one.
+
+        That only ever spares a write.  An unread sale can feign such a difference, so the doubt stays until the wait.
+        """
+        if (doubt := self.doubt) is None:
+            return False
+        amount = self.unexplained - (0 if doubt.is_asked else self.disputed)
+        if not amount or amount not in doubt.amounts or _towards_zero(amount, target - self.expected) != amount:
+            return False
+        doubt.allow(each - amount for each in doubt.amounts)
+        self.expected, self.disputed = self.expected + amount, self.unexplained - amount
+        self.differences, self.estimates, self.differs_since = [], [], 0
+        return True
+
+    def end_doubt(self, until: float) -> None:
+        """End it if the level has rested since before `until`, the time up to which all orders have been read."""
+        if (doubt := self.doubt) and not doubt.is_asked:
+            has_rested = not self.differences and doubt.stirred <= until
+            if has_rested or (self.differs_since or until) > doubt.since + DOUBT_SECONDS:
+                self.doubt = None
 
     def suspect(self, reason: Literal["erased", "unknown order"], units: int, now: float) -> None:
         earlier = self.suspicion.most if self.suspicion and now < self.suspicion.since + DOUBT_SECONDS else 0
@@ -232,17 +273,6 @@ class Account(Struct, array_like=True):
         found = self.suspicion
         is_near = found is not None and lasting.seen < found.since + DOUBT_SECONDS
         return found.reason if found and is_near and abs(lasting.amount) <= found.most else ""
-
-    def _is_doubtful(self, amount: int, seen: float, until: float) -> bool:
-        """For an amount that has lasted.  What it matches of the doubt is used up."""
-        if (doubt := self.doubt) is None or seen > doubt.since + DOUBT_SECONDS:
-            self.doubt = None
-            return False
-        if is_doubtful := doubt.lowest <= amount <= doubt.highest:
-            doubt.lowest, doubt.highest = doubt.lowest - min(amount, 0), doubt.highest - max(amount, 0)
-        if not self.differences and doubt.stirred <= until:
-            self.doubt = None
-        return is_doubtful
 
     # -- judging
 
@@ -264,13 +294,12 @@ class Account(Struct, array_like=True):
             young.append(replace(max(old, key=lambda each: abs(each.amount)), amount=total - amount, seen=now))
         self.differences, self.expected = young, self.expected + amount
         seen = max((each.seen for each in old), default=0)
-        is_doubtful = self._is_doubtful(amount, seen, until)
-        since, self.differs_since = self.differs_since, self.differs_since if young else 0
+        since, self.differs_since = self.differs_since, (now if amount else self.differs_since) if young else 0
         if not amount:
             return None
         uncounted = _towards_zero(amount, sum(each.amount for each in old if each.at > counted_at))
         at = max(each.at for each in old)
-        return Lasting(amount, uncounted, seen, at, all(each.is_late for each in old), is_doubtful, since or at)
+        return Lasting(amount, uncounted, seen, at, all(each.is_late for each in old), since or at)
 
     def _waits_needed(self, amount: int, old: list[Difference], young: list[Difference], until: float) -> int:
         """While a product sells, an order that was read only after it had changed again can feign a difference."""
@@ -313,6 +342,8 @@ class Account(Struct, array_like=True):
         """Accept the disputed amount, as `take_lasting` does.  Returns it."""
         amount, self.disputed, self.conflict = self.disputed, 0, ""
         self.expected += amount
+        if self.doubt is not None and self.doubt.is_asked:
+            self.doubt = None if amount else replace(self.doubt, is_asked=False, since=self.doubt.stirred)
         return amount
 
 

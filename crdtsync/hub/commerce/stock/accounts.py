@@ -18,6 +18,7 @@ from crdtsync.hub.kit import codec
 from crdtsync.hub.records.ledger_reads import is_counted
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.merge.doubted_counts import is_in_doubt
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State, accounts_prefix
@@ -82,12 +83,24 @@ class Accounts:
             record = work.record(self._route.flow.entity, name.partition(":")[2])
             if any(each.level and not is_counted(record, field) for field, each in self.follow(work, record).items()):
                 record.touch(())  # it may be the opening level of a location that has started from nothing
+            elif is_in_doubt(record, self._route.mapper.fields.ledgers):
+                record.touch(())  # the systems may agree now
 
     def _end(self, work: Work, record: Record, name: str) -> None:
         account = self.of(work, record).pop(name)
-        if account.conflict:
-            record.rows |= lapsed_conflict(work, account.conflict, "The system no longer has this level.")
+        record.rows |= self.lapsed(work, account, "The system no longer has this level.")
         self.save(work, record)
+
+    def owns(self, conflict: dict[str, Any]) -> bool:
+        """An account can also wait for the answer about another system's level."""
+        return bool(conflict["sides"][0]["system"] == self._route.flow.system)
+
+    def lapsed(self, work: Work, account: Account, reason: str) -> dict[str, Any]:
+        """Return the rows that close an account's own conflict, if it has an open one."""
+        if (row := work.get(state.OPEN_CONFLICTS + account.conflict)) is None or not self.owns(row):
+            return {}
+        closed = row | {"status": "lapsed", "reason": reason, "closed": work.clock.time()}
+        return {state.OPEN_CONFLICTS + row["id"]: None, state.CLOSED_CONFLICTS + row["id"]: closed}
 
     def _observe(self, work: Work, record: Record, link: Link, name: str) -> None:
         accounts, level, now = self.of(work, record), link.known[name], work.clock.time()
@@ -166,11 +179,3 @@ def basis_of(record: Record, link: Link, name: str) -> list[Any]:
     """An account ends with its record, and with a write that it has missed, as under another hub file."""
     written = link.written.get(name)
     return [float(record.merged.deleted_at), None if written is None else written.value]
-
-
-def lapsed_conflict(work: Work, id: str, reason: str) -> dict[str, Any]:
-    """The rows that close a conflict, if it is still open."""
-    if (row := work.get(state.OPEN_CONFLICTS + id)) is None:
-        return {}
-    closed = row | {"status": "lapsed", "reason": reason, "closed": work.clock.time()}
-    return {state.OPEN_CONFLICTS + id: None, state.CLOSED_CONFLICTS + id: closed}

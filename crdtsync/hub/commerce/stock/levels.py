@@ -8,10 +8,12 @@ from crdtsync.hub.commerce.stock.account import WRITES_MAX, Account
 from crdtsync.hub.commerce.stock.accounts import Accounts, ByField, basis_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
-from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_at_count, level_of
+from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_at, level_at_count, level_of
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.extension import Levels
+from crdtsync.hub.stages.core.restores import RESTORED
+from crdtsync.hub.stages.merge.doubted_counts import is_in_doubt
 from crdtsync.hub.store.links.edit import Snapshot
 from crdtsync.hub.store.links.intent import Intent
 from crdtsync.hub.store.links.link import Link
@@ -24,12 +26,17 @@ class LevelWrites:
         self._route, self.accounts = route, Accounts(route)
         self.waiting: dict[str, float] = {}  # by key, since when a record has something to judge
         self.disputed: dict[str, list[str]] = {}  # by key, the ids of a record's open conflicts
+        self.uncompared: set[str] = set()  # the keys of the records that are held since a restore or a failover
+        self.taken_over_until = 0.0  # a level that has differed by then may have writes of a node that has failed
 
     def note(self, key: str, accounts: ByField) -> None:
-        """Keep `waiting` and `disputed` up to date."""
+        """Keep `waiting`, `disputed` and `uncompared` up to date."""
         self.waiting.pop(key, None)
         self.disputed.pop(key, None)
+        self.uncompared.discard(key)
         for account in accounts.values():
+            if account.doubt and account.doubt.lost_until and account.is_held:
+                self.uncompared.add(key)
             if (since := account.waits_since) < self.waiting.get(key, math.inf):
                 self.waiting[key] = since
             if account.conflict:
@@ -39,20 +46,51 @@ class LevelWrites:
         if not self.accounts.are_kept(work):
             return {}
         accounts = self.accounts.follow(work, record)
-        self.note(record.key, accounts)
         levels: Levels = {}
+        has_lapsed = False
         for name, offer in self._route.offers.items() if record.merged.exists else ():
             if (target := offer.level_in(record.merged.values)) is None:
                 continue
             account = accounts.get(name)
+            if account is not None and link.intent is None:
+                self.compare(work, record, name, account)
             if account is not None and account.conflict and self.has_lapsed(work, record, name, account):
-                self.waiting[record.key] = 0
+                has_lapsed = True
             if target <= 0 and not any(is_counted(record, each) for each in offer.ledgers):
                 levels[name] = None  # that nobody has counted a location does not show that it is empty
             elif account is not None and link.intent is None:
                 self._follow_count(work, record, name, account, target)
-                levels[name] = None if target == account.expected else self._level(work, record, link, name, account)
+                is_due = target != account.expected and not (account.is_held or is_in_doubt(record, offer.ledgers))
+                levels[name] = self._level(work, record, link, name, account) if is_due else None
+        self.note(record.key, accounts)
+        if has_lapsed:
+            self.waiting[record.key] = 0
         return levels
+
+    def compare(self, work: Work, record: Record, name: str, account: Account) -> None:
+        """Compare a level that differs with what the hub may have written there without knowing."""
+        if not account.unexplained:
+            return
+        doubt, lost_until = account.doubt, max(work.state.rows.get(RESTORED, 0), self.taken_over_until)
+        if 0 < account.differs_since <= lost_until and not (doubt and doubt.lost_until >= lost_until):
+            doubt = account.add_doubt(0, work.clock.time())
+            doubt.lost_until, doubt.stock = lost_until, None
+        if doubt is None:
+            return
+        target, ledgers = self.target(work, record, name), self._route.offers[name].ledgers
+        if doubt.lost_until:
+            stock = sum(level_at(work, record, each, doubt.lost_until) for each in ledgers)
+            if stock != doubt.stock:  # the hub has learned more of the lost time, and may have written that then
+                doubt.stock = stock
+                doubt.allow([*doubt.amounts, target - account.expected])
+                self.accounts.save(work, record)
+        if account.take_received(target):
+            self.accounts.save(work, record)
+
+    def target(self, work: Work, record: Record, name: str) -> int:
+        """Return the level that the ledgers give the shop.  The merged record may lack an order of the account."""
+        offer = self._route.offers[name]
+        return offer.level(sum(level_of(work, record, each) for each in offer.ledgers))
 
     def _follow_count(self, work: Work, record: Record, name: str, account: Account, target: int) -> None:
         offer = self._route.offers[name]
@@ -69,9 +107,8 @@ class LevelWrites:
         return not account.disputed or account.verdict is None or account.verdict.at <= counted
 
     def _level(self, work: Work, record: Record, link: Link, name: str, account: Account) -> int | None:
-        """It asks the ledgers, since the merged record may lack an order that the account has."""
         offer, written = self._route.offers[name], link.written.get(name)
-        target = offer.level(sum(level_of(work, record, each) for each in offer.ledgers))
+        target = self.target(work, record, name)
         if written is not None and written.value == target != written.stored == account.level:
             return None  # the system has made another level of this one, and would do so again
         counted = counted_at(work, record, offer.ledgers) if account.unexplained else 0
@@ -114,20 +151,12 @@ def _may_have_created(intent: Intent, result: Result) -> bool:
 
 
 def _note_write(account: Account, intent: Intent, result: Result, change: int, found: int | None, now: float) -> None:
-    """`change` is what the write was to add to the level, and `found` what the level has gained by the answer.
-
-    A write without a certain outcome counts as applied if the level is the written one.  Otherwise assume what leaves
-    the shop with less.
-    """
+    """`change` is what the write was to add to the level, and `found` what the level has gained by the answer."""
     if result.status == "ok" or result.overtaken:
         account.expected, account.lacks_count = account.expected + change, False
-        if intent.failed:  # a sale may have restored the level that the repeat has compared
-            account.add_doubt(change, now)
         if found is not None and found != change and not result.overtaken:  # the system's own form of the level
             account.add_doubt(found - change, now)
-    elif intent.failed or (found and len(intent.values) > 1):  # an earlier attempt, or a part, may have been applied
-        if found and (found == change or change > 0):
-            account.expected += change
-            account.add_doubt(-change, now)
-        else:
-            account.add_doubt(change, now)
+    elif found and len(intent.values) > 1 and not intent.failed:  # a part may have been applied
+        account.add_doubt(change, now)
+    if intent.failed:  # even if the repeat was applied, since a sale may have restored the level that it has compared
+        account.add_doubt(change, now).is_of_write = True

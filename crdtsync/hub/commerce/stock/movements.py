@@ -86,7 +86,7 @@ class MovementReader(BulkReader):
             return reading.finding("ignored")
         filtered = not is_gone and not self._route.mapper.matches(event.data)
         try:
-            document = self._documents.read(event.data, time_of(reading), empty=is_gone or filtered)
+            document = self._documents.read(event.data, time_of(work, reading), empty=is_gone or filtered)
         except Invalid:
             if filtered:
                 return reading.finding("filtered")
@@ -105,16 +105,37 @@ class MovementReader(BulkReader):
             if arrival.version == posted.version:
                 self._read_again_if_different(work, document, posted, arrival)
             return reading.finding("unchanged")
+        if posted is not None and self._route.exact and not (is_gone or filtered or arrival.origin.attempts):
+            self._refuse_reused_id(work, document, posted, arrival)
         if posted is None and self._spec.location and not (flow.backfill or arrival.origin.baseline):
             self._note_unknown_order(work, document)
         records = self._post(work, row_key, document, posted, arrival)
         return reading.finding("applied" if records else "unchanged", records)
 
+    def _refuse_reused_id(self, work: Work, document: Document, posted: Posted, arrival: Arrival) -> None:
+        """A restore sets sequences back, so a new document would pass for the correction of one that it has lost."""
+        went_back, booked = (
+            work.cached(state.WENT_BACK + self._flow.name),
+            [each for each in posted.lines if each.amount],
+        )
+        if not (went_back and booked) or max(each.time for each in booked) >= went_back:
+            return
+        is_other = self._differs(work, document, posted, arrival)
+        is_later = bool(self._spec.at or arrival.origin.kind == "stream") and document.time > booked[-1].time + 1
+        if (is_other or is_later) and (arrival.event.type == "insert" or arrival.origin.kind == "scan"):
+            raise Invalid(
+                f"{self._flow.system} was restored, and the hub has booked another document with this id. If this one "
+                "is new, enter it again and drop this letter. If it corrects the earlier one, replay this letter."
+            )
+
+    def _differs(self, work: Work, document: Document, posted: Posted, arrival: Arrival) -> bool:
+        wanted = self._wanted(work, document, lines := self._lines_of(work, posted), arrival.time)
+        return any(wanted.get(place, _Wanted()).amount != lines[place].amount for place in lines)
+
     def _read_again_if_different(self, work: Work, document: Document, posted: Posted, arrival: Arrival) -> None:
         """A webhook with the version that a poll has read may be older, or show an edit that has kept the version."""
-        flow, ref, lines = self._flow, arrival.event.ref, self._lines_of(work, posted)
-        wanted = self._wanted(work, document, lines, arrival.time)
-        if ref is not None and any(wanted.get(place, _Wanted()).amount != lines[place].amount for place in lines):
+        flow, ref = self._flow, arrival.event.ref
+        if self._differs(work, document, posted, arrival) and ref is not None:
             row_key = f"{state.REREADS}{flow.system}/{state.digest(flow.name, ref)}"
             work.late[row_key] = [flow.name, ref, work.clock.unique_id()]
 

@@ -21,6 +21,8 @@ from crdtsync.hub.records.record import PostedMovement, Record, Source
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.spec import Movements
+from crdtsync.hub.stages.core.restores import lost_since
+from crdtsync.hub.store import state
 
 
 class Booking(NamedTuple):
@@ -60,7 +62,7 @@ class NewDocuments:
         if arrival.duplicate or event.error or event.erase:
             return None
         try:
-            return self._booking.documents.read(event.data, time_of(reading), empty=event.deleted)
+            return self._booking.documents.read(event.data, time_of(self._work, reading), empty=event.deleted)
         except Invalid:
             return None
 
@@ -125,8 +127,17 @@ class NewDocuments:
         return times[0] < at <= times[1]
 
 
-def time_of(reading: Reading) -> float:
-    """Of a document that has no time of its own.  One that a first backfill finds is part of every count."""
-    origin = reading.arrival.origin
-    is_undated = origin.baseline and reading.flow.name in origin.filling and reading.arrival.event.time is None
-    return LONG_AGO if is_undated else reading.arrival.time
+def time_of(work: Work, reading: Reading) -> float:
+    """Return the time of a document that has none of its own.
+
+    One that a first backfill finds is part of every count.  One that a later backfill finds is from a gap, and so is
+    older than all that the log still has.
+    """
+    origin, flow = reading.arrival.origin, reading.flow.name
+    if not origin.baseline or reading.arrival.event.time is not None:
+        return reading.arrival.time
+    if flow in origin.filling:
+        return LONG_AGO
+    backfill = work.cached(state.BACKFILLS + flow)
+    is_running = backfill is not None and backfill["finished"] is None
+    return (lost_since(work.state.rows, flow) or backfill["started"]) if is_running else reading.arrival.time

@@ -7,6 +7,7 @@
 | of a record that does not exist               | a dead letter, which is replayed once the record exists       |
 | of a record without a level                   | a dead letter                                                 |
 | from before its record's first level          | added to that level, which cannot have known of it            |
+| that a restored hub has forgotten             | part of a first level that the hub finds after its restore    |
 | that the first backfill finds                 | part of every count                                           |
 """
 
@@ -20,6 +21,7 @@ from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.core.restores import lost_since
 from crdtsync.hub.store.links.edit import EXISTS, TICK, Time
 
 
@@ -31,7 +33,7 @@ class Receipts:
         readers = [each for each in routes if each.flow.inbound and not (each.flow.movements or each.flow.dry_run)]
         self._own = [each for each in readers if each.flow.system == route.flow.system]
         self._shops = {each.flow.system for each in readers if not each.flow.counts}
-        self._field, self._fold_after = field, fold_after
+        self._flow, self._field, self._fold_after = route.flow.name, field, fold_after
 
     def is_archived(self, work: Work, posted: Posted | None) -> bool:
         """Whether the deletion of a receipt only tidies up its table."""
@@ -55,7 +57,9 @@ class Receipts:
                 f"The receipt is for {record.name}, which has no `{self._field}` to add to. Correct or delete the "
                 "receipt, or enter a count that includes these goods and drop this letter."
             )
+        if entered <= (lost := lost_since(work.state.rows, self._flow)):
+            return entered
         first_levels = [link.edits[EXISTS].time for link in links if EXISTS in link.edits]
-        if (count := record.merged.winners.get(self._field)) is not None and count.system in self._shops:
+        if (count := record.merged.winners.get(self._field)) is not None and count.system in self._shops and not lost:
             first_levels.append(count.time)
         return max([entered, *(time + 2 * TICK for time in first_levels)])

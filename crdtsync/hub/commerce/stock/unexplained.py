@@ -7,16 +7,17 @@ was read after that poll.  Nothing here writes to the system: a correction only 
 from __future__ import annotations
 
 import logging
+import math
 from typing import Any
 
 from crdtsync.hub.commerce.stock.account import Account, Lasting, Outcome, Verdict
-from crdtsync.hub.commerce.stock.accounts import all_accounts, lapsed_conflict
+from crdtsync.hub.commerce.stock.accounts import all_accounts
 from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit import codec
-from crdtsync.hub.mapping.offers import allocate
-from crdtsync.hub.records.ledger_reads import counted_at, level_of
+from crdtsync.hub.mapping.offers import spread
+from crdtsync.hub.records.ledger_reads import counted_at, level_at, level_of
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
@@ -24,6 +25,7 @@ from crdtsync.hub.stages.core.restores import is_before_recovery
 from crdtsync.hub.stages.inbound.rereads import fetch
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.stages.merge import level_conflicts
+from crdtsync.hub.stages.merge.doubted_counts import HELD, HELD_LEVELS, doubts_about
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import heartbeats
@@ -43,8 +45,8 @@ CONSEQUENCES = {
 QUESTIONS = {
     "erased": "A write of the hub may have erased a sale of the same moment there. ",
     "unknown order": "An order from before the hub's start has changed, and may have moved to another location. ",
-    "lost write": "The hub may have written that itself, before its node failed or its state was restored. ",
 }
+UNKNOWN_WRITES = "The hub cannot tell which of its own writes have arrived there, and writes no further level. "
 
 Row = dict[str, Any]
 
@@ -58,8 +60,8 @@ class Judge:
         chosen = {route.flow.unexplained, route.reading.flow.unexplained} - {"correct"}
         self._policy: Outcome = chosen.pop() if chosen else "correct"
         has_failed = heartbeats.has_failed_holder(pipeline.state, pipeline.config.systems[route.flow.system])
-        self._unsure_until = pipeline.clock.time() + TAKEOVER_SECONDS if has_failed else 0
-        self._has_loaded = False
+        levels.taken_over_until = pipeline.clock.time() + TAKEOVER_SECONDS if has_failed else 0
+        self._has_loaded, self._has_held = False, pipeline.state.rows.get(HELD_LEVELS + route.link_prefix, False)
         self._reports: list[tuple[Outcome, Row]] = []  # of the unit of work at hand
 
     def run(self, connector: Connector) -> bool:
@@ -68,7 +70,10 @@ class Judge:
             for key, accounts in all_accounts(self._pipeline.state, self._flow.entity, self._route.link_prefix):
                 self._levels.note(key, accounts)
             self._has_loaded = True
-        waiting = self._levels.waiting
+        waiting, rows = self._levels.waiting, self._pipeline.state.rows
+        if (has_held := bool(self._levels.uncompared)) != self._has_held:
+            rows.put(HELD_LEVELS + self._route.link_prefix, has_held)  # for the status
+            self._has_held = has_held
         if not (waiting or self._levels.disputed):
             return False
         until = self._source.orders_read_until(self._flow)
@@ -106,10 +111,15 @@ class Judge:
                 if work.link(record, self._route.link_prefix).intent is not None:
                     judged[record.key] = {}  # the answer to its write brings it back
                     continue
+                if any(mark.kind == HELD for mark in record.merged.conflicts.values()):
+                    judged[record.key] = {}  # likewise the comparison of a database's level
+                    continue
                 for name, account in accounts.items():
+                    self._levels.compare(work, record, name, account)
                     if account.conflict:
                         self._review_conflict(work, record, name, account)
                     self._judge_account(work, record, name, account, until)
+                    account.end_doubt(until)
                 self._accounts.save(work, record)
         for key, accounts in judged.items():
             self._levels.note(key, accounts)
@@ -118,13 +128,15 @@ class Judge:
     # -- one level
 
     def _judge_account(self, work: Work, record: Record, name: str, account: Account, until: float) -> None:
-        offer = self._route.offers[name]
+        offer, doubt = self._route.offers[name], account.doubt
         lasting = account.take_lasting(until, counted_at(work, record, offer.ledgers), work.clock.time())
         if lasting is None or offer.level_in(record.merged.values) is None:
             return
+        if doubt is not None and not lasting.is_late and self._judge_doubt(work, record, name, account, lasting):
+            return
         question = self._question(account, lasting)
         outcome: Outcome = "conflict" if question else self._outcome(account, lasting)
-        target = self._target(work, record, name)
+        target = self._levels.target(work, record, name)
         kept = 0 if outcome == "correct" else lasting.uncounted
         if (corrected := lasting.amount - kept) and account.level != target:
             self._log(work, record, name, "correct", corrected, _hint(lasting))
@@ -143,70 +155,107 @@ class Judge:
                 outcome if kept else "correct", amount, lasting.seen, lasting.at, work.clock.time()
             )
 
+    def _judge_doubt(self, work: Work, record: Record, name: str, account: Account, lasting: Lasting) -> bool:
+        """Compare a level of which the hub's own writes may be the cause.  Returns False if the flow's rule applies."""
+        doubt, ledgers = account.doubt, self._route.offers[name].ledgers
+        assert doubt is not None
+        surplus = account.expected + account.disputed - self._levels.target(work, record, name)
+        if not doubt.is_asked and (lasting.amount in doubt.amounts or not surplus):
+            doubt.allow(each - lasting.amount for each in doubt.amounts)
+            return True
+        if not (
+            doubt.lost_until or doubt.is_of_write or doubt.is_asked or doubt.lowest < lasting.amount < doubt.highest
+        ):
+            return False
+        is_restore = is_before_recovery(work.state.rows, doubt.lost_until or math.inf)
+        if self._policy == "correct" and not is_restore:  # after that, only the shop may show what tills have sold
+            return False
+        shared = state.digest(record.name, ledgers, doubt.lost_until if is_restore else doubt.since)[:12]
+        ids = [*(mark.id for mark in doubts_about(record, ledgers)), shared]
+        closed = list(filter(None, (work.get(state.CLOSED_CONFLICTS + id) for id in ids)))
+        answers = (row["closed"] for row in closed if row["status"] == "resolved")
+        if max([counted_at(work, record, ledgers), *answers]) >= lasting.since:
+            self._log(work, record, name, "correct", surplus, "A later count or answer has superseded that. ")
+            account.doubt = doubt if doubt.is_asked else None
+            return True
+        doubt.allow(each - lasting.amount + surplus - account.disputed for each in doubt.amounts)
+        account.dispute(surplus - account.disputed)
+        doubt.is_asked = bool(surplus)
+        account.verdict = Verdict("conflict", surplus, lasting.seen, lasting.at, work.clock.time())
+        others = (row for id in ids if (row := work.get(state.OPEN_CONFLICTS + id)) and not self._accounts.owns(row))
+        if surplus and (other := next(others, None)):  # one answer is enough for all systems
+            record.rows |= self._accounts.lapsed(work, account, "Another conflict is about this level.")
+            account.conflict = other["id"]
+        else:
+            self._open_conflict(
+                work, record, name, account, UNKNOWN_WRITES, "" if closed or account.conflict else shared
+            )
+        return True
+
     def _question(self, account: Account, lasting: Lasting) -> str:
         """Why a person has to decide whatever the flow says, if so.  The hub's own doing must not be booked."""
         reason = "" if lasting.is_late else account.suspicion_about(lasting)
-        if reason != "unknown order" and (lasting.is_late or self._outcome(account, lasting) != "adjust"):
-            return ""
-        is_unsure = lasting.since < self._unsure_until or is_before_recovery(self._pipeline.state.rows, lasting.since)
-        return QUESTIONS.get(reason or ("lost write" if is_unsure else ""), "")
+        return QUESTIONS.get(reason, "") if reason == "unknown order" or self._policy == "adjust" else ""
 
     def _outcome(self, account: Account, lasting: Lasting) -> Outcome:
-        if lasting.is_late and account.verdict is not None:
-            return account.verdict.outcome  # which takes that verdict back
-        return "correct" if lasting.is_doubtful and self._policy == "adjust" else self._policy
-
-    def _target(self, work: Work, record: Record, name: str) -> int:
-        offer = self._route.offers[name]
-        return offer.level(sum(level_of(work, record, each) for each in offer.ledgers))
+        """A late order gets the outcome of the last verdict, which takes that back."""
+        return account.verdict.outcome if lasting.is_late and account.verdict else self._policy
 
     def _adjust(self, work: Work, record: Record, name: str, amount: int, at: float, system: str, row: Row) -> None:
-        """Post a movement, in one batch with the account.  Goods that appear go to the first location."""
-        ledgers, row_key = self._route.offers[name].ledgers, self._accounts.row_key(record)
-        amounts = {ledgers[0]: amount}
-        if amount < 0:
-            taken = allocate(-amount, {each: level_of(work, record, each) for each in ledgers})
-            amounts = {each: -units for each, units in taken.items()}
-        record.cause.system = system
-        record.cause.time = work.clock.time()
-        record.cause.correlation = row["correlation"]
-        record.touch(())
-        at = max(at, counted_at(work, record, ledgers) + AFTER_COUNT)
-        for ledger, part in amounts.items():
-            work.posts.setdefault(row_key, []).append(Post(record.name, ledger, f"adjustment-{row['id']}", part, at))
+        ledgers = self._route.offers[name].ledgers
+        at, posts = max(at, counted_at(work, record, ledgers) + AFTER_COUNT), self._posts(work, record, system, row)
+        for ledger, part in spread(amount, {each: level_of(work, record, each) for each in ledgers}).items():
+            posts.append(Post(record.name, ledger, f"adjustment-{row['id']}", part, at))
             record.note_movement(ledger, part, at)
-        work.late[row_key] = self._accounts.of(work, record)
+
+    def _count(self, work: Work, record: Record, name: str, row: Row) -> None:
+        """Count the ledgers as of a person's answer, so that the shop has the level which they have given."""
+        offer, posts = self._route.offers[name], self._posts(work, record, RESOLUTION, row)
+        levels = {each: level_at(work, record, each, row["closed"]) for each in offer.ledgers}
+        changes = spread(row["value"] + offer.margin * (row["value"] > 0) - sum(levels.values()), levels)
+        for ledger, level in levels.items():
+            posts.append(Post(record.name, ledger, "", level + changes.get(ledger, 0), row["closed"], True))
+            record.cause.counts[ledger] = record.cause.source
+
+    def _posts(self, work: Work, record: Record, system: str, row: Row) -> list[Post]:
+        """Return the list of what is posted in one batch with the record's accounts."""
+        record.cause.system, record.cause.time, record.cause.correlation = system, work.clock.time(), row["correlation"]
+        record.touch(())
+        work.late[row_key := self._accounts.row_key(record)] = self._accounts.of(work, record)
+        return work.posts.setdefault(row_key, [])
 
     # -- conflicts
 
-    def _open_conflict(self, work: Work, record: Record, name: str, account: Account, hint: str = "") -> None:
+    def _open_conflict(
+        self, work: Work, record: Record, name: str, account: Account, hint: str = "", id: str = ""
+    ) -> None:
         """A conflict's sides never change, so that a person decides about the amount that they have seen."""
-        if account.conflict:
-            record.rows |= lapsed_conflict(work, account.conflict, "The difference has changed.")
-        row = self._log(work, record, name, "conflict", account.disputed, hint) if account.disputed else {"id": ""}
-        account.conflict = row["id"]
+        record.rows |= self._accounts.lapsed(work, account, "The difference has changed.")
+        if not account.disputed:
+            account.end_dispute()
+            return
+        row = self._log(work, record, name, "conflict", account.disputed, hint, id)
+        account.conflict, row["incident"] = row["id"], bool(account.doubt and account.doubt.lost_until)
 
     def _review_conflict(self, work: Work, record: Record, name: str, account: Account) -> None:
-        if work.get(state.OPEN_CONFLICTS + account.conflict) is not None:
-            if self._levels.has_lapsed(work, record, name, account):
-                reason = "The stock was counted since." if account.disputed else "The difference has gone."
-                record.rows |= lapsed_conflict(work, account.conflict, reason)
-                account.end_dispute()
-            return
         row, verdict = work.get(state.CLOSED_CONFLICTS + account.conflict), account.verdict
-        if row is None or row["status"] != "resolved" or verdict is None:  # it was removed, and nobody has decided
-            self._open_conflict(work, record, name, account)
+        has_lapsed = self._levels.has_lapsed(work, record, name, account)
+        if row is None or row["status"] != "resolved" or verdict is None:
+            if has_lapsed:
+                reason = "The stock was counted since." if account.disputed else "The difference has gone."
+                record.rows |= self._accounts.lapsed(work, account, reason)
+                account.end_dispute()
+            elif work.get(state.OPEN_CONFLICTS + account.conflict) is None:  # it has ended, and nobody has decided
+                self._open_conflict(work, record, name, account)
             return
-        has_lapsed, amount = self._levels.has_lapsed(work, record, name, account), account.end_dispute()
+        account.end_dispute()
         verdict.outcome, verdict.time = "correct", work.clock.time()
-        if row["winner"] == self._flow.system and not has_lapsed:
+        theirs, ours = row["sides"][:2]
+        if not row["winner"] and self._accounts.owns(row):
+            self._count(work, record, name, row)
+        elif row["winner"] == theirs["system"] and not has_lapsed:  # shops that share a conflict post one movement
             verdict.outcome = "adjust"
-            self._adjust(work, record, name, amount, verdict.at, RESOLUTION, row)
-        elif not row["winner"]:
-            offer = self._route.offers[name]
-            stock = sum(level_of(work, record, each) for each in offer.ledgers)
-            if change := row["value"] + offer.margin * (row["value"] > 0) - stock:
-                self._adjust(work, record, name, change, row["closed"], RESOLUTION, row)
+            self._adjust(work, record, name, theirs["value"] - ours["value"], verdict.at, RESOLUTION, row)
 
     # -- logs
 
@@ -214,7 +263,7 @@ class Judge:
         self, work: Work, record: Record, name: str, outcome: Outcome, amount: int, hint: str = "", id: str = ""
     ) -> Row:
         """Put a difference into the conflict log, or into the queue."""
-        system, target = self._flow.system, self._target(work, record, name)
+        system, target = self._flow.system, self._levels.target(work, record, name)
         size = f"{abs(amount):,} {'higher' if amount > 0 else 'lower'}"
         cause = f"The level in {system} is {size} than its orders and the ledger explain. {hint}{CONSEQUENCES[outcome]}"
         row = level_conflicts.new_row(record, system, name, self._flow.fields[name], target, target + amount, cause, id)
@@ -244,6 +293,4 @@ class Judge:
 def _hint(lasting: Lasting) -> str:
     if lasting.is_late:
         return "An order has arrived after its change of the level was judged. "
-    if lasting.is_doubtful:
-        return "A write without an answer, or an order from just before the hub watched the level, may be the cause. "
     return "" if lasting.uncounted else "A later count has superseded that. "

@@ -277,13 +277,9 @@ def _is_copy(route: Route, link: Link, gap: OpenGap, matching: int, written: int
 def doubt_counts(work: Work, route: Route, record: Record, names: list[str], gap: OpenGap) -> None:
     """Mark the edits of these ledgers, which have just been found, if the hub may have written their levels."""
     link = work.link(record, route.link_prefix)
-    for name in record.merged.values.keys() & names if _can_doubt(work, record) else ():
+    for name in names if _can_doubt(work, record) and gap.hides_edits else ():
         edit = link.edits[name]
-        if link.doubted.get(name, NEVER) >= gap.since:
-            continue  # the hub has not written the level since that one
-        had_level = (values.get(name) == edit.value for values in _values_from_elsewhere(work, route, record, gap))
-        if _hides_writes(work, route, gap) or (name in link.written and any(had_level)):
-            link.doubted[name] = edit.time
+        edit.time = link.doubted[name] = link.synced if edit.time <= gap.state_time else edit.time
 
 
 def doubt_first_values(work: Work, route: Route, record: Record, names: list[str], gap: OpenGap) -> None:

@@ -164,6 +164,7 @@ class Backfills:
         later backfill, only the log can tell the hub's increments from the application's.
         """
         follows_log = route.exact and (route.traits.scans_after_log or self._intake.resumption.was_copy(route))
+        follows_log |= bool(route.exact and route.flow.movements and backfill.complete)  # only it has their times
         has_increments = route.two_way and bool(backfill.complete) and "sum" in route.rules.policies.values()
         joining, waiting = self._joining(route), deque[tuple[Page, float]]()
         for page in worker.connector.scan(route.flow, backfill.position):

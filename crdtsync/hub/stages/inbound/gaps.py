@@ -14,6 +14,7 @@ from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.lock import FairLock
 from crdtsync.hub.stages.gate.addresses import awaits_preview
 from crdtsync.hub.stages.inbound.brakes import Brake
+from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import heartbeats, verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.state import State
@@ -57,6 +58,8 @@ class Gaps:
         if gap.kind == "restored" and read_until < self._moved_at:
             gap = Gap(gap.reason, "lost", gap.resource)
         for flow in self._flows_of(gap.resource):
+            if flow.movements and gap.kind in ("restored", "failover"):
+                self._store.rows.put(state.WENT_BACK + flow.name, self._clock.time())
             if flow.name in self.verified:
                 log.warning("%s is verified at once. %s", flow.name, reason)
                 self._note_truncation(flow, gap)

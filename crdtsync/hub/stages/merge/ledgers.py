@@ -18,14 +18,14 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.records.departures import present_key
 from crdtsync.hub.records.ledger_reads import LONG_AGO, counted_at, is_counted, level_of
-from crdtsync.hub.records.merged import Winner, doubt_name, is_parking_key
+from crdtsync.hub.records.merged import Winner, is_parking_key
 from crdtsync.hub.records.record import FirstCount, PostedMovement, Record, Source
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.stages.merge import tied_movements
 from crdtsync.hub.stages.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.stages.merge.conflicts import Conflicts
-from crdtsync.hub.stages.merge.doubted_counts import DoubtedCounts
+from crdtsync.hub.stages.merge.doubted_counts import DoubtedCounts, doubts_about
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN
 from crdtsync.hub.store.logs.change_log import Movement
@@ -69,7 +69,7 @@ class Ledgers:
         merged, stored = record.merged, work.state.bucket.map(record.name)
         ledger = stored.ledger(name)
         previous = record.cause.levels.get(name, self._last_level(record, name))
-        counts, doubted = self._doubted.split(record, name, candidates_of(merged, editors, name))
+        counts, doubted = self._doubted.split(work, record, name, candidates_of(merged, editors, name))
         if self._follow_ending(work, record, name, counts):
             return []
         count = next((one for one in reversed(counts) if one.value is not None), None)
@@ -151,7 +151,7 @@ class Ledgers:
         if stored.value.keys() > {name}:  # an empty map would be a deleted record
             stored.remove(name)
         record.first_counts.pop(name, None)
-        for slot in (name, doubt_name(name, "")):
+        for slot in [each for each in record.merged.conflicts if each.partition("@")[0] == name]:
             self._conflicts.close(record, slot, "lapsed", None, reason="The stock is no longer tracked.")
         record.merged.values[name], record.merged.winners[name] = None, Winner(edit.system, ended_at)
         record.merged_changed = True
@@ -169,6 +169,8 @@ class Ledgers:
             counted = found.timestamp()
             own = [one for one in movements if one.field == name]
             if _needs_review(counted, max(merged.time, merged.time_of(name)), own):
+                return None
+            if merged.conflicts and any(one.at <= (m.since or 0) for m in doubts_about(record, [name]) for one in own):
                 return None
             for one in own:
                 if one.amount and one.at > counted:

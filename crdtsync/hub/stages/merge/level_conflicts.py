@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.hub.records.record import Record
-from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE, Field
 from crdtsync.hub.store import state
 
@@ -39,13 +38,6 @@ def decided(row: Row, *, by_system: bool) -> Row:
     return row | outcome | {"closed": row["time"], "deadline": None}
 
 
-def resolve(work: Work, row: Row, value: Any, by: str, reason: str) -> None:
-    """`value` is that of one side, or the level that the system is to have."""
-    if type(value) is not int:
-        refusal = f"The resolution by {by} was refused: a level needs a whole number."
-        work.late[state.OPEN_CONFLICTS + row["id"]] = row | {"reason": refusal}
-        return
-    winner = next((side["system"] for side in row["sides"] if side["value"] == value), "")
-    outcome = {"status": "resolved", "value": value, "winner": winner, "by": by, "reason": reason}
-    work.late[state.CLOSED_CONFLICTS + row["id"]] = row | outcome | {"closed": work.clock.time()}
-    work.late[state.OPEN_CONFLICTS + row["id"]] = None
+def is_about_count(row: Row) -> bool:
+    """Whether a side's level is a count at the side's time.  The node that merges carries such a decision out."""
+    return "link" in row

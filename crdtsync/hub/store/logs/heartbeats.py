@@ -41,6 +41,19 @@ class Writer:
             self._written, self._written_at = news, beat["time"]
 
 
+def adopt_former_cluster(store: State) -> None:
+    """Drop the heartbeats that a backup has brought into a new cluster.  Their nodes will never come back.
+
+    The latest becomes this node's own, since it says when the state was last current.
+    """
+    beats, members = dict(store.rows.items(state.HEARTBEATS)), store.node.members()
+    if store.node.name in members and (former := beats.keys() - members.keys()):
+        if store.node.name not in beats:
+            latest = max((beats[node] for node in former), key=lambda beat: beat["time"])
+            store.rows.put(state.HEARTBEATS + store.node.name, latest | {"stopped": True, "roles": []})
+        store.rows.delete_all([state.HEARTBEATS + node for node in former])
+
+
 def times_seen(store: State) -> dict[str, float]:
     """By node, the time of its last heartbeat that has come here.  It is the `seen` of this node's heartbeat."""
     return {node: beat["time"] for node, beat in store.rows.items(state.HEARTBEATS) if node != store.node.name}

@@ -14,7 +14,7 @@ export const CAUSES = {
   review: "A change is larger than this field's limit for review.",
   error: "The field's merge policy raised an error.",
   negative: "The level is below its minimum. Count it, and enter the result.",
-  unexplained: "A shop's stock level differs from the ledger, and no order explains it. The shop's side books the difference; the hub's side takes it back.",
+  unexplained: "A system's stock level differs from the ledger, and no order explains it. Choose the level that is right, or enter a count.",
   concurrent: "Several systems edited this field at the same time, and its policy decided.",
   deletions: "Many records are gone from a system. The hub deletes none of them until a person decides.",
   restore: "A system has gone back to an earlier state. New writes flow, and the rest waits for a person.",
@@ -108,13 +108,25 @@ function sidesCard(row) {
 }
 
 function sideBody(row, side, control) {
-  if (row.flow) return [h("span.source", control, side.system), h("span", side.value)];
+  if (row.flow) return [h("span.source", control, side.system), h("span", side.value), results(row, side)];
+  if (row.kind === "unexplained") return [h("span.source", control, side.system), results(row, side) || fieldValue(row, side.value)];
   const edited = side.system === "hub" ? "in the hub before the change" : side.time ? ["edited ", ago(side.time)] : "found by a backfill";
-  return [h("span.source", control, side.system === "hub" ? "Previous value" : side.system), fieldValue(row, side.value), h("span.muted", edited)];
+  return [h("span.source", control, side.system === "hub" ? "Previous value" : side.system), fieldValue(row, side.value), h("span.muted", edited), results(row, side)];
+}
+
+/** What the systems will have after this answer, and what each has now. */
+function results(row, side) {
+  const line = (each) => h("div.result",
+    (!row.key || each.field !== row.field) && h("p", h("bdi.mono", `${each.record} ${each.field}`)),
+    h("p", h("span.muted", "Afterwards "), value(each.value)),
+    h("div.chips", Object.entries(each.now).map(([system, now]) => h("span.chip", h("span.muted", `${system} now`), value(now)))));
+  return row.status === "open" && side.results?.length > 0
+    && [side.results.map(line), side.more > 0 && h("span.muted", `Further results that are not listed: ${number(side.more)}.`)];
 }
 
 function form(row, bucket) {
   const sides = row.kind === "negative" ? [] : row.sides;
+  const isCount = ["negative", "unexplained"].includes(row.kind);
   const radio = (side) => h("input", { type: "radio", name: "side", value: side, required: true, checked: !sides.length });
   const chooseOwn = (event) => ([...event.target.form.querySelectorAll("[name=side]")].at(-1).checked = true);
   // `always` goes only with the first side, which is the system's.
@@ -130,10 +142,11 @@ function form(row, bucket) {
   });
   // The key changes with the values, which clears a choice that was made before one of them changed.
   return h("form.padded", { onsubmit },
-    h("div.sides", { role: "radiogroup", "aria-label": row.flow ? "What to do" : "Value to keep", "data-key": JSON.stringify(sides), onchange },
+    h("div.sides", { role: "radiogroup", "aria-label": row.flow ? "What to do" : "Value to keep", "data-key": JSON.stringify(sides.map((side) => [side.system, side.value, side.time])), onchange },
       sides.map((side) => h("label.side-value", sideBody(row, side, radio(side.system)))),
-      !row.flow && h("label.side-value", h("span.source", radio(""), sides.length ? "Another value" : "Counted level"),
-        h("input", { name: "text", "aria-label": "Value", autocomplete: "off", oninput: chooseOwn }))),
+      !row.flow && h("label.side-value", h("span.source", radio(""), isCount ? "Counted level" : "Another value"),
+        h("input", { name: "text", "aria-label": "Value", autocomplete: "off", oninput: chooseOwn }),
+        isCount && h("span.muted", "A count made now. The level becomes exactly this."))),
     row.always && h("label.always", h("input", { type: "checkbox", name: "always", onchange: chooseFirst }),
       h("span", h("strong", `Always choose ${sides[0].system}. `), row.always)),
     h("div.filters",

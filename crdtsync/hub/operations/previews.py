@@ -1,0 +1,55 @@
+"""Says what each system will have after each answer to an open conflict about a stock level."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from crdtsync.hub.mapping.offers import Offer, offers_of, spread
+from crdtsync.hub.operations.description import Description
+from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.records.ledger_reads import level_of, movements_after
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import Sells
+from crdtsync.hub.stages.merge import level_conflicts
+from crdtsync.hub.store.state import State
+
+
+def with_results(store: State, hub: Description, row: Row) -> Row:
+    """Give the sides of a question about a level their `results`.  These are not stored, since sales go on.
+
+    A result has the `record`, the `field`, what each system has `now`, and the `value` that those systems will have.
+    """
+    if (row["kind"], row["status"]) != (level_conflicts.KIND, "open") or row["entity"] not in hub.entities:
+        return row
+    work, name = Work(store), row["field"]
+    record = work.record(row["entity"], row["key"])
+    holders = _holders(work, hub, record, name)
+    levels = {each: level_of(work, record, each) for offer, _ in holders.values() for each in offer.ledgers}
+    asked, _ = holders.get((row["sides"][0]["system"], name), holders["hub", name])
+    sides = []
+    for side in row["sides"]:
+        change = side["value"] - row["sides"][1]["value"]
+        if change and level_conflicts.is_about_count(row):
+            change = side["value"] + sum(movements_after(work, record, name, side["time"])) - levels[name]
+        changes = spread(change, {each: levels[each] for each in asked.ledgers})
+        now: dict[tuple[str, int], Row] = {}
+        for (system, field), (offer, level) in holders.items():
+            if set(offer.ledgers) & set(asked.ledgers):
+                after = offer.level(sum(levels[each] + changes.get(each, 0) for each in offer.ledgers))
+                now.setdefault((field, after), {})[system] = level
+        results = [{"record": record.name, "field": key[0], "now": now[key], "value": key[1]} for key in now]
+        sides.append(side | {"results": results})
+    return row | {"sides": sides}
+
+
+def _holders(work: Work, hub: Description, record: Record, name: str) -> dict[tuple[str, str], tuple[Offer, Any]]:
+    """Return by system and field how a level follows from the ledgers, and what it is now."""
+    values = record.merged.values
+    found = {("hub", name): (Offer(name, hub.field(record.entity, name), Sells()), values.get(name))}
+    for flow in hub.writers(record.entity):
+        for field, offer in offers_of(flow, hub.entities[record.entity].fields).items():
+            if hub.mapper(flow).sends(field):
+                level = work.link(record, flow.links).known.get(field) if flow.two_way else offer.level_in(values)
+                found[flow.system, field] = offer, level
+    return found
