@@ -26,6 +26,7 @@ from crdtsync.redis.limits import WHOLE_KEY_BYTES_MAX
 from crdtsync.redis.names import MARK_START
 from crdtsync.redis.replies import ErrorReply
 from crdtsync.redis.session import Session
+from crdtsync.redis.watches import Watch, Watches
 from crdtsync.rows import values
 from crdtsync.rows.keys import AFTER_SYSTEM, MAP, after_object, name_of
 from crdtsync.rows.packed import Row
@@ -149,6 +150,13 @@ class Keyspace:
     def _expired_in(self, head: bytes) -> tuple[bytes, ...]:
         scopes = self._expiring.get(head[:-1].decode(), ())
         return tuple(scope for scope in scopes if (at := self.deadline(scope)) is not None and self.has_passed(at))
+
+    def watch(self, watches: Watches, watch: Watch, key: bytes) -> None:
+        """Add a key to a watch, which ignores the background removal of expired rows and of former deadlines."""
+        head = self.key(key)
+        untimed = self._expired if self.deadline(head) is not None else (head,)
+        leftovers = (*self._expired, *(expiry.HEAD + scope for scope in untimed))
+        watches.add(watch, self.database, key, head, self.exists(head), leftovers)
 
     # -- rows. These apply to the key that was last given to `key`, whose expired rows they leave out
 

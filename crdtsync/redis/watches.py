@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import expiry
+from crdtsync.kernels import row_dead
 from crdtsync.redis.database import Database
 from crdtsync.redis.limits import WATCHED_MAX
 from crdtsync.redis.replies import ErrorReply
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Watch:
-    """What one connection watches."""
+    """It holds the keys that one connection watches."""
 
     def __init__(self) -> None:
         self.existed: dict[tuple[Database, bytes], bool] = {}  # by database and key
@@ -28,10 +29,13 @@ class Watches:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._watches: dict[tuple[str, bytes], set[Watch]] = {}
+        # By bucket and start of a row key, the watches with their `leftovers`, the oldest first.
+        self._watches: dict[tuple[str, bytes], dict[Watch, tuple[bytes, ...]]] = {}
 
-    def add(self, watch: Watch, database: Database, key: bytes, head: bytes, exists: bool) -> None:
-        """Begin to watch a key. Raises ErrorReply."""
+    def add(
+        self, watch: Watch, database: Database, key: bytes, head: bytes, exists: bool, leftovers: tuple[bytes, ...]
+    ) -> None:
+        """Begin to watch a key. Removing rows that start with one of `leftovers` is no change. Raises ErrorReply."""
         if (database, key) in watch.existed:
             return
         if len(watch.existed) >= WATCHED_MAX:
@@ -41,7 +45,7 @@ class Watches:
             self._store.core.on_change.append(self._note)
         for start in (head, expiry.HEAD + head) if exists else (head,):  # an empty key may have a deadline left over
             watch.starts.append((database.name, start))
-            self._watches.setdefault(watch.starts[-1], set()).add(watch)
+            self._watches.setdefault(watch.starts[-1], {})[watch] = leftovers
 
     def end(self, watch: Watch) -> None:
         """Stop watching, and reset `watch`."""
@@ -49,7 +53,7 @@ class Watches:
             return
         with self._store.lock:
             for start in watch.starts:
-                self._watches[start].remove(watch)
+                del self._watches[start][watch]
                 if not self._watches[start]:
                     del self._watches[start]
             if not self._watches:
@@ -59,5 +63,11 @@ class Watches:
     def _note(self, bucket: str, rowkeys: Sequence[bytes], is_local: bool) -> None:
         for rowkey in rowkeys:
             end = rowkey.find(0, len(expiry.HEAD) if rowkey.startswith(expiry.HEAD) else 0) + 1
-            for watch in self._watches.get((bucket, rowkey[:end]), ()):
-                watch.is_broken = True
+            if watches := self._watches.get((bucket, rowkey[:end])):
+                for watch, leftovers in watches.items():
+                    if not (watch.is_broken or (rowkey.startswith(leftovers) and self._is_removed(bucket, rowkey))):
+                        watch.is_broken = True
+
+    def _is_removed(self, name: str, rowkey: bytes) -> bool:
+        bucket = self._store.buckets.get(name)
+        return bucket is None or (image := bucket.peek(rowkey)) is None or row_dead(image)

@@ -45,13 +45,8 @@ def watch(session: Session, request: Request) -> bytes:
     if session.queue is not None:
         raise ErrorReply("WATCH inside MULTI is not allowed")
     for key in request[1:]:
-        read(session.database, partial(_watch_key, session, key))
+        read(session.database, partial(Keyspace.watch, watches=session.shared.watches, watch=session.watch, key=key))
     return OK
-
-
-def _watch_key(session: Session, key: bytes, space: Keyspace) -> None:
-    head = space.key(key)
-    session.shared.watches.add(session.watch, space.database, key, head, space.exists(head))
 
 
 def _is_unchanged(watched: Watch) -> bool:
