@@ -37,7 +37,36 @@ return {('a:b'):match('(.-):(.*)'), string.rep('ab ', 5000):gsub('(%a+)%s*', '%1
 return cjson.encode({1, 1.5, 'a/"\n\1é', {}, {a={true, false, cjson.null}}, {[3]=1}})
 return cjson.encode(cjson.decode(' [ {"a" : [1e2, null, false]}, [], "\\u00e9\\u20ac\\ud83d\\ude00\\n" ] '))
 return {(pcall(cjson.decode, '[1,]')), (pcall(cjson.decode, '"a')), (pcall(cjson.decode, '1 2'))}
+return {struct.unpack('dLc0', struct.pack('dLc0', 17, 3, 'abc')), struct.size('!4 b d c3 h'), bit.bor(1, 2, '4')}
+local s = struct.pack('>!4 b x s i c2 Bc0', -1, 'ab', 7, 'xyz', 1, 'q') return {s, struct.unpack('>!4bxsic2Bc0', s)}
+return {(pcall(struct.unpack, 'i', 'abc')), (pcall(struct.pack, 'y', 1)), (pcall(struct.pack, 'i')), (pcall(bit.bor))}
+return cmsgpack.pack({}, {1, {a=true}}, {[2]=false}, nil, ('a'):rep(32), ('a'):rep(300), {('a'):rep(20):byte(1, 20)})
+return cjson.encode({cmsgpack.unpack(cmsgpack.pack({1, {a=true}}, nil, ('a'):rep(300), {('a'):rep(20):byte(1, 20)}))})
+local t = {} t[1] = t return {cmsgpack.pack(t), (pcall(cmsgpack.unpack, '\146\1')), (pcall(cmsgpack.unpack, '\193'))}
 """
+ON_NUMBERS = """
+local number, other, found = tonumber(ARGV[1]), tonumber(ARGV[2]), {}
+local function note(data, value) table.insert(found, {data, string.format('%.17g', value)}) end
+local is_small = math.abs(number) < 2^50
+for format in (is_small and 'f >f d >d b B >h H i3 >i I l' or 'f d'):gmatch('%S+') do
+    note(struct.pack(format, number), struct.unpack(format, struct.pack(format, number)))
+end
+note(cmsgpack.pack(number), cmsgpack.unpack(cmsgpack.pack(number)))
+for name in (is_small and 'tobit bnot band bor bxor lshift rshift arshift rol ror bswap tohex' or ''):gmatch('%S+') do
+    table.insert(found, bit[name](number, other))
+end
+return found
+"""
+
+
+@pytest.mark.slow
+def test_the_libraries_treat_numbers_as_in_redis(wire, redis):
+    chance = random.Random(0)
+    numbers = [0, 0.1, 1.5, 2.5, 1e-40, 5e-324, 1e39, 1e308, float("inf"), 2**25 - 1]
+    numbers += [2**bits + step for bits in (5, 7, 8, 15, 16, 24, 31, 32, 53, 63) for step in (-1, 0, 1)]
+    numbers += [chance.random() * 2 ** chance.randrange(-60, 60) for _ in range(30)]
+    for number in (*numbers, *(-each for each in numbers)):
+        Comparison(wire, redis).check(["EVAL", ON_NUMBERS, 0, number, chance.randrange(-40, 40)])
 
 
 @pytest.mark.slow

@@ -5,7 +5,8 @@
     sandbox.lua     what a script can see, and its limits of time and memory
     resp.lua        converts between Lua's values and the wire format
     patterns.lua    string patterns that the time limit can interrupt
-    cjson.lua       JSON, as Redis offers it to scripts
+
+bit.lua, cjson.lua, cmsgpack.lua and struct.lua are the libraries that Redis adds to Lua.
 
 RULE: only strings and numbers pass between Python and a script, so it can reach no Python object.
 RULE: a script can change nothing that a later script sees, except through Redis commands.

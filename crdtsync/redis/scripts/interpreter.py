@@ -18,7 +18,7 @@ SCRIPTS_ARE_OFF = "Lua scripts are off, since lupa is not installed. Run: pip in
 OUT_OF_TIME = 1  # as in sandbox.lua
 STACK_ITEMS_MAX = 1000  # arguments that are passed one by one, which is quicker than making tables
 INTEGER = ord(":")
-MODULES = ("resp", "patterns", "cjson")
+MODULES = ("resp", "patterns", "bit", "cjson", "struct", "cmsgpack")  # each gets a table of those before it
 
 
 def is_installed() -> bool:
@@ -90,7 +90,10 @@ class Interpreter:
             max_memory=2 * SCRIPT_MEMORY_MAX,
         )  # fmt: skip
         limits = SCRIPT_SECONDS, SCRIPT_MEMORY_MAX, REQUEST_BYTES_MAX
-        parts = *map(self._load, MODULES), self._on_command, self._on_digest
+        modules = self._lua.table()
+        for name in MODULES:
+            modules[name.encode()] = self._load(name, modules)
+        parts = modules, self._on_command, self._on_digest
         self._compile, self._run, self._clear = self._load("sandbox", *parts, *limits)
 
     def _load(self, name: str, *arguments: object) -> Any:

@@ -3,7 +3,8 @@
 -- A hook checks the limits. It cannot interrupt a function that is written in C, so those that can run for long
 -- without allocating memory are wrapped. Coroutines would escape it, and are left out.
 
-local resp, patterns, cjson, run_command, digest_of, SECONDS, BYTES_MAX, COMMAND_BYTES_MAX = ...
+local modules, run_command, digest_of, SECONDS, BYTES_MAX, COMMAND_BYTES_MAX = ...
+local resp, patterns = modules.resp, modules.patterns
 
 local OUT_OF_TIME, OUT_OF_MEMORY = 1, 2
 local HOOK_INSTRUCTIONS = 100
@@ -147,10 +148,13 @@ local redis = {
 -- The globals
 
 local globals = {
-  cjson = read_only(cjson),
+  bit = read_only(modules.bit),
+  cjson = read_only(modules.cjson),
+  cmsgpack = read_only(modules.cmsgpack),
   math = read_only(math),
   redis = read_only(redis),
   string = read_only(strings),
+  struct = read_only(modules.struct),
   table = read_only(tables),
   pcall = function(...) return caught(pcall(...)) end,
   xpcall = function(work, handler) -- Lua's own would run the handler inside the hook, where no hook runs

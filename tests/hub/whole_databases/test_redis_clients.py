@@ -10,7 +10,8 @@ from crdtsync.errors import ConfigError
 from crdtsync.redis import serve_redis
 from tests.hub.helpers import flow, ready, settle, system, until
 from tests.hub.whole_databases.databases import has
-from tests.redis.wire import NULL, OK, Wire, refused
+from tests.redis.commands import FORWARD
+from tests.redis.wire import NULL, OK, Wire, refused, words
 
 PRODUCTS = (
     "CREATE TABLE product (id integer PRIMARY KEY, name varchar(20), price decimal(8, 2), stock integer)",
@@ -77,11 +78,16 @@ def test_a_new_entity_is_refused_while_keys_of_its_name_have_deadlines(hub, syst
     assert wire("TTL item:1") == -1
 
 
-def test_personal_fields_are_encrypted_as_for_other_clients(hub, systems, wire_to):
+@pytest.mark.parametrize("through", [[], ["EVAL", FORWARD, 0]], ids=["directly", "in a script"])
+def test_personal_fields_are_encrypted_as_for_other_clients(hub, systems, wire_to, through):
     file = '[hub]\npii_key = "${KEY}"\n[entities.item.fields]\nemail = { pii = true }\n'
     file += system("shop", "Shop") + flow("shop", "both", "pii = true")
     running = ready(hub(file, environment={"KEY": base64.b64encode(bytes(32)).decode()}))
-    wire = wire_to(running.node)
+    connection = wire_to(running.node)
+
+    def wire(command):
+        return connection([*through, *words(command)])
+
     systems["shop"].put("1", email="ada@example.com", age=36)
     until(lambda: wire("EXISTS item:1"))
     read = wire("HGETALL item:1")
