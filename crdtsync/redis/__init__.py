@@ -8,6 +8,7 @@ The path of a request:
     parser, replies      the wire format, RESP2 and RESP3
     session, access      a connection's state, and what its user may do
     executor             runs the requests of a round as one transaction of the store
+    blocking             suspends a command until one of its keys changes
     commands/            one module for each group of commands, and the table of all
     scripts/             the sandbox for Lua scripts
     channels/, inbox     publish and subscribe; how other threads hand work to the server's

@@ -78,8 +78,8 @@ class Connection:
             self._send_unsent()
             if events == WRITABLE or self._is_lost:
                 return
-        if self.session.requests:  # the client is ahead of the server, and the rest waits in the network
-            return
+        if self.session.requests and not self._listens_while_waiting():
+            return  # the client is ahead of the server, and the rest waits in the network
         try:
             data = self._socket.recv(READ_BYTES)
         except BlockingIOError:
@@ -95,6 +95,10 @@ class Connection:
             self._feed(data)
         else:
             self._decrypt(self._tls, data)
+
+    def _listens_while_waiting(self) -> bool:
+        """A blocked command must not take a member for a client that has left, which only reading shows."""
+        return self.session.is_waiting and (self.received < READ_BYTES or not self.session.requests)
 
     def _feed(self, data: bytes) -> None:
         self.received += len(data)
@@ -162,7 +166,9 @@ class Connection:
         if session.is_ending:
             self._end(b"")
         elif session.requests or session.steps is not None:
-            if session.is_waiting:
+            if self._has_ended and session.cancel_wait is not None:
+                self._end(self._fault)
+            elif session.is_waiting:
                 self._choose_events()
             elif not self._is_stalled:
                 self._ready[self] = None
@@ -229,7 +235,8 @@ class Connection:
             self._shut_down()
 
     def _choose_events(self) -> None:
-        is_paused = self._is_silent or self._is_stalled or self.session.is_waiting
+        is_ahead = self.session.is_waiting and not self._listens_while_waiting()
+        is_paused = self._is_silent or self._is_stalled or is_ahead
         events = (WRITABLE if self._unsent else 0) | (0 if is_paused else READABLE)
         if events != self._events and not self._is_lost:
             self._events = events

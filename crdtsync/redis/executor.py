@@ -23,6 +23,7 @@ from typing import Any, TypeVar
 
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, NotDurable, Overloaded, ValueTooLarge
 from crdtsync.redis import replies
+from crdtsync.redis.blocking import block
 from crdtsync.redis.commands.arguments import wrong_arity
 from crdtsync.redis.commands.channels import WHILE_SUBSCRIBED
 from crdtsync.redis.commands.refused import refusal
@@ -49,7 +50,7 @@ MULTI, EXEC = COMMANDS[b"MULTI"], COMMANDS[b"EXEC"]
 IN_RUNS = {
     spelling: command
     for name, command in COMMANDS.items()
-    if command.kind in (Kind.READ, Kind.WRITE) or command in (MULTI, EXEC)
+    if (command.kind in (Kind.READ, Kind.WRITE) and command.timeout_of is None) or command in (MULTI, EXEC)
     for spelling in (name, name.lower())
 }
 ALONE = {name: [command] for name, command in IN_RUNS.items() if command not in (MULTI, EXEC)}  # runs of one command
@@ -282,6 +283,8 @@ class Executor:
         except Overloaded as error:
             self._note_stall(error)
             raise
+        if command.timeout_of is not None and reply == session.protocol.null_array:
+            return None if block(session, request, command.written(request), command.timeout_of(request)) else reply
         self._access.wrote(session, [(command, request)])
         return reply
 

@@ -17,23 +17,26 @@ from crdtsync.support.epoll import READABLE, open_epoll
 log = logging.getLogger("crdtsync.redis")
 
 TICK_SECONDS = 0.05  # the least time between two checks of the timers, so that many timers cost little
+WAIT_SECONDS_MAX = 3600.0  # of one poll, whose timeout must fit into 32 bits of milliseconds
 
 
-class Handler(Protocol):
-    def on_events(self, events: int) -> None:
-        """Use the socket, which is READABLE, WRITABLE or has failed. Rarely, it is none of these."""
-
+class Owner(Protocol):
     def on_bug(self) -> None:
         """Make sure that an unexpected exception, which has been logged, does not repeat without end."""
 
 
+class Handler(Owner, Protocol):
+    def on_events(self, events: int) -> None:
+        """Use the socket, which is READABLE, WRITABLE or has failed. Rarely, it is none of these."""
+
+
 class Poller:
-    """Only the server's thread uses it. A handler has one socket, and at most one timer."""
+    """Only the server's thread uses it. A handler has one socket, and any owner at most one timer."""
 
     def __init__(self) -> None:
         self._epoll = open_epoll()
         self._handlers: dict[int, Handler] = {}  # by file descriptor
-        self._timers: dict[Handler, tuple[float, Callable[[], None]]] = {}
+        self._timers: dict[Owner, tuple[float, Callable[[], None]]] = {}
         self._next_tick = math.inf
 
     def add(self, watched: socket, handler: Handler) -> None:
@@ -50,13 +53,13 @@ class Poller:
         self.cancel(self._handlers.pop(watched.fileno()))
         self._epoll.unregister(watched)
 
-    def call_later(self, handler: Handler, seconds: float, call: Callable[[], None]) -> None:
-        """Set or replace a handler's timer."""
+    def call_later(self, owner: Owner, seconds: float, call: Callable[[], None]) -> None:
+        """Set or replace an owner's timer."""
         due = time.monotonic() + seconds
-        self._timers[handler], self._next_tick = (due, call), min(due, self._next_tick)
+        self._timers[owner], self._next_tick = (due, call), min(due, self._next_tick)
 
-    def cancel(self, handler: Handler) -> None:
-        self._timers.pop(handler, None)
+    def cancel(self, owner: Owner) -> None:
+        self._timers.pop(owner, None)
 
     def poll(self, waits: bool) -> None:
         """Call the handlers of the sockets that are ready, and the timers that are due."""
@@ -74,22 +77,22 @@ class Poller:
 
     def _seconds_to_tick(self) -> float:
         """Return how long `poll` may wait, or -1 if there is no timer."""
-        return max(self._next_tick - time.monotonic(), 0) if self._timers else -1
+        return min(max(self._next_tick - time.monotonic(), 0), WAIT_SECONDS_MAX) if self._timers else -1
 
     def _tick(self, now: float) -> None:
-        for handler, timer in list(self._timers.items()):
-            if timer[0] <= now and self._timers.get(handler) is timer:
-                del self._timers[handler]
+        for owner, timer in list(self._timers.items()):
+            if timer[0] <= now and self._timers.get(owner) is timer:
+                del self._timers[owner]
                 try:
                     timer[1]()
                 except Exception:
-                    _report_bug(handler)
+                    _report_bug(owner)
         self._next_tick = max(min((due for due, _ in self._timers.values()), default=math.inf), now + TICK_SECONDS)
 
     def close(self) -> None:
         self._epoll.close()
 
 
-def _report_bug(handler: Handler) -> None:
+def _report_bug(owner: Owner) -> None:
     log.exception("The Redis server failed to serve a socket")
-    handler.on_bug()
+    owner.on_bug()

@@ -31,7 +31,7 @@ class Rounds:
         self.shared, self.tls, self.poller = shared, tls, Poller()
         self.ready: dict[Connection, None] = {}
         self._acceptor, self._is_stopped = Acceptor(listening, self.poller, self._admit), False
-        shared.inbox.open(self.poller)
+        shared.open(self.poller)
         self._executor = Executor(shared)
         self._connections: dict[Connection, None] = {}  # oldest first
         self._connections_max = connection_limit("redis", CONNECTIONS_MAX)

@@ -18,6 +18,7 @@ from crdtsync.redis.cursors import Cursors
 from crdtsync.redis.database import Database
 from crdtsync.redis.inbox import Inbox
 from crdtsync.redis.parser import Request
+from crdtsync.redis.poller import Poller
 from crdtsync.redis.replies import RESP2, Protocol
 from crdtsync.redis.scripts.cache import ScriptCache
 from crdtsync.redis.scripts.interpreter import Interpreter, is_installed
@@ -47,6 +48,11 @@ class Shared:
         self.published = 0  # bytes of the messages among those effects
         self.inbox, self.broker = Inbox(), Broker(access)
         self.relay = Relay(node, self.broker, self.inbox.post)
+
+    def open(self, poller: Poller) -> None:
+        """Connect it to the server's poller, before the first session begins."""
+        self.poller = poller
+        self.inbox.open(poller)
 
     def note_refused(self, name: str) -> None:
         """Count a command that the node does not have, since many libraries hide its error."""
@@ -80,7 +86,8 @@ class Session:
         self.certified_until = 0.0  # seconds since 1970
         self.client_library: dict[bytes, bytes] = {}  # from CLIENT SETINFO
         self.subscriptions: dict[bytes, dict[bytes, None]] = {}  # which the broker maintains
-        self.is_waiting = False  # for other members, so that it needs no serving
+        self.is_waiting = False  # for other members or for a key, so that it needs no serving
+        self.cancel_wait: Callable[[], None] | None = None  # is set while the wait must end if the client leaves
         self.watch = Watch()
         self.reset()
 
@@ -93,6 +100,8 @@ class Session:
         self.queue: Queue | None = None
         self.shared.watches.end(self.watch)
         self.shared.broker.forget(self)
+        if self.cancel_wait is not None:
+            self.cancel_wait()
 
     @property
     def only_listens(self) -> bool:
@@ -104,9 +113,14 @@ class Session:
         self.replies.append(data)
         self._wake()
 
-    def wait(self) -> None:
-        """Leave the present command without a reply, and run no other, until `resume`."""
-        self.steps, self.is_waiting = repeat(None), True
+    def wait(self, cancel: Callable[[], None] | None = None) -> None:
+        """Leave the present command without a reply, and run no other, until `resume` or `run_again`."""
+        self.steps, self.is_waiting, self.cancel_wait = repeat(None), True, cancel
+
+    def run_again(self, request: Request) -> None:
+        self.requests.appendleft(request)
+        self.steps, self.is_waiting, self.cancel_wait = None, False, None
+        self._wake()
 
     def resume(self, make_reply: Callable[[], bytes]) -> None:
         self.steps, self.is_waiting = iter(make_reply, None), False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import expiry
@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 class Watch:
     """It holds the keys that one connection watches."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_break: Callable[[], None] = lambda: None) -> None:
+        self.on_break = on_break  # is called at the first change, by the thread that makes it
         self.existed: dict[tuple[Database, bytes], bool] = {}  # by database and key
         self.starts: list[tuple[str, bytes]] = []  # of the row keys that belong to them, by bucket
         self.is_broken = False
@@ -67,6 +68,7 @@ class Watches:
                 for watch, leftovers in watches.items():
                     if not (watch.is_broken or (rowkey.startswith(leftovers) and self._is_removed(bucket, rowkey))):
                         watch.is_broken = True
+                        watch.on_break()
 
     def _is_removed(self, name: str, rowkey: bytes) -> bool:
         bucket = self._store.buckets.get(name)

@@ -137,6 +137,15 @@ def test_random_commands_on_sorted_sets(wire, redis, seed):
             comparison.check(*commands.among(templates))
 
 
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_blocking_commands(wire, redis, protocol):
+    commands, comparison = drawn.Commands(protocol), Comparison(wire, redis)
+    comparison.check(f"HELLO {protocol}", "BZPOPMIN z 0.01", "SET s 1", "BZPOPMIN z s 0", "ZADD z 1 a", "BZPOPMAX z 0")
+    comparison.check(["EVAL", drawn.FORWARD, 0, "BZPOPMIN", "z", 0])
+    for _ in range(30):
+        comparison.check("MULTI", *commands.among(drawn.parsed(drawn.BLOCKING)), "EXEC")
+
+
 def test_float_increments(wire, redis):
     commands, comparison = drawn.Commands(0), Comparison(wire, redis)
     templates = "INCRBYFLOAT a D; HINCRBYFLOAT h f D;" * 3 + "SET a V|D; HSET h f D; INCR a; GET a; HGETALL h"
@@ -199,7 +208,7 @@ def test_every_command_of_redis_is_served_or_refused_with_a_reason(wire, redis):
 
 
 def test_the_random_commands_have_every_command_on_keys():
-    templates = drawn.parsed(f"{drawn.TEMPLATES};{drawn.BY_NAME};{drawn.RARE};{drawn.OUTSIDE_MULTI}")
+    templates = drawn.parsed(f"{drawn.TEMPLATES};{drawn.BY_NAME};{drawn.BLOCKING};{drawn.RARE};{drawn.OUTSIDE_MULTI}")
     tested = {template[0].encode() for template in templates} | set(b"MULTI WATCH SCAN DBSIZE RANDOMKEY".split())
     tested |= {each.name.encode() for each in SCRIPTS.commands + CHANNELS.commands}  # their own tests compare these
     assert COMMANDS.keys() - tested == set(b"AUTH COMMAND CONFIG INFO QUIT RESET TIME".split())

@@ -140,7 +140,7 @@ class _Commands:
             raise refusal(shared, request)
         if len(request) not in command.lengths:
             raise ErrorReply("Wrong number of args calling Redis command from script")
-        if command.in_multi is not InMulti.QUEUED or command.name in NOT_IN_SCRIPTS:
+        if command.in_multi is not InMulti.QUEUED or command.name in NOT_IN_SCRIPTS or command.timeout_of:
             raise ErrorReply("This Redis command is not allowed from script")
         if not self._may_write and command.changes_keys:
             raise ErrorReply("Write commands are not allowed from read-only scripts.")

@@ -32,6 +32,7 @@ from crdtsync.redis.transaction import Transaction
 
 SORTED_SETS = Group("Sorted sets")
 ADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
+BEFORE_TIMEOUT = slice(1, -1)
 STEP_MEMBERS = 50  # which fit into a batch, however long they are
 
 
@@ -247,6 +248,38 @@ def zmpop(space: Transaction, request: Request) -> bytes:
     return space.session.protocol.null_array
 
 
+def _to_timeout(argument: bytes) -> float:
+    seconds = to_float(argument, "timeout is not a float or out of range")
+    if seconds < 0:
+        raise ErrorReply("timeout is negative")
+    return seconds or math.inf
+
+
+def _later_counted_keys(request: Request) -> list[bytes]:
+    return counted_keys(request[1:])
+
+
+@SORTED_SETS.writer(
+    "BZPOPMIN BZPOPMAX", -3, BEFORE_TIMEOUT, reads=BEFORE_TIMEOUT, difference=SAME_MEMBER,
+    timeout_of=lambda request: _to_timeout(request[-1]),
+)  # fmt: skip
+def bzpop(space: Transaction, request: Request) -> bytes:
+    _to_timeout(request[-1])
+    for key in request[BEFORE_TIMEOUT]:
+        for score, member in _pop(space, key, request[0].upper().removeprefix(b"BZPOP"), 1):
+            return array([bulk(key), bulk(member), space.session.protocol.double(score)])
+    return space.session.protocol.null_array
+
+
+@SORTED_SETS.writer(
+    "BZMPOP", -5, _later_counted_keys, reads=_later_counted_keys, difference=SAME_MEMBER,
+    timeout_of=lambda request: _to_timeout(request[1]),
+)  # fmt: skip
+def bzmpop(space: Transaction, request: Request) -> bytes:
+    _to_timeout(request[1])
+    return zmpop(space, request[1:])
+
+
 def _store(space: Transaction, key: bytes, entries: list[Entry]) -> bytes:
     head = space.key_to_write(key)
     hub_records.check_replacement(space, head)
@@ -274,6 +307,6 @@ def zintercard(space: Keyspace, request: Request) -> bytes:
     return integer(len(combination.entries()[: combination.limit or None]))
 
 
-@SORTED_SETS.writer("ZUNIONSTORE ZINTERSTORE ZDIFFSTORE", -4, reads=lambda request: counted_keys(request[1:]))
+@SORTED_SETS.writer("ZUNIONSTORE ZINTERSTORE ZDIFFSTORE", -4, reads=_later_counted_keys)
 def combine_and_store(space: Transaction, request: Request) -> bytes:
     return _store(space, request[1], Combination(space, request[0].upper(), request[2:]).entries())

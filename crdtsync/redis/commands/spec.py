@@ -58,6 +58,7 @@ class Command:
     in_multi: InMulti = InMulti.QUEUED
     needs_user: bool = True  # false if it may precede authentication
     in_steps: Callable[[Any, Request], Steps] | None = None  # used if the work is too large for one batch
+    timeout_of: Callable[[Request], float] | None = None  # the seconds for which it blocks if it finds nothing
     difference: str = ""  # from Redis, for the reference
     lengths: range = field(init=False)
 
