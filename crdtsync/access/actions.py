@@ -17,6 +17,7 @@ POLICY_BUCKET, AUDIT_BUCKET, RESERVED_BUCKETS = keys.POLICY_BUCKET, keys.AUDIT_B
 
 # The hub's state is under this prefix in the records' bucket, and in a log bucket; see hub/state.py.
 HUB_PREFIX = "~hub/"
+HUB_ENTITIES = HUB_PREFIX + "links/"  # + entity: a register for each that the hub has or had; see hub/store/state.py
 HUB_CONSUMERS = ("hub:", "hub-records:", "hub-links:")  # how the names of its consumers start
 HUB_ACTION = {READ: VIEW_HUB, WRITE: OPERATE_HUB}
 _HUB_BUCKET = re.compile(r"~hub(-[0-9a-f]{8})?|~partition-.+-log")

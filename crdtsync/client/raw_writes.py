@@ -1,10 +1,11 @@
-"""Writes that handles do not offer: the deadline of any key or field, and loading the dump of an extension type."""
+"""Writes that handles do not offer: the deadline of any key or field, a large string, and an extension type's dump."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
+from crdtsync.datatypes import large_strings, lwwregister
 from crdtsync.datatypes.expiry import EXPIRE
 from crdtsync.datatypes.registry import BY_NAME, everything_under
 from crdtsync.rows import keys, times, values
@@ -29,6 +30,19 @@ def expire(bucket: Backend, key: str, path: Sequence[str], seconds: times.Durati
     """Expire a key or field after `seconds`; None removes its deadline. Raises InvalidKey or InvalidValue."""
     ttl = None if seconds is None else times.duration_us(seconds) / 1e6
     bucket.write(EXPIRE, place_of(bucket, key, path), values.encode(ttl))
+
+
+def large_string(bucket: Backend, value: Any) -> bytes | None:
+    """Return the payload of text or bytes beyond the limit of other values, or else None. Raises ValueTooLarge."""
+    if type(value) not in (str, bytes) or len(value) < bucket.value_bytes_max // 5:  # UTF-8 takes up to four bytes
+        return None
+    payload = values.encode(value, bucket.depth_max, large_strings.payload_bytes_max(bucket.value_bytes_max))
+    return payload if len(payload) > bucket.value_bytes_max else None
+
+
+def set_large(bucket: Backend, key: str, path: Sequence[str], payload: bytes) -> None:
+    """Set a register to a result of `large_string`. Call it outside a batch, which has no room for it."""
+    bucket.write(large_strings.SET, place_of(bucket, key, path, lwwregister.NAME), payload)
 
 
 def load(bucket: Backend, key: str, path: Sequence[str], kind: str, entries: list[Any]) -> None:

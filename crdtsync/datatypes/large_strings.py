@@ -7,13 +7,15 @@ feature, which waits until every member has it. They do not count towards the si
 from __future__ import annotations
 
 from crdtsync.config import MIB
-from crdtsync.kernels import LATEST, row_latest
+from crdtsync.datatypes import lwwregister
+from crdtsync.kernels import LATEST, SLOW_PATH, row_latest
 from crdtsync.rows.values import BYTES_MAX
 
 FEATURE = "value.large"
 DATA_BYTES_MAX = 8 * MIB
 HEADER_BYTES = 5
 HEADERS = (b"\xdb", b"\xc6")  # with which MessagePack begins a long str, and long bytes
+SET = lwwregister.SET._replace(name="lwwregister.set_large", fast_path=SLOW_PATH)  # which an import sends
 
 
 def data_bytes_max(value_bytes_max: int) -> int:

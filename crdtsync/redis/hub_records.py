@@ -11,6 +11,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from uuid import UUID
 
+from crdtsync.access.actions import HUB_ENTITIES
 from crdtsync.datatypes import lwwregister
 from crdtsync.errors import Misuse
 from crdtsync.query import descriptions
@@ -19,7 +20,7 @@ from crdtsync.redis.names import HUB_STATE
 from crdtsync.rows.keys import name_of
 from crdtsync.rows.txn import first_live
 
-ENTITIES = HUB_STATE + b"links/"  # + entity: a row for each that the hub has or had; see hub/store/state.py
+ENTITIES = HUB_ENTITIES.encode()
 OPAQUE = ("pii:1:", "large:1:")  # the prefixes of the texts that replace encrypted or large values
 USE_ANOTHER = "Give caches and sessions a database of their own, such as redis://HOST:PORT/1."
 COLUMN_TYPES: dict[str, tuple[type, ...]] = {

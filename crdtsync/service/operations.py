@@ -7,9 +7,11 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
+from crdtsync.access.actions import HUB_ENTITIES
 from crdtsync.config import ClusterSettings
+from crdtsync.datatypes import large_strings, lwwregister
 from crdtsync.datatypes.registry import BY_NAME, UNTYPED, VERBS
-from crdtsync.errors import BadRequest, BatchTooLarge, CrdtsyncError
+from crdtsync.errors import BadRequest, BatchTooLarge, CrdtsyncError, ValueTooLarge
 from crdtsync.handles.batches import OPERATION_BYTES, Operation
 from crdtsync.kernels import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE, operations_read
 from crdtsync.rows import txn, values
@@ -53,6 +55,8 @@ class Operations:
         self._verbs: dict[str, tuple[Verb, bytes, Reader]] = {
             verb.name: (verb, info.code, self._readers[verb.takes]) for info in BY_NAME.values() for verb in info.verbs
         }
+        self._verbs[large_strings.SET.name] = large_strings.SET._replace(run=_set_large), lwwregister.CODE, self._large
+        self._large_limits = Limits(cluster.depth_max, large_strings.payload_bytes_max(cluster.value_bytes_max))
 
     def read(self, data: bytes) -> tuple[bytes, list[Operation]] | None:
         """Decode an ApplyRequest on the fast path. Return (its other fields as bytes, its operations).
@@ -131,6 +135,10 @@ class Operations:
             return values.pack_text(text)
         return self._limits.payload(message.argument, "argument")
 
+    def _large(self, message: pb.Operation) -> bytes:
+        payload = self._large_limits.payload(message.argument, "argument")
+        return payload if large_strings.size_of(payload, self._limits.bytes_max) else self._value(message)
+
     def _elements(self, message: pb.Operation) -> Any:
         if not message.HasField("arguments"):
             raise BadRequest("arguments are not set.", hint="An update takes its elements in arguments.")
@@ -150,6 +158,15 @@ class Operations:
             return check_field(value, self._key_max)
         except CrdtsyncError as error:
             raise at("argument", error) from None
+
+
+def _set_large(transaction: txn.Txn, place: Place, payload: bytes) -> None:
+    """Write a large string, unless it is a field of a hub's record. The hub stores its large values in its own way."""
+    entity, colon, _ = place.name.partition(":")
+    if colon and place.levels and txn.first_live(transaction, f"{HUB_ENTITIES}{entity}\0".encode()):
+        message = f"{place.name!r} is a record of the hub, whose fields cannot take {len(payload):,} bytes."
+        raise ValueTooLarge(message, hint="Write the value in one of the hub's systems.")
+    lwwregister.write(transaction, place, payload)
 
 
 # An unset argument reads as a Value without a kind, which every decoder rejects.

@@ -69,6 +69,8 @@ class Importer:
             self._saved_at, self._unsaved = time.monotonic(), False
 
     def _commit(self, piece: list[Line], request_id: str) -> None:
+        if len(piece) == 1 and _put_if_large(self._bucket, piece[0].object):  # repeating that is harmless
+            return
         try:
             with self._bucket.batch(request_id=request_id):
                 for line in piece:
@@ -187,10 +189,12 @@ def _check_line(bucket: Bucket, line: Line) -> None:
         except (NegativeStep, CounterOverflow) as error:  # in a file, these are invalid data rather than usage errors
             raise InvalidValue(error.message, hint="") from None
         bucket.delete(line.object.key)
-        return
-    with contextlib.suppress(Rollback), bucket.batch():
-        put(bucket, line.object)
-        raise Rollback
+    elif _put_if_large(bucket, line.object):
+        bucket.delete(line.object.key)
+    else:
+        with contextlib.suppress(Rollback), bucket.batch():
+            put(bucket, line.object)
+            raise Rollback
 
 
 class Rollback(Exception):
@@ -211,6 +215,14 @@ def put(bucket: RemoteBucket | Bucket, one: Object) -> None:
         raw_writes.load(bucket, one.key, one.path, one.type, one.value)
     else:
         _PUT[one.type](handle(bucket, one.key, one.path, one.type), one.value)
+
+
+def _put_if_large(bucket: RemoteBucket | Bucket, one: Object) -> bool:
+    """Write an object if it is a large string, as Redis clients store them. Return whether it is one."""
+    payload = raw_writes.large_string(bucket, one.value) if one.type == "lwwregister" else None
+    if payload is not None:
+        raw_writes.set_large(bucket, one.key, one.path, payload)
+    return payload is not None
 
 
 def _put_pncounter(counter: Any, value: int) -> None:
