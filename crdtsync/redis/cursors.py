@@ -12,7 +12,7 @@ from collections import OrderedDict
 from crdtsync.redis.limits import CURSOR_BYTES_MAX
 
 ENTRY_OVERHEAD = 300  # bytes
-NUMBERS = range(1, 2**53)  # which JavaScript holds exactly
+NUMBERS = range(1, 10**14)  # which JavaScript holds exactly, and Lua prints without an exponent
 
 
 class Cursors:

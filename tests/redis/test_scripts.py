@@ -18,6 +18,7 @@ return
 return {{double=1.5}, {map={a=1}}, {set={a=true}}}
 return {redis.status_reply('a'), redis.error_reply('b'), redis.error_reply('-MY own'), redis.sha1hex('')}
 redis.replicate_commands() redis.log(redis.LOG_DEBUG, 'x') return #redis.call('TIME')
+redis.set_repl(redis.REPL_ALL) return table.foreach({a=1}, function(name) return name end)
 redis.call('MSET', 'a', 1.7e15, 'b', 0.1) return redis.call('MGET', 'a', 'b', 'absent')
 return {type(redis.call('GET', 'absent')), redis.call('SET', 'a', 1).ok, redis.pcall('HGET', 'a', 'f').err}
 redis.call('INCR', 'kept') redis.call('HGET', 'a', 'f') redis.call('INCR', 'kept')
@@ -122,6 +123,25 @@ def test_a_script_that_grows_is_stopped(wire, monkeypatch, script):
     wire("SET", "large", "x" * 500_000)
     assert refused(wire("EVAL", script, 0), "2,000,000 bytes of memory")
     assert wire("EVAL", "for i = 1, 20 do redis.call('GETRANGE', 'large', i, -1) end return 1", 0) == 1
+
+
+@pytest.mark.parametrize("made", ["part:rep(20)", "table.concat({part:byte(1, 20)}, part)"])
+def test_the_time_limit_applies_as_soon_as_a_script_has_a_long_string(wire, monkeypatch, made):
+    """These few instructions would otherwise end before the first look at the clock."""
+    monkeypatch.setattr(interpreter, "SCRIPT_SECONDS", 0)
+    script = f"local part = ARGV[1] local s = {made} for _ = 1, 10 do local _ = s < s end"
+    assert refused(wire("EVAL", script, 0, "x" * 10**6), "limit of 0 s")
+
+
+def test_a_cursor_survives_as_a_number_of_lua(wire):
+    wire("MSET", *range(60))
+    script = """local cursor, count = 0, 0
+        repeat
+            local page = redis.call('SCAN', tostring(cursor), 'COUNT', 2)
+            cursor, count = tonumber(page[1]), count + #page[2]
+        until cursor == 0
+        return count"""
+    assert wire("EVAL", script, 0) == 30
 
 
 def test_a_script_reaches_only_its_own_globals_and_leaves_nothing(wire):

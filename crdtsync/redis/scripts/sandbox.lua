@@ -10,6 +10,7 @@ local OUT_OF_TIME, OUT_OF_MEMORY = 1, 2
 local HOOK_INSTRUCTIONS = 100
 local LARGE_BYTES, LARGE_HOOK_INSTRUCTIONS = 2 ^ 24, 20 -- with so much memory, one instruction can take long
 local ITEMS_MAX = BYTES_MAX / 16 -- no array can have more
+local REPL_ALL = 3
 local SOURCE = "@user_script"
 local select, type, unpack = select, type, unpack
 local clock, sethook, decode, encode = os.clock, debug.sethook, resp.decode, resp.encode
@@ -39,6 +40,12 @@ local function check_limits()
     collectgarbage()
     if gcinfo() * 1024 > BYTES_MAX then stop(OUT_OF_MEMORY) end
   end
+end
+
+-- Pass on a string that may be long. The hook must learn of it before a hundred instructions have worked on it.
+local function noted(text)
+  if gcinfo() * 1024 > LARGE_BYTES then check_limits() end
+  return text
 end
 
 -- Pass on the results of a script's pcall, which must not catch the end of its run.
@@ -75,16 +82,18 @@ local function with(library, names, own)
 end
 
 local strings = with(patterns, "find gmatch gsub match", {
-  rep = function(text, count) return text == "" and "" or string.rep(text, count) end,
+  rep = function(text, count) return text == "" and "" or noted(string.rep(text, count)) end,
 })
 with(string, "byte char format len lower reverse sub upper", strings)
 
-local tables = with(table, "concat getn maxn", {
+local tables = with(table, "getn maxn", {
+  concat = function(...) return noted(table.concat(...)) end,
   insert = function(items, ...)
     if shared[items] then refuse_change() end
     if select("#", ...) > 1 then check_span(..., #items) end
     return table.insert(items, ...)
   end,
+  foreach = function(items, visit) return table.foreach(items, function(...) return visit(...) end) end,
   remove = function(items, position)
     check_span(1, #items)
     return table.remove(items, position)
@@ -119,7 +128,7 @@ local function caller(raises)
     if not reply then
       reply = run_command(version, unpack(request)) or stop(OUT_OF_MEMORY)
       if type(reply) == "number" then return reply end
-      reply = decode(reply, 1)
+      reply = noted(decode(reply, 1))
     end
     if raises and type(reply) == "table" and reply.err then error(reply) end
     return reply
@@ -127,7 +136,7 @@ local function caller(raises)
 end
 
 local redis = {
-  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3, REPL_ALL = REPL_ALL,
   REDIS_VERSION = "7.0.0", REDIS_VERSION_NUM = 0x070000,
   call = caller(true),
   pcall = caller(false),
@@ -142,6 +151,9 @@ local redis = {
     version = chosen
   end,
   replicate_commands = function() return true end, -- which is always so
+  set_repl = function(targets)
+    if targets ~= REPL_ALL then error(failure("A node replicates every write, so only REPL_ALL is possible.")) end
+  end,
   log = function() end, -- its text could have secrets or personal data
 }
 
