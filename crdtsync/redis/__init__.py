@@ -21,6 +21,7 @@ The data model:
     scalars              a string or a hash field, which is a register plus a counter
     scores, floats       the members of a sorted set; fractions as Redis reads and adds them
     indexes, members     what is kept in memory to rank, count and draw the members of large keys
+    contents             reads a whole hash or set, and a large one in steps
     census               the counts of keys for INFO
     names, text          how bytes become names and values of the store, and back
     hub_records          the keys that belong to a hub, which only explicit deletions may remove

@@ -50,6 +50,10 @@ class Index(ABC):
                     raise
         return self.after is None and not self.stale
 
+    def weight(self) -> int:
+        """Return how much it counts towards INDEXED_MAX."""
+        return len(self) + len(self.stale)
+
     @abstractmethod
     def __len__(self) -> int: ...
 
@@ -80,50 +84,51 @@ class Indexes:
     def __init__(self, store: Store, name: str) -> None:
         self._store, self._name = store, name
         self._bucket: Bucket | None = None
-        self._indexes: dict[bytes, Index] = {}  # by prefix, the least recently used first
+        self._indexes: dict[bytes, dict[type, Index]] = {}  # by prefix and class, the least recently used first
         self._uses = 0
 
-    def get(self, bucket: Bucket | None, prefix: bytes) -> Index | None:
+    def get(self, bucket: Bucket | None, prefix: bytes) -> dict[type, Index]:
+        """Return the indexes of a collection, by their class."""
         if bucket is not self._bucket:  # a snapshot transfer has replaced it
             self.clear()
             self._bucket = bucket
-        if (index := self._indexes.pop(prefix, None)) is not None:
-            self._indexes[prefix] = index
+        if found := self._indexes.pop(prefix, {}):
+            self._indexes[prefix] = found
         self._uses += 1
         if self._uses % TRIM_EVERY == 0:
-            self._trim()
-        return index
+            self.trim()
+        return found
 
     def add(self, index: Index) -> None:
         if not self._indexes:
             self._store.core.on_change.append(self._on_change)
-        self._indexes[index.prefix] = index
+        self._indexes.setdefault(index.prefix, {})[type(index)] = index
 
     def note(self, rowkeys: Sequence[bytes]) -> None:
         """Mark the entries of these rows as stale."""
         indexes = self._indexes
         for rowkey in rowkeys if indexes else ():
-            if (index := indexes.get(rowkey[: rowkey.index(0) + 2])) is not None:
-                index.stale.add(index.name_in(rowkey))
-                if len(index.stale) > STALE_MAX and len(index.stale) > len(index):
-                    self._drop(index.prefix)
+            if found := indexes.get(rowkey[: rowkey.index(0) + 2]):
+                for index in found.values():
+                    index.stale.add(index.name_in(rowkey))
+                    if len(index.stale) > STALE_MAX and len(index.stale) > len(index):
+                        self.drop(index.prefix)
 
     def clear(self) -> None:
         for prefix in list(self._indexes):
-            self._drop(prefix)
+            self.drop(prefix)
 
-    def _trim(self) -> None:
+    def trim(self) -> None:
         """Drop the least recently used indexes that exceed the limits, but never the one in use."""
-        sizes = [(prefix, len(index) + len(index.stale)) for prefix, index in self._indexes.items()]
+        sizes = [(prefix, sum(each.weight() for each in found.values())) for prefix, found in self._indexes.items()]
         total = sum(size for _, size in sizes)
         for prefix, size in sizes[:-1]:
             if total > INDEXED_MAX or len(self._indexes) > INDEXES_MAX:
-                self._drop(prefix)
+                self.drop(prefix)
                 total -= size
 
-    def _drop(self, prefix: bytes) -> None:
-        del self._indexes[prefix]
-        if not self._indexes:
+    def drop(self, prefix: bytes) -> None:
+        if self._indexes.pop(prefix, None) and not self._indexes:
             self._store.core.on_change.remove(self._on_change)
 
     def _on_change(self, bucket: str, rowkeys: Sequence[bytes], is_local: bool) -> None:

@@ -61,6 +61,11 @@ def wrong_type() -> ErrorReply:
     return ErrorReply("Operation against a key holding the wrong kind of value", "WRONGTYPE")
 
 
+def too_large_to_read() -> ValueTooLarge:
+    message = f"The command would read more than {WHOLE_KEY_BYTES_MAX:,} bytes of one key."
+    return ValueTooLarge(message, hint="Read it with HSCAN or SSCAN.")
+
+
 def _scan_bucket(bucket: Bucket | None, prefix: bytes, after: bytes, limit: int) -> list[Row]:
     if bucket is None:
         return []
@@ -171,8 +176,7 @@ class Keyspace:
         if len(rows) == FEW:
             more, is_complete = self._scan_within(prefix, rows[-1][0], sys.maxsize, WHOLE_KEY_BYTES_MAX)
             if not is_complete:
-                message = f"The command would read more than {WHOLE_KEY_BYTES_MAX:,} bytes of one key."
-                raise ValueTooLarge(message, hint="Read it with HSCAN or SSCAN.")
+                raise too_large_to_read()
             rows += more
             self.has_read_much |= len(rows) > SLICE
         return self.visible(rows) if rows else rows
@@ -305,7 +309,7 @@ class Keyspace:
             return kind(prefix)
         written = self._mark_written()
         is_kept = not self._expired  # an index that outlives the command must not depend on the time
-        if (index := indexes.get(self._bucket, prefix) if is_kept else None) is None:
+        if (index := indexes.get(self._bucket, prefix).get(kind) if is_kept else None) is None:
             index = kind(prefix)
             if is_kept := is_kept and len(self.scan(prefix, b"", FEW)) == FEW:
                 indexes.add(index)
@@ -316,8 +320,7 @@ class Keyspace:
 
     def prepare_index(self, prefix: bytes) -> bool:
         """Do a step of the work that NotIndexed has asked for, and return whether it is done."""
-        index = self.database.indexes.get(self._bucket, prefix)
-        return index is None or index.advance(self)
+        return all(index.advance(self) for index in self.database.indexes.get(self._bucket, prefix).values())
 
     def _mark_written(self) -> int:
         """Mark the rows that have been written but not committed as stale in the indexes, and return their number."""

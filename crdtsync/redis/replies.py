@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from crdtsync.errors import BucketLoading, CrdtsyncError, Denied, StartingOver, Unauthenticated, ValueTooLarge
@@ -10,6 +10,7 @@ from crdtsync.redis.limits import REPLY_BYTES_MAX
 
 OK, QUEUED = b"+OK\r\n", b"+QUEUED\r\n"
 ZERO, ONE = b":0\r\n", b":1\r\n"
+SHORTEST_ITEM = 6  # bytes of an empty string in a reply
 _CODES = ((Unauthenticated, "NOAUTH"), (Denied, "NOPERM"), (StartingOver, "LOADING"), (BucketLoading, "LOADING"))
 
 
@@ -58,6 +59,14 @@ def array(items: Iterable[bytes], mark: bytes = b"*") -> bytes:
     return b"%b%d\r\n%b" % (mark, len(found), b"".join(found))
 
 
+def bulks(items: Collection[bytes], mark: bytes = b"*") -> bytes:
+    """Encode a list of strings, which is quicker than with `array`. Raises ValueTooLarge."""
+    if sum(map(len, items)) + SHORTEST_ITEM * len(items) > REPLY_BYTES_MAX:
+        raise reply_too_large()
+    count = len(items) // 2 if mark == b"%" else len(items)
+    return b"%b%d\r\n%b" % (mark, count, b"".join([b"$%d\r\n%b\r\n" % (len(data), data) for data in items]))
+
+
 def reply_too_large() -> ValueTooLarge:
     hint = "Ask for less at a time, as with SCAN, HSCAN or SSCAN."
     return ValueTooLarge(f"The reply would have more than {REPLY_BYTES_MAX:,} bytes.", hint=hint)
@@ -78,8 +87,8 @@ class Protocol(NamedTuple):
             return self.null
         return b",%.17g\r\n" % number if self.version == 3 else bulk(b"%.17g" % number)
 
-    def set(self, members: Iterable[bytes]) -> bytes:
-        return array(map(bulk, members), b"~" if self.version == 3 else b"*")
+    def set(self, members: Collection[bytes]) -> bytes:
+        return bulks(members, b"~" if self.version == 3 else b"*")
 
     def push(self, items: Iterable[bytes]) -> bytes:
         """Encode a message of a channel, or the confirmation of a subscription."""

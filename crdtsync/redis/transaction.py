@@ -6,7 +6,7 @@ The usual writes put their rows directly. Those to a key with a deadline go thro
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from decimal import Decimal
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from crdtsync.storage.txn import Txn
 
 T = TypeVar("T")
+ROW_BYTES_MIN = 8  # that a row takes in a batch, beyond its key
 SET_KEEPING_DEADLINE = lwwregister.SET._replace(replaces=False)
 
 
@@ -170,6 +171,20 @@ class Transaction(Keyspace):
         self._measured = len(txn.keys)
         if self._size > SCRIPT_MEMORY_MAX + self.database.batch_max:
             raise BatchTooLarge(f"A script writes over {self.database.batch_max:,} bytes of rows.")
+
+    def prepare_rows(self, prefix: bytes, tails: Iterable[bytes]) -> list[bytes]:
+        """Read in bulk the rows that a command is about to write, and return the `tails` of their keys as a list.
+
+        Raises BatchTooLarge as soon as they cannot fit, so that such a command does not hold the others for long.
+        """
+        found, room = [], self.database.batch_max
+        for tail in tails:
+            found.append(tail)
+            if (room := room - len(prefix) - len(tail) - ROW_BYTES_MIN) < 0:
+                message = f"The command would write over {self.database.batch_max:,} bytes of rows."
+                raise BatchTooLarge(message, hint="Copy the members in parts, or raise cluster.batch_bytes_max.")
+        self._txn.preload([prefix + tail for tail in found])
+        return found
 
     def set_register(self, scope: bytes, payload: bytes, keeps_deadline: bool = False) -> None:
         """Write the register of a key or field."""

@@ -250,9 +250,10 @@ class Bucket(BucketState):
         Returns the rows and the key at which the next page starts, or None at the end of the range.
         """
         start, stop = max(start, prefix), after(prefix) if prefix else None
+        reach = limit  # grows within a run of collected rows, which the table has until the next checkpoint
         with self.lock:
             while True:
-                rows, last_key = self._merge_sources(start, stop, limit, skip_damaged)
+                rows, last_key = self._merge_sources(start, stop, reach, skip_damaged)
                 some, _ = pairs_take(iter(rows), limit, READ_BYTES_MAX)
                 if len(some) < len(rows):
                     return some, some[-1][0] + b"\0"
@@ -261,6 +262,7 @@ class Bucket(BucketState):
                 start = last_key + b"\0"
                 if rows:
                     return rows, start
+                reach = max(limit, min(2 * reach, DECODE_BATCH))
 
     def _merge_sources(
         self, start: bytes, stop: bytes | None, limit: int, skip: bool

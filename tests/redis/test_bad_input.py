@@ -6,7 +6,7 @@ from collections import deque
 
 import pytest
 
-from crdtsync.redis import connection, keyspace, replies, rounds, serve_redis
+from crdtsync.redis import connection, contents, keyspace, replies, rounds, serve_redis
 from crdtsync.redis.parser import Parser, ProtocolError
 from crdtsync.redis.patterns import compile_pattern
 from tests.lengths import cases, long_seeds
@@ -108,7 +108,7 @@ def test_limits_of_one_command_leave_the_connection_open(wire, monkeypatch):
 
 
 def test_a_key_that_is_too_large_to_read_whole_can_be_scanned(wire, monkeypatch):
-    monkeypatch.setattr(keyspace, "WHOLE_KEY_BYTES_MAX", 10_000)
+    monkeypatch.setattr(contents, "WHOLE_KEY_BYTES_MAX", 10_000)
     monkeypatch.setattr(keyspace, "PAGE_BYTES_MAX", 1000)
     wire(["HSET", "h", *range(600)])
     assert refused(wire("HKEYS h"), "Read it with HSCAN")

@@ -31,18 +31,43 @@ def test_commands_on_an_indexed_key_read_few_rows(filled, monkeypatch):
     assert replies[:5] == [1, [b"top", b"2999"], 70, 10, SIZE - 1] and len(scanned) < 100
 
 
-@pytest.mark.parametrize("command", ["ZCARD z", "HLEN h", "SPOP s", "DEL h", "ZREMRANGEBYSCORE z 0 inf"])
+def served_by_hand(node):
+    """Return an executor and two of its sessions."""
+    shared = Shared(node, ["default"], Access(node, needs_login=False), COMMANDS)
+    return Executor(shared), *(Session(shared, "", wake=lambda: None) for _ in range(2))
+
+
+@pytest.mark.parametrize(
+    "command", ["ZCARD z", "HLEN h", "HGETALL h", "SPOP s", "SINTER s s", "DEL h", "ZREMRANGEBYSCORE z 0 inf"]
+)
 def test_other_clients_are_served_during_long_work(node, filled, monkeypatch, command):
     monkeypatch.setattr(indexes, "STEP_ROWS", 100)
     monkeypatch.setattr(transaction, "REMOVED_AT_ONCE", 100)
-    shared = Shared(node, ["default"], Access(node, needs_login=False), COMMANDS)
-    executor, slow, other = Executor(shared), *(Session(shared, "", wake=lambda: None) for _ in range(2))
+    executor, slow, other = served_by_hand(node)
     slow.requests.append(words(command))
     while not slow.replies:
         other.requests.append(words("INCR n"))
         executor.serve([slow, other])
     assert len(other.replies) > 3 and not slow.replies[0].startswith(b"-")
     assert filled("EXISTS", command.split()[1]) == (not command.startswith(("DEL", "ZREM")))
+
+
+def test_a_read_in_steps_shows_one_moment(node, filled, monkeypatch):
+    """Amounts move between the first and the last field while it runs."""
+    monkeypatch.setattr(indexes, "STEP_ROWS", 100)
+    executor, slow, other = served_by_hand(node)
+    slow.requests.append(words("HVALS h"))
+    while not slow.replies:
+        other.requests.extend(map(words, ["MULTI", "HINCRBY h 0 1", "HINCRBY h 999 -1", "EXEC"]))
+        executor.serve([slow])
+        executor.serve([other])
+    assert len(other.replies) > 40 and sum(map(int, slow.replies[0].split()[2::2])) == sum(range(SIZE))
+
+
+@pytest.mark.parametrize("command", ["RENAME h t", "SUNIONSTORE t s", "ZUNIONSTORE t 1 z"])
+def test_a_copy_that_cannot_fit_into_a_batch_is_refused_before_it_begins(server, filled, monkeypatch, command):
+    monkeypatch.setattr(server._shared.databases[0], "batch_max", 10_000)
+    assert refused(filled(command), "Copy the members in parts") and filled("DBSIZE") == 3
 
 
 def test_a_transaction_that_waits_for_indexes_runs_once(filled, monkeypatch):

@@ -6,7 +6,7 @@ import pytest
 
 import crdtsync
 from crdtsync import kernels
-from crdtsync.redis import serve_redis
+from crdtsync.redis import contents, indexes, keyspace, serve_redis
 from crdtsync.redis.commands.channels import CHANNELS
 from crdtsync.redis.commands.refused import REASONS
 from crdtsync.redis.commands.scripts import SCRIPTS
@@ -122,6 +122,16 @@ def test_random_commands_on_packed_hashes(tmp_path, redis, seed):
         compare(wire, "reopened")
         compare(wire, "hset")
         Comparison(wire, redis).check(*(["HGETALL", key] for key in redis("KEYS *")))
+
+
+@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 1000))])
+def test_random_commands_on_keys_that_are_read_in_steps(wire, redis, monkeypatch, seed):
+    for module, limit in (contents, "DIRECT_ROWS_MAX"), (indexes, "STEP_ROWS"), (keyspace, "FEW"):
+        monkeypatch.setattr(module, limit, 3)
+    commands, comparison = drawn.Commands(seed), Comparison(wire, redis)
+    for _ in range(PIPELINES):
+        whole = ([name, key] for name in (b"HGETALL", b"SMEMBERS") for key in commands.keys)
+        comparison.check(*commands.on_keys(), *commands.among(drawn.parsed("SADD K T T; SREM K T T"))[:1], *whole)
 
 
 @pytest.mark.parametrize("seed", [0, 1, *long_seeds(range(2, 1000))])

@@ -15,6 +15,7 @@ def test_the_removal_of_leftovers_is_no_change(node, wire, monkeypatch, before, 
         wire.pipeline(*before.split(";"))
         until(lambda: wire("PTTL k") < 0, 30)
         wire("WATCH k")
-        assert (expiring := node.local.store.buckets.get("default").expiring)
+        expiring = node.local.store.buckets.get("default").expiring
+        assert expiring
     until(lambda: not expiring, 30)
     assert wire.pipeline(between, "MULTI", "EXEC")[-1] == result

@@ -10,16 +10,15 @@ from crdtsync.redis.floats import float_of
 from crdtsync.redis.limits import REPLY_BYTES_MAX
 from crdtsync.redis.parser import Request
 from crdtsync.redis.patterns import Pattern, compile_pattern
-from crdtsync.redis.replies import ErrorReply, reply_too_large, shown
+from crdtsync.redis.replies import SHORTEST_ITEM, ErrorReply, reply_too_large, shown
 from crdtsync.redis.text import INTEGERS, integer_of
 from crdtsync.rows.times import SECONDS_MAX
 
 T = TypeVar("T")
 NOT_INTEGER = "value is not an integer or out of range"
 NOT_FLOAT = "value is not a valid float"
-DEFAULT_SCAN_COUNT = 10
+DEFAULT_SCAN_COUNT = 100  # Redis has 10, with which a script that scans would soon reach its limit of time
 COLLECTION_SCAN_COUNT_MIN = 128  # Redis returns a small hash or set in one call, and programs rely on that
-SHORTEST_ITEM = 6  # bytes of an empty string in a reply
 RANDOM = random.Random()  # the application may seed the shared one
 
 

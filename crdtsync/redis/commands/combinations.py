@@ -7,7 +7,7 @@ import operator
 from collections.abc import Callable
 
 from crdtsync.redis.commands.arguments import syntax_error, to_float, to_integer, to_natural
-from crdtsync.redis.commands.sets import members_in
+from crdtsync.redis.contents import members_of
 from crdtsync.redis.keyspace import Keyspace
 from crdtsync.redis.replies import ErrorReply
 from crdtsync.redis.scores import Entry, ranking
@@ -64,7 +64,7 @@ class Combination:
 def _entries_of(space: Keyspace, key: bytes) -> dict[bytes, Entry]:
     head = space.key(key)
     if space.type_of(head) == b"set":
-        return {member: (1.0, member) for member in members_in(space, key)}
+        return {member: (1.0, member) for member in members_of(space, head)}
     return ranking(space, head).entries
 
 

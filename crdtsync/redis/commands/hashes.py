@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
 from contextlib import suppress
-from itertools import groupby
+from itertools import chain
 from typing import Any
 
 from crdtsync.errors import FieldTypeError, InvalidKey, InvalidValue
@@ -21,14 +20,13 @@ from crdtsync.redis.commands.arguments import (
 )
 from crdtsync.redis.commands.spec import KEY, Group
 from crdtsync.redis.commands.strings import CELL_LIMIT, ONE_NODE
+from crdtsync.redis.contents import items_of
 from crdtsync.redis.keyspace import HASH, Keyspace
 from crdtsync.redis.members import Fields
 from crdtsync.redis.parser import Request
-from crdtsync.redis.replies import OK, ONE, RESP3, ZERO, ErrorReply, array, bulk, integer, shown
+from crdtsync.redis.replies import OK, ONE, RESP3, ZERO, ErrorReply, array, bulk, bulks, integer, shown
 from crdtsync.redis.transaction import Transaction
 from crdtsync.rows import values
-from crdtsync.rows.keys import name_of
-from crdtsync.rows.packed import Row
 
 HASHES = Group("Hashes")
 
@@ -48,19 +46,6 @@ def _hash_to_write(space: Transaction, key: bytes, creates: bool = True) -> byte
 def _text(space: Keyspace, head: bytes, field: bytes) -> bytes | None:
     scope = space.field(head, field)
     return scalars.text_in(space.field_rows(head, scope), len(scope))
-
-
-def fields_in(space: Keyspace, head: bytes) -> Iterator[tuple[bytes, list[Row], int]]:
-    """Yield each field of a hash, with its rows and the length of its scope."""
-    start = len(head) + len(HASH)
-    for name, rows in groupby(space.rows(head + HASH), lambda row: name_of(row[0], start)):
-        if (field := space.original(name + b"\0", start)) is not None:
-            yield field, list(rows), len(name) + 1
-
-
-def _items(space: Keyspace, key: bytes) -> list[tuple[bytes, bytes]]:
-    found = ((field, scalars.text_in(rows, start)) for field, rows, start in fields_in(space, _hash(space, key)))
-    return [(field, data) for field, data in found if data is not None]
 
 
 # -- reading
@@ -89,17 +74,18 @@ def hstrlen(space: Keyspace, request: Request) -> bytes:
 
 @HASHES.reader("HGETALL", 2)
 def hgetall(space: Keyspace, request: Request) -> bytes:
-    return space.session.protocol.map((field, bulk(data)) for field, data in _items(space, request[1]))
+    items = list(chain.from_iterable(items_of(space, space.key(request[1]))))
+    return bulks(items, b"%" if space.session.protocol is RESP3 else b"*")
 
 
 @HASHES.reader("HKEYS", 2)
 def hkeys(space: Keyspace, request: Request) -> bytes:
-    return array(bulk(field) for field, _ in _items(space, request[1]))
+    return bulks([field for field, _ in items_of(space, space.key(request[1]))])
 
 
 @HASHES.reader("HVALS", 2)
 def hvals(space: Keyspace, request: Request) -> bytes:
-    return array(bulk(data) for _, data in _items(space, request[1]))
+    return bulks([data for _, data in items_of(space, space.key(request[1]))])
 
 
 @HASHES.reader("HLEN", 2)

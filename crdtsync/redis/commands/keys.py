@@ -7,12 +7,14 @@ from functools import partial
 from typing import Any
 
 from crdtsync.errors import CrdtsyncError, Misuse
+from crdtsync.kernels import row_dead, row_latest
 from crdtsync.redis import hub_records, names, scalars, scores
 from crdtsync.redis.commands.arguments import RANDOM, syntax_error, to_cursor, to_scan_options
 from crdtsync.redis.commands.expiry import deadline_ms
-from crdtsync.redis.commands.hashes import fields_in
+from crdtsync.redis.commands.sets import member_row
 from crdtsync.redis.commands.spec import ALL_KEYS, KEY, Group, InMulti, Step, Steps
 from crdtsync.redis.commands.strings import delete_key
+from crdtsync.redis.contents import fields_in
 from crdtsync.redis.database import Database
 from crdtsync.redis.keyspace import HASH, SET, SORTED_SET, Keyspace, Page
 from crdtsync.redis.limits import REPLY_BYTES_MAX
@@ -21,8 +23,8 @@ from crdtsync.redis.patterns import Pattern, compile_pattern
 from crdtsync.redis.replies import OK, ONE, ZERO, ErrorReply, array, bulk, integer, reply_too_large
 from crdtsync.redis.session import Session
 from crdtsync.redis.transaction import Transaction
-from crdtsync.rows.keys import ROW_KEY_MAX, place_of
 from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import rows_below
 
 KEYS = Group("Keys")
 STEP_KEYS = 500  # that a listing looks at while it holds the store's lock
@@ -130,38 +132,38 @@ def rename(space: Transaction, request: Request) -> bytes:
     if (entity := hub_records.entity_of(space, target)) is not None:
         raise Misuse(f"Keys that begin with '{entity.decode()}:' are the hub's records.", hint="Write them with HSET.")
     at = deadline_ms(space, source)
-    space.remove(target)
-    _copy(space, source, target)
-    space.remove(source)
+    _move(space, source, target)
     if at is not None:
         space.set_deadline(target, at)
     return ONE if only_if_new else OK
 
 
-def _copy(space: Transaction, source: bytes, target: bytes) -> None:
+def _move(space: Transaction, source: bytes, target: bytes) -> None:
+    """Replace the target by the source. All reads come first, since scanning among many writes is slow."""
+    live = (rowkey for rowkey, image in rows_below(space, source) if not row_dead(image))  # type: ignore[arg-type]
+    space.prepare_rows(target, (rowkey[len(source) :] for rowkey in live))
     codes = set(space.codes(source))
-    if codes - {HASH, SET, SORTED_SET}:
-        _copy_scalar(space, space.string_rows(source), len(source), target)
-    for field, rows, start in list(fields_in(space, source)):
-        _copy_scalar(space, rows, start, space.field_to_write(target, field))
-    for rowkey, _ in space.rows(source + SET):
-        space.add_row(_member_row(target, rowkey[len(source + SET) :]))
-    for score, member in scores.ranking(space, source).order if SORTED_SET in codes else ():
+    entries = list(scores.ranking(space, source).order) if SORTED_SET in codes else []
+    string = space.string_rows(source) if codes - {HASH, SET, SORTED_SET} else []
+    fields, members = list(fields_in(space, source + HASH, space.rows(source + HASH))), space.rows(source + SET)
+    for head in target, source:
+        space.remove(head)
+    if string:
+        space.set_register(target, _payload(space, string, source))
+    for field, scope, rows in fields:
+        space.set_register(space.field_to_write(target, field), _payload(space, rows, scope))
+    for rowkey, _ in members:
+        space.add_row(member_row(target, rowkey[len(source + SET) :]))
+    for score, member in entries:
         scores.put(space, target + SORTED_SET, member, score)
 
 
-def _member_row(head: bytes, element: bytes) -> bytes:
-    rowkey = head + SET + element
-    return rowkey if len(rowkey) <= ROW_KEY_MAX else place_of(head + SET).element(element)  # which raises
-
-
-def _copy_scalar(space: Transaction, rows: list[Row], start: int, scope: bytes) -> None:
-    """Copy a value into a register. A copy in a counter would count twice if two nodes made it at once."""
-    scalars.check_plain(rows, start)
-    if len(rows) == 1 and rows[0][0][start] == scalars.REGISTER:
-        space.set_register(scope, space.encode(scalars.register_in(rows, start)))
-    else:
-        space.set_register(scope, space.encode_text(scalars.text_in(rows, start) or b""))
+def _payload(space: Transaction, rows: list[Row], scope: bytes) -> bytes:
+    """Return a value for a register. A copy in a counter would count twice if two nodes made it at once."""
+    if len(rows) == 1 and rows[0][0][len(scope)] == scalars.REGISTER:
+        return row_latest(rows[0][1])[3] or b""
+    scalars.check_plain(rows, len(scope))
+    return space.encode_text(scalars.text_in(rows, len(scope)) or b"")
 
 
 # -- listing

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from crdtsync.redis import hub_records, text
 from crdtsync.redis.commands.arguments import (
@@ -14,6 +14,7 @@ from crdtsync.redis.commands.arguments import (
     to_scan_options,
 )
 from crdtsync.redis.commands.spec import ALL_KEYS, KEY, Group
+from crdtsync.redis.contents import member_in, members_of
 from crdtsync.redis.keyspace import PAGE_ROWS_MAX, SET, Keyspace
 from crdtsync.redis.members import Members
 from crdtsync.redis.parser import Request
@@ -21,36 +22,16 @@ from crdtsync.redis.replies import ONE, ZERO, ErrorReply, array, bulk, integer
 from crdtsync.redis.transaction import Transaction
 from crdtsync.rows import values
 from crdtsync.rows.keys import ROW_KEY_MAX, place_of
-from crdtsync.rows.packed import Row
 
 SETS = Group("Sets")
 SAME_MEMBER = "Two nodes can return the same member."
 SOURCES = slice(2, None)
-OPERATIONS: dict[bytes, Callable[[set[bytes], set[bytes]], None]] = {
-    b"SINTER": set.intersection_update,
-    b"SUNION": set.update,
-    b"SDIFF": set.difference_update,
-}
 
 
 def _set(space: Keyspace, key: bytes) -> bytes:
     head = space.key(key)
     space.holds(head, SET)
     return head
-
-
-def _members_of(rows: list[Row], head: bytes) -> dict[bytes, bytes]:
-    """Return the row key of each member, by its text form."""
-    return {_member_in(rowkey, head): rowkey for rowkey, _ in rows}
-
-
-def _member_in(rowkey: bytes, head: bytes) -> bytes:
-    return text.text_of(values.load(rowkey[len(head) + len(SET) :])) or b""
-
-
-def members_in(space: Keyspace, key: bytes) -> dict[bytes, bytes]:
-    head = _set(space, key)
-    return _members_of(space.rows(head + SET), head)
 
 
 def _rowkeys_of(head: bytes, member: bytes) -> list[bytes]:
@@ -64,12 +45,15 @@ def _rows_with(space: Keyspace, head: bytes, member: bytes) -> list[bytes]:
     return list(filter(space.has, _rowkeys_of(head, member)))
 
 
-def add_member(space: Transaction, head: bytes, member: bytes) -> bool:
-    """Returns whether it is new. Raises ValueTooLarge."""
-    element = space.encode_text(member)
+def member_row(head: bytes, element: bytes) -> bytes:
+    """Return the row key of an encoded member. Raises ValueTooLarge."""
     rowkey = head + SET + element
-    if len(rowkey) > ROW_KEY_MAX:
-        place_of(head + SET).element(element)  # raises the store's error
+    return rowkey if len(rowkey) <= ROW_KEY_MAX else place_of(head + SET).element(element)  # which raises
+
+
+def add_member(space: Transaction, head: bytes, member: bytes) -> bool:
+    """Return whether the member is new. Raises ValueTooLarge."""
+    rowkey = member_row(head, space.encode_text(member))
     return space.add_row(space.integer_member(head, member) or rowkey)
 
 
@@ -103,7 +87,7 @@ def srem(space: Transaction, request: Request) -> bytes:
 
 @SETS.reader("SMEMBERS", 2)
 def smembers(space: Keyspace, request: Request) -> bytes:
-    return space.session.protocol.set(members_in(space, request[1]))
+    return space.session.protocol.set(members_of(space, space.key(request[1])))
 
 
 @SETS.reader("SISMEMBER", 3)
@@ -130,7 +114,7 @@ def srandmember(space: Keyspace, request: Request) -> bytes:
     count = to_sample_size(request[2]) if len(request) == 3 else None
     head = space.key(request[1])
     rowkeys = sample(space.index(Members, head, SET).names, 1 if count is None else count)
-    chosen = (_member_in(rowkey, head) for rowkey in rowkeys)
+    chosen = (member_in(rowkey, head) for rowkey in rowkeys)
     return space.session.protocol.optional(next(chosen, None)) if count is None else array(map(bulk, chosen))
 
 
@@ -142,7 +126,7 @@ def spop(space: Transaction, request: Request) -> bytes:
     head, protocol, chosen = space.key_to_change(request[1]), space.session.protocol, []
     for rowkey in sample(space.index(Members, head, SET).names, 1 if count is None else count):
         space.remove_row(rowkey)
-        chosen.append(_member_in(rowkey, head))
+        chosen.append(member_in(rowkey, head))
     return protocol.optional(chosen[0] if chosen else None) if count is None else protocol.set(chosen)
 
 
@@ -154,7 +138,8 @@ def sscan(space: Keyspace, request: Request) -> bytes:
     options, cursors = to_scan_options(request[3:], of_keys=False), space.session.shared.cursors
     scan, limit = (space.database.name, head + SET), min(options.size + 1, PAGE_ROWS_MAX)
     rows = space.scan(head + SET, cursors.position(scan, cursor), limit)
-    found = array(bulk(member) for member in _members_of(space.visible(rows), head) if options.pattern.matches(member))
+    members = dict.fromkeys(member_in(rowkey, head) for rowkey, _ in space.visible(rows))
+    found = array(map(bulk, filter(options.pattern.matches, members)))
     return array([bulk(b"%d" % cursors.issue(scan, rows[-1][0] if len(rows) == limit else None)), found])
 
 
@@ -176,11 +161,16 @@ def smove(space: Transaction, request: Request) -> bytes:
 
 
 def _combined(space: Keyspace, operation: bytes, keys: Iterable[bytes]) -> set[bytes]:
-    """`operation` is a key of OPERATIONS."""
-    sets = (set(members_in(space, key)) for key in keys)
-    result = next(sets)
+    """`operation` is SINTER, SUNION or SDIFF."""
+    sets = (members_of(space, space.key(key)) for key in keys)
+    result = set(next(sets))
     for other in sets:
-        OPERATIONS[operation](result, other)
+        if operation == b"SUNION":
+            result.update(other)
+        elif operation == b"SINTER":
+            result = other & result
+        else:
+            result -= other & result
     return result
 
 
@@ -194,9 +184,10 @@ def combine_and_store(space: Transaction, request: Request) -> bytes:
     members = _combined(space, request[0].upper().removesuffix(b"STORE"), request[SOURCES])
     head = space.key_to_write(request[1])
     hub_records.check_replacement(space, head)
+    elements = space.prepare_rows(head + SET, map(space.encode_text, members))
     space.remove(head)
-    for member in members:
-        add_member(space, head, member)
+    for element in elements:
+        space.add_row(member_row(head, element))
     return integer(len(members))
 
 

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable
 from functools import partial
 from itertools import takewhile
 
+from crdtsync.datatypes.sortedset import SCORES
 from crdtsync.redis import hub_records, scores
 from crdtsync.redis.commands.arguments import (
     RANDOM,
@@ -283,6 +284,7 @@ def bzmpop(space: Transaction, request: Request) -> bytes:
 def _store(space: Transaction, key: bytes, entries: list[Entry]) -> bytes:
     head = space.key_to_write(key)
     hub_records.check_replacement(space, head)
+    space.prepare_rows(head + SORTED_SET + SCORES, (member for _, member in entries))
     space.remove(head)
     for score, member in entries:
         scores.put(space, head + SORTED_SET, member, score)
