@@ -1,10 +1,12 @@
-"""Uses django-redis, redis-py's Lock and Flask-Limiter. Its arguments are the URLs of two nodes."""
+"""Uses django-redis, redis-py's Lock, Flask-Limiter and Django Channels. Its arguments are the URLs of two nodes."""
 
+import asyncio
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import redis
+from channels_redis.core import RedisChannelLayer
 from django.conf import settings
 from django.core.cache import caches
 from flask import Flask
@@ -53,6 +55,19 @@ def use_flask_limiter(strategy):
     assert [app.test_client().get("/").status_code for _ in range(20)] == [200] * 3 + [429] * 17
 
 
+async def use_channels():
+    east, west = (RedisChannelLayer(hosts=[url]) for url in (EAST, WEST))
+    channel = await west.new_channel()
+    await east.group_add("lobby", channel)
+    for number in range(20):
+        message = {"type": "chat", "number": number}
+        received, _ = await asyncio.gather(west.receive(channel), east.group_send("lobby", message))
+        assert received == message
+    for layer in east, west:
+        await layer.flush()
+
+
+asyncio.run(use_channels())
 use_django_redis()
 use_a_lock()
 use_flask_limiter("fixed-window")
