@@ -250,6 +250,9 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
         return bool(self.tls_cert) or self.insecure
 
 
+MESSAGE_BYTES = 8 * MIB + 64 * KIB
+
+
 class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Settings of one server. `crdtsync.serve(node, **settings)` takes each as a keyword argument."""
 
@@ -259,7 +262,7 @@ class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     insecure: bool = False  # allow plaintext on non-loopback addresses; if the node has TLS files, TCP uses TLS
 
     # -- limits per call
-    message_bytes_max: int = 8 * MIB  # size of one request or response: twice the batch size limit
+    message_bytes_max: int = MESSAGE_BYTES  # size of one request or response, which holds the largest string
     metadata_bytes_max: int = 16 * KIB  # size of one call's headers
     wait_max: float = 300.0  # s that a call without an earlier deadline may wait for a token or a leave
     stall_max: float = 60.0  # s that a response may wait for the client to read it before the call is ended
@@ -294,7 +297,8 @@ class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
             _check_positive(name, getattr(self, name))
         if self.message_bytes_max < 64 * KIB or self.page_bytes > self.message_bytes_max // 2:
             raise ConfigError("message_bytes_max must be at least 64 KiB, and twice page_bytes.")
-        if self.work_bytes_max < self.message_bytes_max:
+        # The default was 8 MiB up to release 0.5, whose settings stay valid.
+        if self.work_bytes_max < (8 * MIB if self.message_bytes_max == MESSAGE_BYTES else self.message_bytes_max):
             raise ConfigError("work_bytes_max must be at least message_bytes_max.")
         for what in ("serve", "admin"):
             address = getattr(self, what)

@@ -137,7 +137,9 @@ class Operations:
 
     def _large(self, message: pb.Operation) -> bytes:
         payload = self._large_limits.payload(message.argument, "argument")
-        return payload if large_strings.size_of(payload, self._limits.bytes_max) else self._value(message)
+        if not large_strings.size_of(payload, self._limits.bytes_max):
+            raise BadRequest("argument is no text or bytes beyond value_bytes_max.", hint="Use lwwregister.set.")
+        return payload
 
     def _elements(self, message: pb.Operation) -> Any:
         if not message.HasField("arguments"):

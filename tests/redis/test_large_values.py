@@ -68,7 +68,7 @@ def test_it_reaches_an_edge_node_and_comes_from_one(stack, tmp_path, wire_to, la
 @pytest.mark.parametrize("form", ["ndjson", "csv"])
 def test_it_survives_an_export_and_an_import(stack, tmp_path, wire_to, largest, form):
     nodes, file = [stack.enter_context(crdtsync.open(None)) for _ in range(2)], str(tmp_path / f"keys.{form}")
-    source, target = (stack.enter_context(crdtsync.serve(node, "127.0.0.1:0")).address for node in nodes)
+    source, target = (stack.enter_context(crdtsync.serve(node)).address for node in nodes)
     wire_to(nodes[0]).pipeline(["SET", "k", largest, "EX", 9000], ["HSET", "item:1", "a", 1, "f", "é" * MIB])
     for command in ("export", source), ("import", target, "--dry-run"), ("import", target):
         done = call(command[0], file, "--node", *command[1:])
