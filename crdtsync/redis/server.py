@@ -19,7 +19,7 @@ from crdtsync.redis import settings
 from crdtsync.redis.access import Access
 from crdtsync.redis.commands.table import COMMANDS
 from crdtsync.redis.rounds import Rounds
-from crdtsync.redis.scripts.interpreter import SCRIPTS_ARE_OFF
+from crdtsync.redis.scripts.interpreter import why_scripts_are_off
 from crdtsync.redis.session import Shared
 from crdtsync.transport.loop import check_process
 
@@ -71,7 +71,7 @@ class RedisServer:
             raise
         log.info("%s: serves Redis clients at %s", node.name, self.url)
         if self._shared.interpreter is None:
-            log.warning("%s: many Redis libraries will go wrong. %s", node.name, SCRIPTS_ARE_OFF)
+            log.warning("%s: many Redis libraries will go wrong. %s", node.name, why_scripts_are_off())
 
     def close(self) -> None:
         """Finish the commands that are running, close all connections, and stop listening. Idempotent."""

@@ -17,7 +17,7 @@ from crdtsync.redis.limits import TURN_SECONDS
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import OK, ONE, RESP2, RESP3, ZERO, ErrorReply, array, bulk, error_of, shown
 from crdtsync.redis.scripts.cache import digest_of
-from crdtsync.redis.scripts.interpreter import SCRIPTS_ARE_OFF, Interpreter
+from crdtsync.redis.scripts.interpreter import Interpreter, why_scripts_are_off
 from crdtsync.redis.session import Session, Shared
 from crdtsync.redis.transaction import Transaction
 
@@ -73,7 +73,7 @@ def script(session: Session, request: Request) -> bytes:
 def _interpreter(shared: Shared, name: bytes) -> Interpreter:
     if shared.interpreter is None:
         shared.note_refused(name.decode())
-        raise ErrorReply(SCRIPTS_ARE_OFF)
+        raise ErrorReply(why_scripts_are_off())
     return shared.interpreter
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from importlib.resources import files
 from importlib.util import find_spec
 from typing import Any, NoReturn
@@ -12,9 +13,9 @@ from crdtsync.redis.limits import REQUEST_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_ME
 from crdtsync.redis.parser import Request
 from crdtsync.redis.replies import ErrorReply
 from crdtsync.redis.scripts.cache import digest_of
+from crdtsync.support.extras import install_advice
 
 Call = Callable[[int, Request], bytes]  # runs a command, and returns its reply in that version of the protocol
-SCRIPTS_ARE_OFF = "Lua scripts are off, since lupa is not installed. Run: pip install 'crdtsync[lua]'"
 OUT_OF_TIME = 1  # as in sandbox.lua
 STACK_ITEMS_MAX = 1000  # arguments that are passed one by one, which is quicker than making tables
 INTEGER = ord(":")
@@ -23,6 +24,11 @@ MODULES = ("resp", "patterns", "bit", "cjson", "struct", "cmsgpack")  # each get
 
 def is_installed() -> bool:
     return find_spec("lupa") is not None
+
+
+@cache
+def why_scripts_are_off() -> str:
+    return f"Lua scripts are off, since lupa is not installed. {install_advice('lua')}"
 
 
 class Interpreter:
