@@ -251,11 +251,11 @@ class Keyspace:
         if witness is not None and self.has(witness):
             return True
         # Where members are removed in order, only tombstones precede the last witness.
-        witness = (witness and self.first(prefix, witness)) or self.first(prefix)
+        witness = (witness and self.first(prefix, witnesses.pop(prefix))) or self.first(head)
         if witness is None:
-            if self.exists(head):
-                raise wrong_type()
             return False
+        if not witness.startswith(prefix) and (witness := self.first(prefix)) is None:
+            raise wrong_type()
         if len(witnesses) >= WITNESSES_MAX:
             witnesses.clear()
         if len(witness) <= WITNESS_BYTES_MAX:

@@ -70,8 +70,8 @@ def test_it_survives_an_export_and_an_import(stack, tmp_path, wire_to, largest, 
     nodes, file = [stack.enter_context(crdtsync.open(None)) for _ in range(2)], str(tmp_path / f"keys.{form}")
     source, target = (stack.enter_context(crdtsync.serve(node)).address for node in nodes)
     wire_to(nodes[0]).pipeline(["SET", "k", largest, "EX", 9000], ["HSET", "item:1", "a", 1, "f", "é" * MIB])
-    for command in ("export", source), ("import", target, "--dry-run"), ("import", target):
-        done = call(command[0], file, "--node", *command[1:])
+    for command in ("export", "--to"), ("import", "--dry-run"), ("import",):
+        done = call(*command, file, "--node", source if "export" in command else target)
         assert done.code == 0, done.err
     assert list(nodes[1].items()) == list(nodes[0].items()) and wire_to(nodes[1])("TTL k") > 0
     nodes[0].lwwregister("~hub/links/item").set({})

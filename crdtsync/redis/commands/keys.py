@@ -70,6 +70,7 @@ def _delete_in_steps(session: Session, request: Request) -> Steps:
     for key in request[1:]:
         removed += (yield Step(session.database, partial(exists, request=[request[0], key]))) == ONE
         yield from _remove_in_steps(session.database, partial(_delete_some, key))
+    session.database.witnesses.clear()  # or the next command would read the tombstones twice
     return integer(removed)
 
 
