@@ -17,7 +17,7 @@ from crdtsync.rows.times import SECONDS_MAX
 T = TypeVar("T")
 NOT_INTEGER = "value is not an integer or out of range"
 NOT_FLOAT = "value is not a valid float"
-DEFAULT_SCAN_COUNT = 100  # Redis has 10, with which a script that scans would soon reach its limit of time
+DEFAULT_SCAN_COUNT = 10
 COLLECTION_SCAN_COUNT_MIN = 128  # Redis returns a small hash or set in one call, and programs rely on that
 RANDOM = random.Random()  # the application may seed the shared one
 
