@@ -14,6 +14,7 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.datatypes import expiry
+from crdtsync.node.reaper import Reaper
 from crdtsync.redis import compiled, keyspace, transaction
 from crdtsync.rows import values
 from crdtsync.storage.txn import Txn
@@ -84,6 +85,7 @@ class Noting:
 @pytest.mark.skipif(not compiled.AVAILABLE, reason="there are only the handlers")
 @pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 500))])
 def test_shortcuts_equal_handlers(crdtsync_cluster, node, wire_to, monkeypatch, seed):
+    monkeypatch.setattr(Reaper, "_step", lambda *_: False)  # a lone node would remove expired keys before a cluster
     chance, cluster, taken = random.Random(seed), crdtsync_cluster(2), Counter()
 
     def shortcuts(space, *arguments):
