@@ -49,6 +49,10 @@ class Numbering(ABC):
     def query(self, statement: str) -> list[Any]:
         """The rows of a statement, if it has any.  Texts are str."""
 
+    def create_own_table(self, statement: str, table: str) -> None:
+        """Execute a statement that creates a table which only the hub needs.  `table` is its name in SQL."""
+        self.query(statement)
+
     def run(self, statements: Iterable[str]) -> None:
         """Execute statements that have no rows."""
         for statement in statements:

@@ -9,6 +9,7 @@ from typing import Any
 
 from crdtsync.hub.connectors.postgres import rules
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
+from crdtsync.hub.connectors.postgres.own_rights import closed
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.schema import dropping
@@ -173,7 +174,8 @@ def _saving(table: TableDefinition, columns: Sequence[str], saved_as: str) -> st
     """A value of a user's own type is saved as text, so that the type can still be changed or dropped."""
     built_in = {column.name for column in table.columns if column.dialect}
     values = ", ".join(quote(name) + ("" if name in built_in else "::text") for name in columns)
-    return f"CREATE TABLE IF NOT EXISTS {table_name(saved_as)} AS SELECT {values} FROM {table_name(table.name)}"
+    saved = table_name(saved_as)
+    return closed(f"CREATE TABLE IF NOT EXISTS {saved} AS SELECT {values} FROM {table_name(table.name)}", saved)
 
 
 def _cast(old: Column, new: Column, declared: str) -> str:

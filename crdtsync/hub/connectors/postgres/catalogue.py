@@ -15,7 +15,7 @@ from crdtsync.hub.connectors.postgres.alterations import PostgresAlterations
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import OTHER_KINDS, table_name
-from crdtsync.hub.connectors.postgres.schema import extensions, reading
+from crdtsync.hub.connectors.postgres.schema import extensions, reading, rights
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter
 from crdtsync.hub.connectors.postgres.sequences import PostgresSequences
@@ -36,6 +36,7 @@ from crdtsync.hub.kit.catalogue import (
     TableDefinition,
 )
 from crdtsync.hub.kit.migrations import Identities, TableIdentity
+from crdtsync.hub.kit.rights import Access, RightsChange
 from crdtsync.hub.kit.rules import Formula, Rule
 
 KINDS: dict[str, ColumnKind] = {
@@ -224,6 +225,17 @@ class PostgresCatalogue(Catalogue):
 
     def alterations(self) -> PostgresAlterations:
         return PostgresAlterations(self._db, self._schema, PostgresDialect(), self.table)
+
+    def access(self, *, only_shared: bool = False) -> list[Access]:
+        with unavailable_on_error():
+            ((text,),) = self._db.texts(rights.query(only_shared=only_shared))
+        return list(rights.decoded(text).values())
+
+    def change_rights(self, changes: Sequence[RightsChange]) -> None:
+        statements = [text for each in changes for text in rights.revoking(each.name, each.revoked)]
+        statements += [text for each in changes for text in rights.granting(each.name, each.granted)]
+        if statements:
+            self._schema.create(PostgresObject(ObjectId("rights", ""), tuple(statements)))
 
     def schema_version(self) -> str:
         with unavailable_on_error():

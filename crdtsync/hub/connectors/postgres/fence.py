@@ -22,6 +22,7 @@ from xxhash import xxh3_64_intdigest
 
 from crdtsync.hub.connector import Problem, Unavailable
 from crdtsync.hub.connectors.postgres.advice import needing
+from crdtsync.hub.connectors.postgres.own_rights import closed
 from crdtsync.hub.connectors.postgres.sessions import PostgresSession
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.fences import TABLE, WAIT_SECONDS, Fence, superseded
@@ -88,7 +89,7 @@ def _raise_token(cursor: Any, term: Term) -> int:
         cursor.execute(RAISE, (term.name, term.token))
     except errors.UndefinedTable:
         with suppress(errors.DuplicateTable, errors.DuplicateObject, errors.UniqueViolation):  # another thread did it
-            cursor.execute(CREATE)
+            cursor.execute(closed(CREATE, TABLE))
         cursor.execute(RAISE, (term.name, term.token))
     return int(cursor.fetchone()[0])
 

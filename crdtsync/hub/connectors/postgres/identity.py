@@ -16,6 +16,7 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Notes
 from crdtsync.hub.connectors.postgres import shapes
 from crdtsync.hub.connectors.postgres.database import PATIENCE, WITHHELD, Database
+from crdtsync.hub.connectors.postgres.own_rights import closed
 from crdtsync.hub.connectors.postgres.position import SLOT_REPLACED_AT, Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.reader import aspects
@@ -146,7 +147,7 @@ def leave_mark(db: Database, mark: Mark) -> bool:
                 return True
         if not db.one(f"SELECT to_regclass('{TABLE}') IS NOT NULL"):
             with suppress(errors.DuplicateTable, errors.DuplicateObject, errors.UniqueViolation):  # another hub did it
-                db.query(CREATE)
+                db.query(closed(CREATE, TABLE))
         db.query(UPSERT, mark.hub, mark.system, mark.counter)
     except (errors.ReadOnlySqlTransaction, errors.InvalidSchemaName, errors.RaiseException, *WITHHELD):
         return False

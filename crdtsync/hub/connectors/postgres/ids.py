@@ -22,6 +22,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import Drawn, Numbering, Span
 from crdtsync.hub.connectors.postgres.advice import Advisor
 from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Transaction, unavailable_on_error
+from crdtsync.hub.connectors.postgres.own_rights import closed
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import table_name
 from crdtsync.hub.connectors.postgres.rows import version_at
@@ -193,6 +194,9 @@ class PostgresNumbering(Numbering):
     def query(self, statement: str) -> list[Any]:
         with unavailable_on_error():
             return self._db.query(statement)
+
+    def create_own_table(self, statement: str, table: str) -> None:
+        self.query(closed(statement, table))
 
     def look_up_sql(self, select: str, column: str, values: abc.Sequence[str], spans: abc.Sequence[Span] = ()) -> str:
         """For a list of constants, the planner reads all of a table that was small when it was last analysed.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sqlite3
+import stat
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
@@ -123,7 +124,7 @@ class SQLiteCatalogue(Catalogue):
             return _table(db, name)
 
     def create_tables(self, tables: Sequence[TableDefinition]) -> None:
-        self._create_file()
+        self.create_file()
         with self._database.writing() as db:
             for statement in self._dialect.create_tables([table for table in tables if not db.has(table.name)]):
                 db.execute(statement)
@@ -195,7 +196,7 @@ class SQLiteCatalogue(Catalogue):
             return list(objects.read_objects(db, {name for (name,) in names if _why_internal(db, name)}))
 
     def create_object(self, wanted: SchemaObject) -> None:
-        self._create_file()
+        self.create_file()
         with self._database.writing() as db:
             object_writer.create(db, wanted)
 
@@ -205,21 +206,28 @@ class SQLiteCatalogue(Catalogue):
 
     @contextmanager
     def one_change(self) -> Iterator[None]:
-        self._create_file()
+        self.create_file()
         try:
             with self._database.writing() as self._database.joined:
                 yield
         finally:
             self._database.joined = None
 
-    def _create_file(self) -> None:
+    def file_mode(self) -> int:
+        try:
+            return stat.S_IMODE(self._database.path.stat().st_mode)
+        except OSError as error:
+            raise Unavailable(f"SQLite cannot use {self._database.file_name}: {error.strerror}.") from None
+
+    def create_file(self, mode: int = 0o644) -> None:
         path = self._database.path
         if path.exists() and path.stat().st_size:
             return
         try:
+            path.touch(0o600 | (mode & 0o044))
             with closing(sqlite3.connect(path)) as connection:
                 connection.execute("PRAGMA journal_mode = WAL")
-        except sqlite3.Error as error:
+        except (OSError, sqlite3.Error) as error:
             raise Unavailable(f"SQLite cannot create {path}: {error}. Create its folder, or correct `path`.") from None
 
 

@@ -93,7 +93,7 @@ class PairTable:
         statement = f"CREATE TABLE IF NOT EXISTS {self.sql} ({columns}, {keys}){db.table_options}"
         try:
             if not self.exists():
-                db.query(statement)
+                db.create_own_table(statement, self.sql)
         except Unavailable as error:
             raise Unavailable(f"{error} Local ids need a table. Let the hub create it, or run: {statement}") from None
         if self.mark("", LOCK) is None:

@@ -17,6 +17,7 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `copier`           | creates those objects, and follows their changes                 |
 | `closest`          | the indexes, checks and enums of a table that is no exact copy   |
 | `awaited_keys`     | the keys that a large table gets only after its first copy       |
+| `rights`           | keeps a copy from being more open than its model                 |
 | `renaming`         | gives a copy the new names of its model                          |
 | `keys`             | drops the foreign and unique keys that a model has given up      |
 | `leftovers`        | the other rules that an exact copy has to lose, and renamed ones |

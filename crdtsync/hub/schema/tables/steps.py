@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.rules.migrations.holds import HoldReader
-from crdtsync.hub.schema.tables import columns, declared, dropped_columns, dropped_tables
+from crdtsync.hub.schema.tables import columns, declared, dropped_columns, dropped_tables, rights
 from crdtsync.hub.schema.tables.awaited_keys import AwaitedKeys
 from crdtsync.hub.schema.tables.closest import Rules
 from crdtsync.hub.schema.tables.completion import WARNINGS_MAX, Completion
@@ -59,7 +59,9 @@ class LookSteps:
             self._settling.find_settled,
             self._make_room,
             self._loosen_keys,
+            rights.create_file,
             self._create_tables,
+            rights.follow,
             self._add_keys,
             self._follow_columns,
             self.exact.report,

@@ -8,5 +8,6 @@
 | `extensions` | which extensions can be created, and the rows in their tables       |
 | `reading`    | names the objects, and finds what each needs                        |
 | `dropping`   | the statements that drop objects, and the values of enums           |
+| `rights`     | who may use each object                                             |
 | `writing`    | creates objects, and follows their changes                          |
 """

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from msgspec import Struct
 
 from crdtsync.hub.kit.catalogue import SchemaObject
+from crdtsync.hub.kit.rights import Access
 
 GUARDED_KINDS = ("trigger", "rule")
 
@@ -62,3 +63,4 @@ class PostgresObject(SchemaObject):
     drop: str = ""
     attribute: Attribute | None = None
     relation: str = ""  # in SQL, the relation that it belongs to: for a partition, its parent
+    access: Access | None = None

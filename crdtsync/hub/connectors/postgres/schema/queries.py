@@ -189,13 +189,10 @@ SEQUENCE_OWNERS = f"""
 
 OF_ROUTINE = f"""{ADDRESS}, x.oid::regprocedure::text AS name, proname AS word,
     {schema_name("pronamespace")} AS namespace, 'DROP ROUTINE ' || x.oid::regprocedure AS drop"""
-# Grants are not copied.  But a function that runs as its owner must not become open to all.
 FUNCTIONS = f"""
     SELECT {OF_ROUTINE}, CASE prokind WHEN 'p' THEN 'procedure' ELSE 'function' END AS kind, prosrc AS body,
-        definition, ARRAY[definition, closing] AS create, ARRAY[definition, closing] AS replace
-    FROM pg_proc x, LATERAL (SELECT pg_get_functiondef(x.oid) AS definition,
-        CASE WHEN prosecdef AND NOT has_function_privilege('public', x.oid, 'EXECUTE')
-            THEN format('REVOKE ALL ON ROUTINE %s FROM PUBLIC', x.oid::regprocedure) END AS closing) d
+        definition, ARRAY[definition] AS create, ARRAY[definition] AS replace
+    FROM pg_proc x, LATERAL (SELECT pg_get_functiondef(x.oid) AS definition) d
     WHERE prokind != 'a' AND {IS_USERS}"""
 
 MODIFIES = "WHEN 'r' THEN 'READ_ONLY' WHEN 's' THEN 'SHAREABLE' ELSE 'READ_WRITE' END"

@@ -12,9 +12,10 @@ import msgspec
 
 from crdtsync.hub.connectors.postgres import guards
 from crdtsync.hub.connectors.postgres.database import Database
-from crdtsync.hub.connectors.postgres.schema import extensions, queries, relations
+from crdtsync.hub.connectors.postgres.schema import extensions, queries, relations, rights
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, Entry, PostgresObject
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES, ObjectId
+from crdtsync.hub.kit.rights import Access
 
 T = TypeVar("T")
 
@@ -60,21 +61,22 @@ def read_objects(db: Database, own_identities: Iterable[int] = ()) -> list[Postg
     """
     own = {f"replica identity/{oid}" for oid in own_identities}
     for _ in range(ATTEMPTS):
-        entries, dependencies = _read(db)
+        entries, dependencies, access = _read(db)
         described = [entry for entry in entries if entry.create[:1] != [None]]
         if len(described) == len(entries):
             break
     users = [entry for entry in described if not (_is_foreign(entry) or entry.address in own)]
-    return Schema(users, dependencies).objects()
+    return Schema(users, dependencies).objects(access)
 
 
-def _read(db: Database) -> tuple[list[Entry], list[tuple[str, str, bool]]]:
+def _read(db: Database) -> tuple[list[Entry], list[tuple[str, str, bool]], dict[str, Access]]:
     """It is one statement, so all objects are from one snapshot."""
     lists = map(_as_json, [extensions.COPIED, relations.RELATIONS, *queries.BEFORE_TABLES, *queries.AFTER_TABLES])
-    (row,) = db.texts(f"{WITHOUT_PATH}; SELECT ({RESOURCES}), ({queries.DEPENDENCIES}), {', '.join(lists)}")
+    values = [f"({query})" for query in (RESOURCES, queries.DEPENDENCIES, rights.query())]
+    (row,) = db.texts(f"{WITHOUT_PATH}; SELECT {', '.join([*values, *lists])}")
     if db.in_transaction:
         db.query("SET LOCAL search_path TO DEFAULT")
-    resources, dependencies, copied, tables, *others = row
+    resources, dependencies, access, copied, tables, *others = row
     between: list[Entry] = []
     for table in _decoded(copied, list[dict[str, str]]):
         ((text,),) = db.texts(f"SELECT {_as_json(extensions.query_of_rows(**table))}")
@@ -83,7 +85,8 @@ def _read(db: Database) -> tuple[list[Entry], list[tuple[str, str, bool]]]:
     between += relations.entries_of(found, _decoded(resources or "{}", dict[str, str]))
     groups = [_decoded(text, list[Entry]) for text in others]
     groups.insert(len(queries.BEFORE_TABLES), between)
-    return [entry for group in groups for entry in group], _decoded(dependencies or "[]", list[tuple[str, str, bool]])
+    entries = [entry for group in groups for entry in group]
+    return entries, _decoded(dependencies or "[]", list[tuple[str, str, bool]]), rights.decoded(access)
 
 
 def _as_json(query: str) -> str:
@@ -120,9 +123,9 @@ class Schema:
             if entry.word:
                 self._by_word[entry.word].append(entry)
 
-    def objects(self) -> list[PostgresObject]:
+    def objects(self, access: Mapping[str, Access]) -> list[PostgresObject]:
         """What belongs to a table follows it at once, so that they can be created together."""
-        found = [self._object(entry, id) for entry in self._entries.values() if (id := self._id(entry))]
+        found = [self._object(entry, id, access) for entry in self._entries.values() if (id := self._id(entry))]
         first: dict[str, int] = {}
         places = {each.id: first.setdefault(each.id.table, n) if each.id.table else n for n, each in enumerate(found)}
         return sorted(found, key=lambda each: places[each.id])
@@ -158,7 +161,7 @@ class Schema:
         is_unique = owner.kind == "table" or entry.kind in ("partition", "comment")
         return ObjectId(entry.kind, entry.name if is_unique else f"{entry.name} of {owner.name}".strip(), whole.table)
 
-    def _object(self, entry: Entry, id: ObjectId) -> PostgresObject:
+    def _object(self, entry: Entry, id: ObjectId, access: Mapping[str, Access]) -> PostgresObject:
         owner, belongings = self._find(entry.owner), self._belongings[entry.address]
         parts = [each for each in belongings if each.is_part]
         statements = [*entry.create, *(text for each in parts if each.kind == "primary key" for text in each.create)]
@@ -180,6 +183,7 @@ class Schema:
             drop=entry.drop,
             attribute=entry.attribute,
             relation=owner.name if owner and owner.kind in RELATION_KINDS else "",
+            access=access.get(entry.address),
         )
 
     def _ids_of(self, entries: Iterable[Entry]) -> tuple[ObjectId, ...]:

@@ -6,6 +6,7 @@ import re
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext, suppress
+from functools import cached_property
 from itertools import compress
 
 import psycopg2
@@ -15,7 +16,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres import guards
 from crdtsync.hub.connectors.postgres.database import Database, Transaction, reason_of, unavailable_on_error
 from crdtsync.hub.connectors.postgres.relations import table_name
-from crdtsync.hub.connectors.postgres.schema import dropping, reading
+from crdtsync.hub.connectors.postgres.schema import dropping, reading, rights
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, PostgresObject
 from crdtsync.hub.connectors.postgres.schema.relations import default_change
 from crdtsync.hub.connectors.postgres.sessions import PostgresSession, open_session
@@ -59,11 +60,6 @@ BOUNDS = """
         SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute
         WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = '')
     FROM pg_class c WHERE oid = %s::regclass"""
-GRANTS = """
-    SELECT format('GRANT %%s ON %%s TO %%s%%s', privilege_type, oid::regclass,
-        CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
-        CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END)
-    FROM pg_class, aclexplode(relacl) WHERE oid = %s::regclass"""
 
 
 class SchemaWriter:
@@ -108,6 +104,7 @@ class SchemaWriter:
 
     def _create(self, objects: Sequence[SchemaObject]) -> None:
         statements = [statement for each in objects for statement in self._statements_of(each)]
+        statements += self._closing(objects)
         tables = [each for each in objects if each.id.kind == "table"]
         tests = [f"to_regclass({literal(table_name(each.id.name))}) IS NULL" for each in tables]
         with self._transaction() as transaction:
@@ -134,6 +131,8 @@ class SchemaWriter:
             try:
                 with self._transaction() as transaction:
                     self._run(transaction, in_place or self._keeping_grants([present], recreation))
+                    if " SECURITY DEFINER" in wanted.definition and (closing_it := self._closing([wanted])):
+                        self._run(transaction, closing_it)  # its new body must not be open even until the next step
             except IN_THE_WAY:
                 self._rebuild_around(present, recreation or in_place)
 
@@ -233,8 +232,20 @@ class SchemaWriter:
                 self._run(transaction, [*dropping.enum_trial(wanted, columns), *statements])
 
     def _keeping_grants(self, dropped: list[PostgresObject], statements: list[str]) -> list[str]:
-        views = [each.id.name for each in dropped if each.id.kind in ("view", "materialized view")]
-        return [*statements, *(grant for view in views for (grant,) in self._db.query(GRANTS, view))]
+        """Add what gives the objects their present rights again, once the statements have dropped and created them."""
+        before = (each.access for each in dropped if each.access and each.drop)
+        grants = (text for each in before for text in rights.granting(each.name, sorted(each.grants), each.grantable))
+        return [*statements, *self._closing([each for each in dropped if each.drop]), *grants]
+
+    def _closing(self, objects: Sequence[SchemaObject]) -> list[str]:
+        """Return the statements that keep default privileges from making new objects more open than these."""
+        models = (each.access for each in objects if isinstance(each, PostgresObject) and each.access)
+        return [statement for model in models for statement in rights.closing(model, self._default_privileges)]
+
+    @cached_property
+    def _default_privileges(self) -> list[tuple[str, str, str]]:
+        """They are read once, since a catalogue serves one look."""
+        return self._db.query(rights.DEFAULTS)
 
     def _split_default_partition(self, wanted: PostgresObject) -> None:
         """Rows that came before their partition are in the default one.  While they move, neither is published."""
@@ -250,7 +261,7 @@ class SchemaWriter:
                 f"ALTER TABLE {parent} ATTACH PARTITION {partition} {bound}",
                 f"ALTER TABLE {parent} ATTACH PARTITION {default} DEFAULT",
             ]
-            self._run(transaction, moving)
+            self._run(transaction, [*moving, *self._closing([wanted])])
 
 
 def _dependants(objects: list[PostgresObject], changed: set[ObjectId], kinds: Sequence[str]) -> list[PostgresObject]:
