@@ -14,6 +14,7 @@
 | `results`, `literals`                              | read a result's rows in bulk; spell a column's values      |
 | `gtids`, `transactions`, `position`, `horizon`     | places in the log                                          |
 | `binlog`, `table_maps`, `row_events`, `statements` | the replica's connection, and its events                   |
+| `idle_statements`                                  | the logged statements that have changed nothing            |
 | `cells`, `decimals`, `binary_json`                 | values in the log                                          |
 | `decoder`, `layouts`, `completion`                 | turn that into the hub's events, or into gaps              |
 | `cascades`, `referrers`                            | work out what foreign keys do, which is not logged         |

@@ -14,6 +14,7 @@ from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.connectors.mysql import marks, row_events, statements
 from crdtsync.hub.connectors.mysql.binlog import FLAGS_AT, HEADER, KIND_AT, Kind
 from crdtsync.hub.connectors.mysql.cascades import Cascades
+from crdtsync.hub.connectors.mysql.idle_statements import IdleStatements
 from crdtsync.hub.connectors.mysql.layouts import Layout, Layouts
 from crdtsync.hub.connectors.mysql.migrations import Step
 from crdtsync.hub.connectors.mysql.row_events import OPERATIONS, TABLE_NUMBER, Row
@@ -72,6 +73,7 @@ class Decoder:
         self._transaction: _Transaction | None = None
         self._prepared: dict[str, _Transaction] = {}
         self._layouts = Layouts(watch, cascades, tally)
+        self._idle_statements = IdleStatements(watch.blocked_at_first)
         is_mariadb = watch.schema.db.server.is_mariadb
         self._hides_no_cascade = row_events.NO_FOREIGN_KEY_CHECKS | (0 if is_mariadb else row_events.LOGGED_CASCADES)
         self._handlers: dict[int, Callable[[bytes], None]] = {
@@ -221,7 +223,6 @@ class Decoder:
         if statements.RESERVATION.fullmatch(statement.text):
             return
         if (migration := statements.migration_in(statement)) is not None:
-            self.has_migrated |= migration.verb in statements.DEFINITIONS
             self._watch.schema.has_logged_rename |= any(each.name for each in statements.renames_in(statement))
             self._migration(migration)
         elif statements.mentions(statement, {name[0].lower() for name in self._names()}):
@@ -235,6 +236,9 @@ class Decoder:
         if self._layouts.steps:
             self._layouts.forget()
         touched = {name for name in self._names() if name in named or (name[0], "") in named}
+        if self._idle_statements.take(migration, touched):
+            return
+        self.has_migrated |= migration.verb in statements.DEFINITIONS
         if not touched:
             return
         self.look()

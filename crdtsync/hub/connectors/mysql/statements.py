@@ -26,6 +26,8 @@ HARMLESS = re.compile(
     r"(ADD|DROP|RENAME) (CONSTRAINT|INDEX|KEY|UNIQUE|FOREIGN|FULLTEXT|SPATIAL|CHECK)\b|ALTER .*\b(DEFAULT|VISIBLE)\b"
     r"|(AUTO_INCREMENT|COMMENT|ALGORITHM|LOCK)( =)?( \w+)?$|(ENABLE|DISABLE) KEYS$"
 )
+CONDITIONAL = re.compile(r"(ADD|DROP) (?:COLUMN )?IF (?:NOT )?EXISTS (`[^`]+`|[\w$]+)(?: |$)")
+WHOLE_TABLE = ""  # in `Migration.ensures`, in place of a column
 # The hub reserves ids so.  It changes neither the rows nor the definition.
 RESERVATION = re.compile(rf"ALTER TABLE {QUOTED}\.{QUOTED} AUTO_INCREMENT = \d+")
 
@@ -42,6 +44,8 @@ class Migration(NamedTuple):
     verb: str  # such as "ALTER"
     tables: list[Name]  # an empty name stands for all of a database
     changes_rows: bool
+    # If it only adds what is missing and drops what is there: each such column, and whether it exists afterwards.
+    ensures: frozenset[tuple[str, bool]] = frozenset()
 
 
 def statement_in(event: bytes) -> Statement:
@@ -123,7 +127,8 @@ def migration_in(statement: Statement) -> Migration | None:
     if verb == "ALTER":
         return _alteration(tokens, words, at, statement.database)
     others = [place + 1 for place, word in enumerate(words) if word in (",", "TO") and verb != "CREATE"]
-    return Migration(verb, _names(tokens, words, [at, *others], statement.database), True)
+    ensures = frozenset([(WHOLE_TABLE, True)] if verb == "CREATE" and words[at : at + 2] == ["IF", "NOT"] else [])
+    return Migration(verb, _names(tokens, words, [at, *others], statement.database), True, ensures)
 
 
 class Renaming(NamedTuple):
@@ -183,7 +188,14 @@ def _alteration(tokens: list[str], words: list[str], start: int, database: str) 
     while count:  # commas in parentheses do not end a part
         rest, count = re.subn(r"\([^()]*\)", "", rest)
     is_harmless = "IGNORE" not in words[:start] and all(HARMLESS.match(part.strip()) for part in rest.split(","))
-    return Migration("ALTER", _names(tokens, words, [start, *others], database), not is_harmless)
+    return Migration("ALTER", _names(tokens, words, [start, *others], database), not is_harmless, _ensured(rest))
+
+
+def _ensured(parts: str) -> frozenset[tuple[str, bool]]:
+    """Return `Migration.ensures` for the parts of ALTER TABLE."""
+    found = [CONDITIONAL.match(part.strip()) for part in parts.split(",")]
+    columns = {_unquoted(match[2]): match[1] == "ADD" for match in found if match}
+    return frozenset(columns.items() if len(columns) == len(found) else ())
 
 
 def _after_condition(words: list[str], at: int) -> int:

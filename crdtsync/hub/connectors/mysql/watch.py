@@ -22,6 +22,7 @@ class Watch:
         self.names = {flow.resource: schema.tables.name_of(flow.resource) for flow in self._flows}
         self.sources: dict[Name, list[Source]] = {}  # `table` and `database.table` can be two resources
         self.blocked: dict[str, str] = {}  # by flow, why
+        self.blocked_at_first = [self.names[f.resource] for f in self._flows if f.first_resource in position.blocked]
         self._freshness = Freshness()
 
     def is_current(self) -> bool:

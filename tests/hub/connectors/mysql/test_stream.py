@@ -201,6 +201,17 @@ def test_migrations_are_gaps_of_their_tables(site, stream):
         assert (stream.changes(), sorted(set(stream.take_gaps()))) == ([], gaps), statement
 
 
+def test_a_conditional_statement_is_a_gap_only_if_it_may_have_changed_something(site, stream):
+    lost, create = ("lost", "items"), "CREATE TABLE IF NOT EXISTS items (id int PRIMARY KEY)"
+    add, drop = "ALTER TABLE items ADD IF NOT EXISTS a int DEFAULT 1", "ALTER TABLE items DROP COLUMN IF EXISTS `A`"
+    steps = [(create, []), (f"DROP TABLE items; {create}", [("emptied", "items"), lost]), (create, [])]
+    if "MariaDB" in str(site.run("SELECT version()")):
+        steps += [(add, [lost]), (add, []), (drop, [lost]), (drop, []), (add, [lost])]
+    for statement, gaps in steps:
+        site.run(statement)
+        assert (stream.changes(), sorted(set(stream.take_gaps()))) == ([], gaps), statement
+
+
 def test_a_migration_in_another_character_set_is_a_gap(site):
     site.run(ITEMS.replace("items", "café"))
     stream = site.follow(flow("cafe").replace('resource = "cafe"', 'resource = "café"'))
