@@ -6,7 +6,7 @@ import re
 import sqlite3
 import stat
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import replace
 from typing import Any, ClassVar
 
@@ -122,6 +122,9 @@ class SQLiteCatalogue(Catalogue):
             return None
         with self._database.reading() as db:
             return _table(db, name)
+
+    def one_look(self) -> AbstractContextManager[None]:
+        return self._database.one_look()
 
     def create_tables(self, tables: Sequence[TableDefinition]) -> None:
         self.create_file()

@@ -1,14 +1,15 @@
 """The database file, and transactions on it.
 
 Each transaction has a connection of its own.  An idle connection would keep the write-ahead log and cached pages of a
-file alive while an administrator restores it, and SQLite would then mix the two states.
+file alive while an administrator restores it, and SQLite would then mix the two states.  But a connection parses the
+whole schema, so a loop over all tables shares one; see `Database.one_look`.
 """
 
 from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
@@ -129,6 +130,32 @@ class Database:
         self.joined: Transaction | None = None  # while it is set, `reading` and `writing` take part in it
         self.on_begin: Callable[[Transaction], None] | None = None  # it can refuse the file that was opened
         self.around_write: Callable[[], AbstractContextManager[None]] = nullcontext
+        self._look: ExitStack | None = None  # within `one_look`.  It closes the connections
+        self._spare: list[sqlite3.Connection] = []  # those of the look that are between two reads
+
+    @contextmanager
+    def one_look(self) -> Iterator[None]:
+        """Within it, reads use the same connection.  Each still has its own snapshot, and no lock outlasts it."""
+        if self._look is not None:
+            yield
+            return
+        try:
+            with ExitStack() as self._look:
+                yield
+        finally:
+            self._look, self._spare = None, []
+
+    @contextmanager
+    def _reader(self) -> Iterator[sqlite3.Connection]:
+        if self._look is None:
+            with self._connection("ro", self._timeout) as connection:
+                yield connection
+            return
+        spare = self._spare
+        connection = spare.pop() if spare else self._look.enter_context(self._connection("ro", self._timeout))
+        with self._unavailable_on_error(), connection:
+            yield connection
+        spare.append(connection)
 
     @contextmanager
     def reading(self) -> Iterator[Transaction]:
@@ -137,7 +164,7 @@ class Database:
             with self._unavailable_on_error():
                 yield self.joined
             return
-        with self._connection("ro", self._timeout) as connection:
+        with self._reader() as connection:
             connection.execute("BEGIN")
             yield self._admitted(Transaction(connection, self.file_name, flows=self._flows))
 

@@ -91,21 +91,27 @@ class Rules:
     def is_blocked(self, likeness: Likeness) -> bool:
         return self._passes[likeness.flow.name].is_blocked
 
-    def follow(
-        self, catalogue: Catalogue, model: Catalogue, versions: Sequence[str], likeness: Likeness, seen: TableDefinition
-    ) -> bool:
-        """Returns whether it has changed the table, which the keeper has `seen` before it made its own changes.
+    def is_due(self, versions: Sequence[str], likeness: Likeness, seen: TableDefinition) -> bool:
+        """Return whether a table needs a pass.  The keeper has `seen` it before it made its own changes.
 
         `versions` are those of the schemas of the system and of its models.  A change of another table of the system,
         of which a first copy makes many, calls for no pass.
         """
-        flow, began = likeness.flow, self._clock.monotonic()
-        is_filled, known = has_had_first_copy(self._store, flow), Known.load(self._store, flow)
-        now = _Pass((versions[1:], likeness.model, seen, is_filled), versions[0], known)
-        if (last := self._passes.get(flow.name)) and last.is_current(now, began):
-            return False
+        last = self._passes.get(likeness.flow.name)
+        return not (last and last.is_current(self._new_pass(versions, likeness, seen), self._clock.monotonic()))
+
+    def _new_pass(self, versions: Sequence[str], likeness: Likeness, seen: TableDefinition) -> _Pass:
+        is_filled, known = has_had_first_copy(self._store, likeness.flow), Known.load(self._store, likeness.flow)
+        return _Pass((versions[1:], likeness.model, seen, is_filled), versions[0], known)
+
+    def follow(
+        self, catalogue: Catalogue, model: Likeness, versions: Sequence[str], likeness: Likeness, seen: TableDefinition
+    ) -> bool:
+        """Make a pass, and return whether it has changed the table.  `model` is the `detailed` likeness."""
+        flow, began, now = likeness.flow, self._clock.monotonic(), self._new_pass(versions, likeness, seen)
+        is_filled, known = has_had_first_copy(self._store, flow), now.known
         if (table := catalogue.table(flow.resource)) is not None:
-            whole = replace(detailed(likeness, model).table(), foreign_keys=table.foreign_keys)
+            whole = replace(model.table(), foreign_keys=table.foreign_keys)
             wanted = {name_of(rule, table): rule for rule in catalogue.closest(whole).rules}
             added = {name: known.rules[name] for name in wanted if name in known.rules}
             needs_present = known.rules.keys() - wanted.keys() or (known.is_exact and wanted.keys() != added.keys())

@@ -39,7 +39,8 @@ def large_tables(look: Look, missing: list[Likeness]) -> list[Likeness]:
     if not (missing and look.copies.alterations.completes_keys):
         return []
     is_large = partial(awaits_large_copy, look.config, look.store)
-    return [each for each in missing if is_large(each.flow, look.models.connectors[each.flow.table_like])]
+    with look.models.one_look():
+        return [each for each in missing if is_large(each.flow, look.models.connectors[each.flow.table_like])]
 
 
 def _parents(look: Look, children: list[Likeness]) -> dict[str, TableDefinition]:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 
 from crdtsync.hub.config.checks import connector_with_state
@@ -40,6 +40,14 @@ class Models:
             self.connectors[flow.table_like] = model  # first, so that it is closed after a doubt
             require_known(self._store, model)
         return self.connectors[flow.table_like].catalogue()
+
+    @contextmanager
+    def one_look(self) -> Iterator[None]:
+        """Enter `Catalogue.one_look` of each system that has been read."""
+        with ExitStack() as looks:
+            for each in self.connectors.values():
+                looks.enter_context(one_look(each.catalogue()))
+            yield
 
     def likeness(self, flow: Flow) -> Likeness | None:
         return self.likenesses([flow])[0]

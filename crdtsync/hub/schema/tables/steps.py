@@ -8,7 +8,7 @@ from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.rules.migrations.holds import HoldReader
 from crdtsync.hub.schema.tables import columns, declared, dropped_columns, dropped_tables, rights
 from crdtsync.hub.schema.tables.awaited_keys import AwaitedKeys
-from crdtsync.hub.schema.tables.closest import Rules
+from crdtsync.hub.schema.tables.closest import Rules, detailed
 from crdtsync.hub.schema.tables.completion import WARNINGS_MAX, Completion
 from crdtsync.hub.schema.tables.conversions import Conversions
 from crdtsync.hub.schema.tables.copies import Copies
@@ -145,9 +145,11 @@ class LookSteps:
         closest = (each for each in look.present() if each.flow.schema == "whole" and each.flow.name not in look.exact)
         ours = [each for each in closest if Known.load(look.store, each.flow).is_ours]
         versions, changed = self.models.versions(look.catalogue) if ours else [], []
-        for each in ours:
-            table = look.tables[each.flow.resource]
-            if self.rules.follow(look.catalogue, self.models.catalogue(each.flow), versions, each, table):
+        due = [each for each in ours if self.rules.is_due(versions, each, look.tables[each.flow.resource])]
+        with self.models.one_look():
+            models = [detailed(each, self.models.catalogue(each.flow)) for each in due]
+        for each, model in zip(due, models, strict=True):
+            if self.rules.follow(look.catalogue, model, versions, each, look.tables[each.flow.resource]):
                 changed.append(each.flow)
         if changed:  # a row that was refused may have come before its value of an enum
             look.note_schema_change()
