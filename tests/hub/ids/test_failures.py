@@ -138,6 +138,30 @@ def test_after_a_truncation_only_a_reloaded_row_is_the_old_record(hub, office, r
     assert office.ids()["Zed"] > office.ids()["Benno"] == 2
 
 
+@pytest.mark.parametrize("is_parent_read_first", [False, True])
+def test_a_row_of_a_new_parent_is_no_reloaded_one_however_alike_they_are(hub, office, branch, is_parent_read_first):
+    both = [db.create(*TABLES) for db in (office, branch)]
+    for db in both:
+        db("ALTER TABLE orders ADD quantity integer DEFAULT 1")
+    office.add("Ada", "Ben")
+    office.order("Ada", "tea")
+    office.order("Ada", "jam")
+    running = ready(hub(hub_file(*both, tables=TABLES)))
+    until_all(both, Database.orders, [("Ada", "jam"), ("Ada", "tea")])
+    branch("TRUNCATE orders RESTART IDENTITY")
+    until(lambda: rows(running, state.GAPS))
+    if not is_parent_read_first:
+        running.stop()
+    branch.add("Cleo")
+    until_names(both if is_parent_read_first else [branch], "Ada", "Ben", "Cleo")
+    branch.order("Cleo", "tea")
+    branch.order("Ben", "jam")  # this is the old row, which the load gives to another customer
+    if not is_parent_read_first:
+        hub(running.config)
+    until(lambda: {("Cleo", "tea"), ("Ben", "jam")} <= set(office.orders()))
+    assert office.orders() == [("Ada", "tea"), ("Ben", "jam"), ("Cleo", "tea")]
+
+
 def test_a_newcomer_is_found_in_a_page_that_also_has_changes_from_before_the_truncation(hub, office, depot):
     both = [office, depot]
     for db in both:

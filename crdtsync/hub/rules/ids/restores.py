@@ -4,7 +4,8 @@ Such a row is paired with a key of its own.  The lost record then has no id ther
 
 A table that was emptied or replaced may also be reloaded with the same records.  There a row is the old record if its
 `match` fields are unchanged, or without those, most of its values.  The load may be an older dump, so a value that the
-record has had before counts as unchanged.
+record has had before counts as unchanged.  Without `match`, a row whose parent has changed to one from after the
+load is new, however alike the two are: it is a line of a new order, for example.
 
 If the log is gone too, no insert shows a new row.  A row whose id is above those of all that the restore has kept is
 then new only if the record has never had its `match` fields, or without those, most of its values.  Any other row
@@ -17,7 +18,7 @@ from collections import ChainMap
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any
 
-from crdtsync.hub.config.ids import IdColumns, column_of, match_fields, path_of
+from crdtsync.hub.config.ids import IdColumns, column_of, id_columns, match_fields, path_of
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.work import Work
@@ -50,6 +51,16 @@ def pair_newcomers(
     flow, work = pairs.flow, Work(store)
     prefix, suspects, found = state.link_prefix(flow.entity, flow.link), [], []
     is_load = "emptied" in kinds or "replaced" in kinds
+    table = id_columns(config, flow.system, flow.entity)[flow.resource]
+    gap = verifications.open_gap(store, table.reader)
+    loaded_at = gap.since if gap else store.clock.time()  # without a stored gap, this page has it
+
+    def is_reloaded(states: list[Snapshot], row: dict[str, Any]) -> bool:
+        is_unchanged = likeness(config, flow, states, row)
+        changed = [column_of(path_of(config, flow, name) or "@") for name in is_unchanged if not is_unchanged[name]]
+        is_moved = _has_later_parent(work, table, {column: row[column] for column in changed}, loaded_at)
+        return bool(_is_same_row(config, flow, is_unchanged, has_later_parent=is_moved))
+
     for event, row, before in _inserts(pairs, events):
         if event.own or event.version is None or (before and not is_load):
             continue
@@ -59,7 +70,7 @@ def pair_newcomers(
         if not ((logged or link.known.get(EXISTS)) and link.version < event.version):
             continue
         if is_load:
-            is_new = not _is_same_row(config, flow, likeness(config, flow, [logged, link.known], row.data))
+            is_new = not is_reloaded([logged, link.known], row.data)
         else:
             is_new = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
         if is_new:
@@ -68,10 +79,17 @@ def pair_newcomers(
     if is_load:
         _add_earlier_states(store, flow, earlier)
     for key, id, since, data, states in suspects:
-        if not is_load or not _is_same_row(config, flow, likeness(config, flow, states + earlier[key], data)):
+        if not is_load or not is_reloaded(states + earlier[key], data):
             found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
     pairs.add(found)
     return bool(found)
+
+
+def _has_later_parent(work: Work, table: IdColumns, values: dict[str, Any], moment: float) -> bool:
+    """Return whether one of the values refers to a record that is unknown, or has changed since that moment."""
+    keys = ((entity, values.get(column)) for column, entity in table.references.items())
+    parents = (work.record(entity, str(key)).merged for entity, key in keys if key is not None)
+    return any(not parent.exists or parent.time >= moment for parent in parents)
 
 
 def _inserts(pairs: Pairs, events: Sequence[tuple[Event, Event]]) -> Iterator[tuple[Event, Event, dict[str, Any]]]:
@@ -152,10 +170,14 @@ def likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dic
     return is_unchanged
 
 
-def _is_same_row(config: HubConfig, flow: Flow, is_unchanged: dict[str, bool]) -> bool | None:
+def _is_same_row(
+    config: HubConfig, flow: Flow, is_unchanged: dict[str, bool], *, has_later_parent: bool = False
+) -> bool | None:
     """Whether a row is the one that had its id before.  None if as many values speak for that as against it."""
     natural_key = match_fields(config.entities[flow.entity])
     if natural_key and all(name in is_unchanged for name in natural_key):
         return all(is_unchanged[name] for name in natural_key)
+    if has_later_parent:
+        return False
     lead = 2 * sum(is_unchanged.values()) - len(is_unchanged)
     return None if is_unchanged and not lead else lead >= 0
