@@ -33,8 +33,8 @@ def names_of(thing):
     return [thing.name, *thing.former_names]
 
 
-def _mentions(text, thing):
-    return any(re.search(rf"\b{re.escape(name)}\b", text) for name in names_of(thing))
+def _mention(text, thing):
+    return re.search(rf"\b({'|'.join(map(re.escape, names_of(thing)))})\b", text)
 
 
 @dataclass
@@ -49,6 +49,10 @@ class Question:
     answered: str = ""  # the id of its conflict
     is_kept: bool = False  # the operator has yet to drop the column or the table
     saved: str = ""  # the end of the name of a table that the hub has promised, and the operator has yet to drop
+
+    @property
+    def is_drop(self):
+        return self.topic in ("column", "table")
 
     def __str__(self):
         return f"{self.site.name}: the {self.topic} {(self.column or self.table).name}"
@@ -148,8 +152,8 @@ class Questions:
                     self._answer_about_number(conflict)
                 elif conflict["kind"] in ("deletions", "restore"):
                     self._answer_about_replacement(conflict)
-                elif question := next((each for each in self._expected if self._is_about(conflict, each)), None):
-                    self._answer(conflict, question)
+                elif questions := [each for each in self._expected if self._is_about(conflict, each)]:
+                    self._answer(conflict, questions)
 
     def _is_about(self, conflict, question):
         if question.answered or (question.site, question.topic) in self._always:
@@ -160,18 +164,21 @@ class Questions:
         return (
             system in systems
             and WORDS[question.topic] in reason
-            and _mentions(reason, question.column or question.table)
+            and _mention(reason, question.column or question.table)
         )
 
-    def _answer(self, conflict, question):
-        self._require_values(question, "before the answer")
-        is_drop = question.topic in ("column", "table")
+    def _answer(self, conflict, questions):
+        """One conflict covers all that a migration would take from a copy."""
+        for each in questions:
+            self._require_values(each, "before the answer")
         side = conflict["sides"][-1 if self.answer == "keep" else 0]
-        is_always = is_drop and self.answer == "always"
+        is_always = self.answer == "always" and all(each.is_drop for each in questions)
         if self._resolve(conflict, side, *["--always"] * is_always):
-            question.answered, question.is_kept = conflict["id"], is_drop and self.answer == "keep"
-            question.saved = "".join(SAVED.findall(side["value"]))
-            self._always.update([(question.site, question.topic)] * is_always)
+            saved = iter(SAVED.findall(side["value"]))  # in the order in which the reason names their columns
+            for each in sorted(questions, key=lambda one: _mention(conflict["reason"], one.column or one.table).end()):
+                each.answered, each.is_kept = conflict["id"], each.is_drop and self.answer == "keep"
+                each.saved = "" if each.is_drop else next(saved, "")
+                self._always.update([(each.site, each.topic)] * is_always)
 
     def _answer_about_number(self, conflict):
         if name := next((each for each in self._numbers if each in conflict["reason"]), None):
@@ -181,14 +188,14 @@ class Questions:
 
     def _answer_about_rename(self, conflict):
         names = set(re.fullmatch(r"(.*) was renamed to (.*)\.", conflict["sides"][0]["value"]).groups())
-        if any(_mentions(conflict["reason"], table) for table in self._replaced):
+        if any(_mention(conflict["reason"], table) for table in self._replaced):
             things = [each for table in self._replaced for each in (table, *table.columns.values())]
             things += [each.column for each in self._expected if each.column]
             self._resolve(conflict, conflict["sides"][0 if any(names <= set(names_of(e)) for e in things) else 1])
 
     def _answer_about_replacement(self, conflict):
         """The hub must not guess why a new table lacks rows or has earlier values.  It may ask once about each."""
-        table = next((each for each in self._unexplained if _mentions(conflict["cause"], each)), None)
+        table = next((each for each in self._unexplained if _mention(conflict["cause"], each)), None)
         if table and self._resolve(conflict, conflict["sides"][0]):
             self._unexplained.remove(table)
 
