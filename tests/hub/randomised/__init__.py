@@ -23,6 +23,9 @@ insert the same rows, and share a queue of jobs, while lines are cut and the hub
 Seeds from 100,000 to 199,999 have that too, over lines with a delay, which also fall silent and lose answers.  A site
 keeps rows locked, and the hub has to name them and deliver what does not depend on them.
 
+Seeds from 200,000 to 299,999 lose logs, and restore a database or the hub, while the sites add to the same counters and
+edit the same fields.  The operator of `incidents` answers truthfully, and only once.
+
 Seeds from 300,000 to 399,999 migrate enums, partitions, and tables that have no key or only a unique index.  They also
 truncate.  The hub may ask only about the rows that go with a TRUNCATE or a partition, and once for each.
 
@@ -43,6 +46,7 @@ always one right result, and the comparison exempts no row.
 | `dialects`     | spells values and definitions for each kind of database                 |
 | `alterations`  | spells the changes of a table, and `retypings` lists those of a type    |
 | `questions`    | what the hub must or may ask about a migration, and the answers         |
+| `incidents`    | the true answers after a lost log or a restore, which `backups` makes   |
 | `application`  | runs each statement in the oracle, and then in one of the `sites`       |
 | `claims`       | keeps the writers apart                                                 |
 | `contention`   | the tables that all sites write at once, and their transactions         |

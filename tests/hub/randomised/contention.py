@@ -99,8 +99,11 @@ class Contention:
             self.remove_customer: 0.2,
             self._queue_errands: 3,
         }
-        self._weights = {self._transfer: 5, self._sell: 3, self._award_points: 2, self._edit_repairs: 5}
+        self._weights = {self._transfer: 5, self.sell: 3, self._award_points: 2, self._edit_repairs: 5}
         self._weights |= {kind: weight for kind, weight in optional.items() if dice.chance(0.6)}
+        if trial.setup.has_incidents:  # without a log, nothing shows a row that was saved again as it was
+            self._weights.pop(self._save_sessions, None)
+            self._weights.pop(self._count_visit, None)  # its question would be no part of the incident
         self._worker = dice.choice(trial.writers)
 
     def begin_turn(self, dice):
@@ -153,7 +156,7 @@ class Contention:
             pause=THINKING_SECONDS,
         )
 
-    def _sell(self, dice):
+    def sell(self, dice):
         """The steps are small, so that the sites often reach equal values."""
         self._add(dice.choice(self._trial.writers), dice.choice(self._accounts), "quantity", dice.choice((-1, -1, 1)))
 
@@ -182,7 +185,11 @@ class Contention:
 
     def _edit(self, dice, table, tags, column):
         site, tags = self._turn(dice, tags)
-        self._run(site, *(Edit(self._schema[table], tag, column, dice.choice(RECURRING[column])) for tag in tags))
+        if self._trial.setup.has_incidents:  # without a log, nothing shows a value that was changed and changed back
+            column, values = "state", [dice.name("state")]
+        else:
+            values = RECURRING[column]
+        self._run(site, *(Edit(self._schema[table], tag, column, dice.choice(values)) for tag in tags))
 
     def _edit_repairs(self, dice):
         self._edit(dice, "repairs", EDITED_ROWS, dice.choice(("state", "priority")))
@@ -213,6 +220,8 @@ class Contention:
     def _queue_errands(self, dice):
         """The other sites add jobs, and the worker's site deletes those that have reached it."""
         table, site = self._schema["errands"], dice.one(set(self._trial.writers) - {self._worker})
+        if site is None or self._worker not in self._trial.writers:  # one of them has just been restored
+            return
         self._run(site, Insert(table, [{"tag": dice.name("errand")} for _ in range(4)]))
         for row in self._worker.read(table, ["tag"])[:8]:
             self._run(self._worker, Delete(table, [row["tag"]]))

@@ -25,6 +25,12 @@ class Ids:
         if not self._are_local:
             self.equal.add(site)
 
+    def note_restore(self, sites, schema):
+        """A row that one of the sites lacks now may get another id when the hub brings it back."""
+        for site in sites:
+            present = {(site, table.name, row["tag"]) for table in schema.values() for row in site.read(table, ["tag"])}
+            self._first_seen = {key: id for key, id in self._first_seen.items() if key[0] is not site or key in present}
+
     def changes(self, site, schema, found):
         """Yield a sentence for each row whose id differs from an earlier call.  `found` is a result of `rows.read`."""
         for table in schema.values():

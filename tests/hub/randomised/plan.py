@@ -55,6 +55,8 @@ class Plan(NamedTuple):
         setup = Setup.of(seed)
         if setup.migrates:
             events = _migrating_events(setup, Dice(seed, "migrations"))
+        elif setup.has_incidents:
+            events = _incident_events(setup, Dice(seed, "incidents"))
         elif setup.reshapes:
             events = _reshaping_events(setup, Dice(seed, "reshaping"))
         elif setup.is_distant:
@@ -193,3 +195,29 @@ def _outage(steps, dice):
     yield steps[-1]
     if dice.chance(0.5):  # the hub catches up while the sites write
         yield from ["contend", "answer_about_counters", "contend"]
+
+
+def _incident_events(setup, dice):
+    """Yield a short plan.  A second incident meets whatever the first has left behind."""
+    yield from ["create_table", "create_table", "fill"] * (dice.chance(0.4) or not setup.is_two_way)
+    yield from [*["create_contended_tables"] * setup.is_two_way, "start_hub", "agree"]
+    for _ in range(dice.choice((1, 1, 2))):
+        yield from dice.choice((_lost_logs, _restored_database, _restored_hub))(dice)
+        yield from ["start_hub", *["kill_and_start_hub"] * dice.chance(0.15), "agree"]
+    yield "work"
+
+
+def _lost_logs(dice):
+    """Without an agreement, the hub goes down with deliveries under way."""
+    yield from ["work", *["agree"] * dice.chance(0.5), dice.choice(("stop_hub", "kill_hub"))]
+    yield from [*["work"] * dice.randint(1, 2), "lose_logs"]
+    yield from dice.choice(([], ["work"], ["start_hub", "work"]))
+
+
+def _restored_database(dice):
+    yield from ["back_up_database", *["work"] * dice.randint(1, 2), "restore_database"]
+
+
+def _restored_hub(dice):
+    yield from [*["work"] * dice.chance(0.5), "back_up_hub", "work", "agree", "restore_hub"]
+    yield from dice.choice(([], ["work"], ["start_hub", "work"]))

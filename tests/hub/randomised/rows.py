@@ -30,6 +30,13 @@ def copy_differences(schema, source, found, *, has_same_ids):
             yield from _table_differences(table, columns, source, found, _plain_reader, is_exact=False)
 
 
+def values_of(tables, table, tag, column):
+    """Return a column's values in the rows with that tag, in a form that is the same for all databases."""
+    read = _reader(column, tables, is_exact=False)
+    shown = (row[column.name] for row in tables[table.name] if row["tag"] == tag)
+    return [None if each is None else read(each) for each in shown]
+
+
 def _table_differences(table, columns, expected, found, reader, is_exact):
     def by_tag(tables):
         readers, rows = [(each.name, reader(each, tables, is_exact)) for each in columns], defaultdict(Counter)

@@ -14,6 +14,7 @@ INTERLEAVED_SEEDS = range(300, 400)  # each MariaDB database has a server of its
 INTERLEAVED_PAIRS = [(MARIADB, MARIADB), (MARIADB, POSTGRES), (MARIADB, MARIADB), (POSTGRES, MARIADB)]
 CONTENDED_SEEDS = range(10_000, 100_000)  # their sites write the same rows
 DISTANT_SEEDS = range(100_000, 200_000)  # the same over long lines that fall silent, and with rows that stay locked
+INCIDENT_SEEDS = range(200_000, 300_000)  # they lose logs, and restore a database or the hub
 RESHAPING_SEEDS = range(300_000, 400_000)  # they migrate enums, partitions and tables without a key, and truncate
 RESHAPING_PAIRS = [*PAIRS[: len(KINDS) ** 2], (POSTGRES, POSTGRES), (POSTGRES, POSTGRES)]
 ID_STEP = 10
@@ -33,6 +34,7 @@ class Setup(NamedTuple):
     uses_mysql: bool = False  # in place of MariaDB.  It lacks some of the types, so no tables are invented
     is_distant: bool = False
     reshapes: bool = False
+    has_incidents: bool = False
 
     @classmethod
     def of(cls, seed):
@@ -43,6 +45,10 @@ class Setup(NamedTuple):
             return cls._contended(seed, PAIRS[: len(KINDS) ** 2])
         if seed in DISTANT_SEEDS:
             return cls._contended(seed, [pair for pair in PAIRS if set(pair) != {SQLITE}])._replace(is_distant=True)
+        if seed in INCIDENT_SEEDS:
+            dice, is_two_way = Dice(seed, "setup"), seed % 7 != 2
+            kinds = (*PAIRS[seed % len(KINDS) ** 2], *[dice.choice(KINDS)] * dice.chance(0.2))
+            return cls(kinds, is_two_way, is_two_way, has_incidents=True)
         if seed in RESHAPING_SEEDS:
             return cls(RESHAPING_PAIRS[seed % len(RESHAPING_PAIRS)], seed % 4 != 3, seed % 4 != 3, reshapes=True)
         dice, (lap, pair) = Dice(seed, "setup"), divmod(seed, len(PAIRS))

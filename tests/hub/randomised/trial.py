@@ -16,6 +16,7 @@ from tests.hub.randomised.contention import COUNTERS, Contention
 from tests.hub.randomised.dice import Dice
 from tests.hub.randomised.events.registry import EVENTS
 from tests.hub.randomised.ids import Ids
+from tests.hub.randomised.incidents import Incidents
 from tests.hub.randomised.journal import Journal, shortened
 from tests.hub.randomised.questions import FOLLOW_DROPS, SAVED, Questions
 from tests.hub.randomised.schema import Column, Table
@@ -80,7 +81,8 @@ class Trial:
         self.application = Application(oracle, self.journal)
         self.schema = self.application.schema
         self.plan, self.questions = plan, Questions(self)
-        self.contention = Contention(self)
+        self.contention, self.incidents = Contention(self), Incidents(self)
+        self.backups = {}  # by site, and under `hub` whether there is one of its directory
         # The hub reaches a server through its line, and the application directly.
         self.lines = {site: Line(site.server.port) for site in sites if site.server and plan.setup.is_contended}
         self.reports = []  # the connections of long transactions, which end before an agreement
@@ -111,7 +113,7 @@ class Trial:
         """Make the last checks that need a hub."""
         self.journal.note("", "-- the end")
         self.agree()
-        self._verify()
+        self.verify()
         self._has_right_schema.clear()
         self._await_nothing_wrong()
         self._is_finished = True
@@ -168,6 +170,9 @@ class Trial:
         if not self.has_agreed:
             self._await_nothing_wrong()
             self.application.claims.release()
+        if self.incidents.open:  # a marker would change what the hub has shown beside its answers
+            self._await_nothing_wrong(remedy=self.incidents.attend)
+            self.incidents.end()
         self._write_markers()
         self._await_nothing_wrong(remedy=self.questions.attend)
         self.application.claims.release()
@@ -249,7 +254,7 @@ class Trial:
         )
 
     def _wrong_markers(self):
-        for site in self.sites if self._markers else ():
+        for site in self.sites if self._markers and not self.incidents.open else ():
             try:
                 found = site.read(self.schema["marker"], ["tag", "count"], [each.name for each in self.writers])
             except ERRORS as error:  # it has just been added
@@ -306,7 +311,7 @@ class Trial:
     def dead_letters(self):
         return json.loads(self.hub.command("dlq", "list").out)
 
-    def _verify(self):
+    def verify(self):
         """The databases are right, so the hub's own comparison must find nothing."""
         done = self.hub.command("verify")
         flows = json.loads(done.out)["flows"] if done.out else []

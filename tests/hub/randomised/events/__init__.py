@@ -12,6 +12,7 @@ from tests.hub.randomised.events import (
     new_types,
     partitions,
     renames,
+    restores,
     rules,
     traffic,
     truncations,
@@ -19,5 +20,5 @@ from tests.hub.randomised.events import (
 
 __all__ = [
     "contention", "distance", "drops", "enums", "failures", "file_changes", "keyless", "migrations", "new_types",
-    "partitions", "renames", "rules", "traffic", "truncations",
+    "partitions", "renames", "restores", "rules", "traffic", "truncations",
 ]  # fmt: skip

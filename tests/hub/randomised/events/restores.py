@@ -1,0 +1,85 @@
+"""Incidents after which no log can tell what has happened: a lost log, a restored database and a restored hub."""
+
+from tests.hub.randomised import backups, commands
+from tests.hub.randomised.events.contention import contend
+from tests.hub.randomised.events.registry import event
+from tests.hub.randomised.events.traffic import write
+
+
+@event()
+def work(trial, dice):
+    """The sites write both the invented tables and the contended ones."""
+    write(trial, dice)
+    contend(trial, dice)
+
+
+@event()
+def lose_logs(trial, dice):
+    """One or more databases lose what the hub has not read."""
+    if trial.has_agreed:
+        for site in dice.some(trial.writers, dice.choice((1, 1, 3))):
+            trial.journal.note(site.name, "-- the log is removed")
+            backups.remove_log(site, commands.system_of(trial, site))
+        trial.incidents.begin()
+
+
+@event()
+def back_up_hub(trial, dice):
+    """A copy of a killed hub's directory is like a snapshot of its disk."""
+    if trial.has_agreed:
+        if dice.chance(0.5):
+            trial.hub.kill()
+        trial.hub.back_up()
+        trial.backups[trial.hub] = True
+
+
+@event()
+def restore_hub(trial, dice):
+    if trial.backups.pop(trial.hub, False):
+        trial.hub.restore()
+        trial.incidents.begin()
+
+
+@event()
+def back_up_database(trial, dice):
+    """The databases agree, so the oracle's backup has the same rows."""
+    if not trial.backups:
+        trial.agree()
+        trial.backups |= {site: backups.dump(site) for site in (dice.choice(trial.sites), trial.oracle)}
+
+
+@event()
+def restore_database(trial, dice):
+    """The operator either wants all systems to go back with it, or wants it to get back what it has lost.
+
+    The hub has read all of that, since nothing else could bring it back.
+    """
+    if not (site := next((each for each in trial.sites if each in trial.backups), None)):
+        return
+    trial.agree()
+    if is_down := dice.chance(0.6):
+        dice.choice((trial.hub.stop, trial.hub.kill))()
+    goes_back = trial.writers == [site] or (site in trial.writers and dice.chance(0.3))
+    trial.journal.note(site.name, "-- it is restored" + ", and all others are to follow" * goes_back)
+    backups.restore(site, trial.backups.pop(site), in_place=is_down and dice.chance(0.5))
+    of_oracle = trial.backups.pop(trial.oracle)
+    if goes_back:
+        backups.restore(trial.oracle, of_oracle, in_place=True)
+        trial.migrate([])
+    trial.ids.note_restore(trial.sites if goes_back else [site], trial.schema)
+    trial.incidents.begin(restored=site, goes_back=goes_back)
+    if not goes_back:
+        _work_before_the_answer(trial, dice, site)
+
+
+def _work_before_the_answer(trial, dice, restored):
+    """The restored site sells again once the hub has noticed.  Its other statements would meet outdated rows."""
+    everyone, trial.writers = trial.writers, [each for each in trial.writers if each is not restored]
+    if dice.chance(0.7):
+        work(trial, dice)
+    trial.writers = everyone
+    if "accounts" in trial.schema and dice.chance(0.6):
+        trial.start_hub()
+        trial.await_none(lambda: [] if trial.hub.conflicts() else ["the hub does not ask about the restore"])
+        for _ in range(12):
+            trial.contention.sell(dice)

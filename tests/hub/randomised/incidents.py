@@ -1,0 +1,110 @@
+"""The operator after a lost log or a restore, who knows the truth from the oracle and uses only the hub's commands.
+
+The operator waits until the hub has compared all systems, and then answers all parts of its question in one sitting.
+The hub may ask nothing after that, and what it has shown beside the chosen answers has to come true.
+"""
+
+import json
+from contextlib import suppress
+from dataclasses import dataclass, field
+from decimal import Decimal, InvalidOperation
+
+from tests.hub.randomised import commands, rows
+from tests.hub.randomised.journal import shortened
+from tests.hub.randomised.sites import Site
+
+
+@dataclass
+class Incident:
+    restored: Site | None
+    goes_back: bool  # all systems are to follow the restored one
+    seen: set = field(default_factory=set)  # the ids of the question's parts at the last look
+    is_answered: bool = False
+    promised: list = field(default_factory=list)  # the results that were shown beside the chosen answers
+
+
+class Incidents:
+    def __init__(self, trial):
+        self._trial, self.open = trial, None
+
+    def begin(self, restored=None, *, goes_back=False):
+        self.open = self.open or Incident(restored, goes_back)
+
+    def attend(self):
+        """Answer the hub's question once it is complete."""
+        incident, hub = self.open, self._trial.hub
+        if not incident or not (parts := hub.conflicts()):
+            return
+        assert not incident.is_answered, f"The hub asks a second time: {shortened(json.dumps(parts))}"
+        before, incident.seen = incident.seen, {each["id"] for each in parts}
+        states = [(flow["verification"] or {}).get("state") for flow in hub.strict_status()[1]["flows"]]
+        if before != incident.seen or "gap" in states:
+            return
+        truth = rows.read(self._trial.oracle, self._trial.schema)
+        for part, answer in [(part, self._answer(part, truth)) for part in parts]:
+            self._trial.journal.note("", f"-- {json.dumps(part)}", f"-- the answer: {answer}")
+            done = hub.command("conflicts", "resolve", part["id"], answer, "--reason", "test", "--wait", 60)
+            assert done.code == 0 or part["id"] not in (each["id"] for each in hub.conflicts()), done
+        incident.is_answered = True
+
+    def _answer(self, part, truth):
+        """Return the option for the true answer, and note what the hub promises for it."""
+        incident, sides = self.open, {each["system"]: each for each in part["sides"]}
+        assert part.get("incident"), f"This conflict is no part of the incident's question: {json.dumps(part)}"
+        assert all(each.get("results") for each in sides.values()), f"An answer has no preview: {json.dumps(part)}"
+        if not part["key"]:
+            system = part["sides"][0]["system"]
+            has_lost = incident.restored is self._sites()[system] and not incident.goes_back
+            name = "hub" if has_lost else system
+        elif "sum" in sides:
+            table, tag = self._locate(part)
+            total = next(Decimal(str(row[part["field"]])) for row in truth[table.name] if row["tag"] == tag)
+            name = next((name for name in sides if Decimal(str(sides[name]["results"][0]["value"])) == total), None)
+            if name is None:
+                return f"--value={total}"
+        else:
+            name = next((name for name in sides if self._has_true_value(name, part, truth)), None)
+            assert name, f"No answer leads to the truth: {json.dumps(part)}"
+        incident.promised += sides[name]["results"]
+        return f"--side={name}"
+
+    def _has_true_value(self, system, part, truth):
+        if not (site := self._sites().get(system)):
+            return False
+        (table, tag), found = self._locate(part), rows.read(site, self._trial.schema)
+        column = table.columns[part["field"] or "tag"]
+        return rows.values_of(found, table, tag, column) == rows.values_of(truth, table, tag, column)
+
+    def end(self):
+        """Call it when the databases agree.  Verification shows that they all have the values of the hub's records."""
+        incident, self.open = self.open, None
+        if incident and incident.promised:
+            self._trial.verify()
+            records = {name: self._record(name) for name in {each["record"] for each in incident.promised}}
+            for each in incident.promised:
+                found = records[each["record"]].get(each["field"])
+                assert _is_shown_as(found, each["value"]), f"The preview was {each}, but the result is {found!r:.300}."
+
+    def _record(self, name):
+        """Return its values by field, and under "" whether it exists, in the words of a preview."""
+        record = json.loads(self._trial.hub.command("why", name).out)
+        values = {each["field"]: each["value"] for each in record["fields"]}
+        return values | {"": "kept" if record["state"] == "exists" else "deleted"}
+
+    def _locate(self, part):
+        """Return the table and the tag of the row that a part is about."""
+        entity, key = part["entity"], part["key"]
+        table = self._trial.schema[commands.read_file(self._trial)["entities"][entity].get("resource", entity)]
+        return table, key if table.key == ("tag",) else self._record(f"{entity}:{key}")["tag"]
+
+    def _sites(self):
+        return {commands.system_of(self._trial, site): site for site in self._trial.sites}
+
+
+def _is_shown_as(value, shown):
+    """A preview cuts a long value short, and may spell a number with other zeros."""
+    if isinstance(shown, str) and shown.endswith("..."):
+        return str(value).startswith(shown.removesuffix("..."))
+    with suppress(InvalidOperation):
+        return value == shown or Decimal(str(value)) == Decimal(str(shown))
+    return False
