@@ -16,6 +16,7 @@ from crdtsync.cli.commands.hub import (
     records,
     reload,
     remove,
+    sagas,
     setup,
     verify,
     views,
@@ -40,6 +41,7 @@ SECTIONS = {
     "Correct": {
         "conflicts": "List and settle what waits for your decision.",
         "dlq": "List and retry the changes that failed (dead letters).",
+        "saga": "Retry, skip or compensate a saga that is stuck.",
         "undo": "Revert a change, or all that a system did.",
         "reload": "Have the running hub read its changed file.",
         "pause": "Stop reading and writing a system, or one of its flows.",
@@ -76,7 +78,7 @@ class HubGroup(click.Group):
 COMMANDS = (
     setup.init, setup.check, plan.plan, flows.status, flows.backfill, flows.pause, flows.resume, views.events,
     conflicts.conflicts, dlq.dlq, records.why, history.history, history.undo, verify.verify, records.reconcile,
-    records.forget, discard.discard, views.report, views.view, reload.reload, remove.remove,
+    records.forget, discard.discard, views.report, views.view, reload.reload, remove.remove, sagas.saga,
 )  # fmt: skip
 
 
