@@ -6,7 +6,7 @@ While the status is being made, a row's `degraded` has alerts.  In the end it ha
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -55,18 +55,6 @@ def add_questions(store: State, row: Row, flow: FlowInfo, conflicts: list[Row]) 
     if not conflicts and flow.outbound and Claims(store, flow).withheld_at:
         text = "Writes that would destroy rows are withheld while the hub counts them."
         row["degraded"].append(alerts.SLOW.alert(text, flow.system, remedy=alerts.SEE_STATUS))
-
-
-def add_reports(rows: list[Row], examples: dict[str, Row], letters: Counter[tuple[str, str]]) -> int:
-    """Degrade the flows that have reports, and count those.  `examples` are by flow, and `letters` by flow and kind."""
-    total = 0
-    for row in rows:
-        if example := examples.get(row["name"]):
-            count = letters[row["name"], "report"]
-            text = f"{example['reason']} Reports: {count:,}. See: crdtsync hub dlq list --kind report"
-            row["degraded"].append(alerts.REPORTS.alert(text, row["system"], row["name"]))
-            total += count
-    return total
 
 
 def verified_flow(hub: Description, flow: FlowInfo) -> FlowInfo:
@@ -171,8 +159,6 @@ def degradations(
     `polled_every` is the longest poll interval among its sources, and `up_seconds` the time since its hub started.
     """
     reasons = list(_unverified(row["verification"], flow)) if row["verification"] else []
-    if row["dead_letters"]:
-        reasons.append(alerts.DEAD_LETTERS.alert(f"Dead letters: {row['dead_letters']:,}.", flow.system, flow.name))
     if flow.latency_max and row["state"] == "running" and not flow.dry_run:
         texts = _behind(row, flow) if row["direction"] == "in" else _slow(row, flow, latency, polled_every, up_seconds)
         reasons += [alerts.SLOW.alert(text, flow.system) for text in texts]

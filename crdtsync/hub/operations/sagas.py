@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
+from crdtsync.hub.operations.letter_causes import shown_key
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
 from crdtsync.hub.operations.reading import Row, instant, wait_until
 from crdtsync.hub.stages.sagas.runs import STATES, Action, Run
@@ -39,10 +40,14 @@ def status(hub: Description, tasks: dict[str, Row], now: float) -> list[Row]:
             {"key": key, "state": state, "step": step, "started": instant(began), "age": round(max(now - began, 0), 3)}
             for key, state, step, began in report.get("oldest", ())
         ]
+        stuck = [
+            {"key": key, "label": f"{name}:{shown_key(hub, name, key)}", "step": step, "doubt": doubt}
+            for key, step, doubt in report.get("stuck", ())
+        ]
         found.append({
             "name": name, "entity": entity.saga_of, "states": report.get("states") or dict.fromkeys(STATES),
             "steps": _steps(report), "unfinished": unfinished, "overdue": report.get("overdue", 0),
-            "stuck": [{"key": key, "step": step, "doubt": doubt} for key, step, doubt in report.get("stuck", ())],
+            "stuck": stuck,
             "waiting_for": waiting and describe_wait(waiting, now, now),
         })  # fmt: skip
     return found
@@ -64,17 +69,18 @@ def warnings(sagas: list[Row], life_cycles: LifeCycles) -> Iterator[Alert]:
             yield life_cycles.overdue(f"The saga {row['name']}", wait)
         if row["overdue"]:
             text = f"Steps of {row['name']} that have timed out, and have no compensation: {row['overdue']:,}."
-            names = [f"{row['name']}:{each['key']} at {each['step']}" for each in row["stuck"] if not each["doubt"]]
+            names = [f"{each['label']} at {each['step']}" for each in row["stuck"] if not each["doubt"]]
             text += f" They include {listed(names[:3])}." if names else ""
             yield alerts.WAITING.alert(f"{text} {UNTIL_ANSWERED}", subject=row["name"], remedy=f"{DECIDE} SAGA:KEY")
         for each in (each for each in row["stuck"] if each["doubt"]):
             name = f"{row['name']}:{each['key']}"
             text = f"{name} is held. {each['doubt']} {DECIDE} {shlex.quote(name)}"
-            yield alerts.QUESTION.alert(text, subject=short_digest(name), remedy=f"{DECIDE} SAGA:KEY")
+            outward = f"{each['label']} is held. {each['doubt']}"
+            yield alerts.QUESTION.alert(text, "", short_digest(name), f"{DECIDE} SAGA:KEY", outward=outward)
 
 
 def awaiting_replay(letters: list[Row]) -> Iterator[Alert]:
-    """Each is a cause of its own, so that it is sent even while other dead letters wait."""
+    """Count each saga's held records and failed compensations."""
     counts = Counter((row["entity"], row["saga"]["call"] is None) for row in letters if row["kind"] == "delivery")
     for (name, is_held), count in counts.items():
         if is_held:

@@ -11,18 +11,18 @@ from typing import Any, cast
 
 from crdtsync import errors
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations import contention, health, old_data, sagas, schedules, totals
+from crdtsync.hub.operations import contention, health, old_data, sagas, schedules, totals, webhooks
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
+from crdtsync.hub.operations.letter_causes import LetterCauses
 from crdtsync.hub.operations.life_cycles import LifeCycles, describe_wait
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import ListedBucket, Row, backlog, instant
+from crdtsync.hub.operations.undecided import Undecided
 from crdtsync.hub.records import flow_conflicts
 from crdtsync.hub.records.claims import WITHHELD
 from crdtsync.hub.rules.roles import MERGE
 from crdtsync.hub.stages.core.restores import OUTDATED
-from crdtsync.hub.stages.merge import level_conflicts, starts
-from crdtsync.hub.stages.merge.undated import UNDATED
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import COPIED
 from crdtsync.hub.store.inventory import retirement, usage
@@ -128,23 +128,19 @@ def status(store: State) -> Row:
     store = _with_listed_rows(store)
     hub, beats, now = describe(store), heartbeats(store), store.clock.time()
     letters, by_system, losses = Counter[tuple[str, str]](), Counter[str](), []
-    reports: dict[str, Row] = {}  # one of each flow
+    causes, undecided = LetterCauses(hub), Undecided(hub)
     of_sagas: list[Row] = []
     for _, row in store.rows.items(state.DEAD_LETTERS):
         letters[row["flow"], row["kind"]] += 1
         by_system[row["system"]] += 1
         losses += [row] if row.get("lost") else []
         of_sagas += [row] if "saga" in row else []
-        if row["kind"] == "report":
-            reports[row["flow"]] = row
-    conflicts, disputed, undated, doubts, of_counters = [], 0, 0, [], []
+        causes.add(row)
+    conflicts, doubts, of_counters = [], [], []
     asked: dict[str, list[Row]] = defaultdict(list)  # by flow, the conflicts that its verification does not show
-    of_starts = 0
     for _, row in store.rows.items(state.OPEN_CONFLICTS):
         conflicts.append((row["entity"], math.inf if row["kind"] == flow_conflicts.DROPPED else row["deadline"]))
-        of_starts += row["kind"] == starts.KIND
-        disputed += row["kind"] == level_conflicts.KIND
-        undated += row.get("reason") == UNDATED
+        undecided.add(row, is_overdue=conflicts[-1][1] < now)
         if row["kind"] in health.QUESTIONS:
             asked[row["flow"]].append(row)
         doubts += [row] if row["kind"] == "identity" else []
@@ -165,7 +161,7 @@ def status(store: State) -> Row:
                 flows.append(row | {"dead_letters": letters[flow.name, "delivery"]})
     life_cycles = _life_cycles(store, hub, beats, asked, doubts)
     _add_health(store, hub, beats, flows, asked, losses, life_cycles)
-    reported = health.add_reports(flows, reports, letters)
+    reported = sum(count for (_, kind), count in letters.items() if kind == "report")
     found = {
         "bucket": store.name,
         "nodes": [_node(name, beat) for name, beat in beats.items()],
@@ -181,11 +177,12 @@ def status(store: State) -> Row:
         "concurrent_edits": contention.counts(store, hub),
         "dead_letters": letters.total(),
     }
-    wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows)]
+    wrong = [*map(_doubt, doubts), *_too_old(store, beats), *_problems(hub, beats, flows), *causes.degrade(flows)]
     wrong += [*_of_nodes(found, hub, beats), *_warnings(found, life_cycles, reported), *health.alerts_of_flows(flows)]
     wrong += [*sagas.awaiting_replay(of_sagas), *contention.warnings(of_counters)]
+    wrong += webhooks.warnings(store, hub, beats)
     wrong += [*_outdated(store, hub), *(_setup(text) for text in hub.risks)]
-    wrong += _undecided(disputed, undated, of_starts)
+    wrong += undecided.warnings()
     early = _early_warnings(store, hub, beats)
     wrong += [each.alert for each in early if not each.is_note]
     notes = [text for _, text in _from_workers(beats, "notes")] + [each.alert.text for each in early if each.is_note]
@@ -368,7 +365,7 @@ def _outbound(store: State, flow: FlowInfo, beat: Row, lag: Lag | None) -> Row:
 def _outdated(store: State, hub: Description) -> list[Alert]:
     names = [flow.name for flow in hub.flows if store.rows.get(OUTDATED + flow.name) is not None]
     text = f"The hub's state is from an earlier copy. Writes wait until these flows are read again: {', '.join(names)}."
-    return [alerts.UNVERIFIED.alert(text, remedy=alerts.SEE_STATUS)] if names else []
+    return [alerts.RESTORE.alert(text)] if names else []
 
 
 def _doubt(conflict: Row) -> Alert:
@@ -471,19 +468,5 @@ def _warnings(found: Row, life_cycles: LifeCycles, reports: int) -> Iterator[Ale
             yield life_cycles.overdue(row["entity"], wait)
     if paused := dict.fromkeys(row["name"] for row in found["flows"] if row["state"] == "paused"):
         yield alerts.PAUSED.alert(f"Paused: {', '.join(paused)}.")
-    if overdue := found["overdue_conflicts"]:
-        yield alerts.QUESTION.alert(f"Conflicts past their deadline: {overdue:,}.", subject="overdue")
     if waiting := found["dead_letters"] - reports:
         yield alerts.DEAD_LETTERS.alert(f"Dead letters that wait for a replay or a drop: {waiting:,}.")
-
-
-def _undecided(disputed: int, undated: int, of_starts: int) -> Iterator[Alert]:
-    advice = "See: crdtsync hub conflicts list"
-    if disputed:
-        text = f"Unexplained stock levels that wait for a person: {disputed:,}. {advice}"
-        yield alerts.QUESTION.alert(text, subject="levels")
-    if of_starts:
-        text = f"Counters that wait for a person, since they had different values at the start: {of_starts:,}. {advice}"
-        yield alerts.QUESTION.alert(text, subject="starts")
-    if undated:
-        yield alerts.QUESTION.alert(f"Edits that the hub cannot order: {undated:,}. {advice}", subject="order")

@@ -404,6 +404,7 @@ class Hub:
             "id_blocks": True,  # it can read them; see rules/ids/blocks.py
             "switches": True,  # it follows a field that becomes a counter; see stages/merge/switches.py
             "awaited": self._awaited,
+            "webhooks": self.pipeline.stats.receipts(),
             "retired": self._is_retired,
         }
         if self.config.partition is None:

@@ -14,5 +14,5 @@
 | `sender`    | sends them to one receiver                                                |
 
 The history is kept in *steps* of 15 minutes.  An early warning is stored, and the status shows it like any other
-warning.  Notifications are made from the status alone.
+warning.  Notifications are made from the status, and from the time of the last restore.
 """

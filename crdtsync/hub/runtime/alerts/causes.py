@@ -63,6 +63,9 @@ class Causes:
             counted = [alert for alert in present if alert.cause in lasting or not outages.explains(alert)]
             by_cause = grouped(counted, lambda alert: alert.cause)
             seen, hidden = set(by_cause), {key for key, cause in lasting.items() if outages.may_hide(cause.alert)}
+            hidden |= {
+                key.rsplit("/", 2)[0] for key in seen
+            } & lasting.keys()  # release 0.5 had one for a flow's letters
             further = {key: _further_failures(lasting[key], by_cause[key]) for key in lasting.keys() & seen}
             self._note_seen(seen | hidden | {FURTHER + key for key, some in further.items() if some}, lasting.keys())
             for key in (key for key, some in further.items() if some):
@@ -80,7 +83,8 @@ class Causes:
     def due(self, receiver: str) -> list[Cause]:
         """Return the causes of the receiver's next message, or none."""
         causes = sorted((cause for cause in load_causes(self._store) if cause.is_due(receiver)), key=_last_event)
-        return [cause for cause in causes if _heading(cause, receiver) == _heading(causes[0], receiver)]
+        alike = [cause for cause in causes if _heading(cause, receiver) == _heading(causes[0], receiver)]
+        return sorted(alike, key=lambda cause: not cause.alert.flow)  # a long message loses its totals, not its records
 
     def given_up(self, receiver: str) -> int:
         """Return the number of causes that the receiver has missed since its last message."""
@@ -117,7 +121,7 @@ class Causes:
 
     def _begin(self, config: HubConfig, some: list[Alert], age: float) -> None:
         """The text of the alert is not stored, since it may have personal data."""
-        clock, alert = self._store.clock, replace(some[0], text="")
+        clock, alert = self._store.clock, replace(some[0], text="", outward="")
         cause = Cause(clock.unique_id(), alert, outward_lines(config, some), clock.time() - age)
         save_cause(self._store, _with_failures(replace(cause, is_back=alert.cause in self._ended), some))
 

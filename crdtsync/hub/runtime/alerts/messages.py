@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from crdtsync.hub.connectors.messengers import Message
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.kit.masking import without_emails
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.logs.alerts import Cause
@@ -34,12 +35,14 @@ class Failure(NamedTuple):
 
 
 def outward_lines(config: HubConfig, alerts: Sequence[Alert]) -> list[str]:
-    """Return the texts of one cause, without secrets.  Nothing is quoted from a system that has personal data."""
+    """Return the texts of one cause, without secrets.  Of a system with personal data, only `outward` is quoted."""
     first = alerts[0]
     systems = [first.system] if first.system in config.systems else config.systems
-    if first.kind.quotes and any(map(config.has_personal_data, systems)):
-        return [WITHHELD]
-    texts = [config.redact(alert.text.removesuffix(alert.remedy)).strip()[:LINE_LENGTH_MAX] for alert in alerts]
+    if first.kind.quotes and not all(each.outward for each in alerts) and any(map(config.has_personal_data, systems)):
+        flows = listed(list(dict.fromkeys(alert.flow for alert in alerts if alert.flow)), NAMES_MAX)
+        return [f"{flows}: {WITHHELD}" if flows else WITHHELD]
+    texts = [alert.outward or alert.text.removesuffix(alert.remedy) for alert in alerts]
+    texts = [without_emails(config.redact(text)).strip()[:LINE_LENGTH_MAX] for text in texts]
     return _shortened(_by_error(texts) if first.kind is FAILING else texts)
 
 

@@ -183,6 +183,8 @@ class WebhookApp:
         body = await self._body(receive)
         receipt = body if isinstance(body, Receipt) else await self._receive(connector, _request(scope, rest, body))
         self._pipeline.stats.webhook(system, receipt.status)
+        if scope["method"] == "POST":
+            self._pipeline.stats.note_receipt(system, receipt.status, self._pipeline.clock.time())
         return receipt
 
     async def _body(self, receive: Receive) -> bytes | Receipt:

@@ -6,7 +6,7 @@ import threading
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from crdtsync.hub.store.logs.histogram import Histogram
 from crdtsync.hub.tasks.steps import Signal
@@ -42,12 +42,23 @@ class Totals:
             self.latencies.setdefault((flow, stage), Histogram()).add(Histogram.from_row(counts, total))
 
 
+class Receipts(NamedTuple):
+    """Says how a node has answered a system's latest webhooks.  It is a list in the heartbeat."""
+
+    accepted_at: float = 0
+    refusals: int = 0  # since then
+    refused_since: float = 0
+    refused_at: float = 0
+    status: int = 0  # of the last refusal
+
+
 class Stats:
     """Any thread may call."""
 
     def __init__(self) -> None:
         self._lock, self._totals = threading.Lock(), Totals()
         self.updates = 0  # of all but the webhooks, so that a reader can tell cheaply that nothing has changed
+        self._receipts: dict[str, Receipts] = {}
         self.counted = Signal()  # is set by each `count`
 
     def count(self, flow: str, direction: str, outcome: str, number: int = 1) -> None:
@@ -69,6 +80,20 @@ class Stats:
     def webhook(self, system: str, status: int) -> None:
         with self._lock:
             self._totals.webhooks[system, status] += 1
+
+    def note_receipt(self, system: str, status: int, now: float) -> None:
+        with self._lock:
+            if status < 400:
+                self._receipts[system] = Receipts(now)
+            else:
+                last = self._receipts.get(system, Receipts())
+                self._receipts[system] = Receipts(
+                    last.accepted_at, last.refusals + 1, last.refused_since or now, now, status
+                )
+
+    def receipts(self) -> dict[str, list[float]]:
+        with self._lock:
+            return {system: list(each) for system, each in self._receipts.items()}
 
     def latency(self, flow: str, stage: str, seconds: Iterable[float], weight: int = 1) -> None:
         values = sorted(seconds)
