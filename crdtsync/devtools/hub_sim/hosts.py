@@ -27,11 +27,10 @@ FAILING_PAGES = 0.75  # likewise, of the last commits of pages that a change of 
 
 
 def draw_faults(random: Random, kinds: tuple[str, ...], nodes: list[str], times: list[float]) -> Iterator[Action]:
-    """The first node is hit most often, since it runs the systems.  A hub is restored at most once, and only alone."""
+    """The first node is hit most often, since it runs the systems.  Only a lone hub is restored."""
     left_out = {"hub restore" if len(nodes) > 1 else "partition"}
     for at in times:
         kind, node = random.choice([kind for kind in kinds if kind not in left_out]), random.choice([nodes[0], *nodes])
-        left_out |= {kind} & {"hub restore"}
         yield Action(at, kind, {"node": node, "seconds": random.choice(FAULT_SECONDS)}, is_fault=True)
 
 

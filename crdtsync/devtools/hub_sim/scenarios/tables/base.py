@@ -27,7 +27,6 @@ from crdtsync.hub.store.state import State
 CONNECTION_FAULTS = ("lost response", "failed commit", "outage")
 LOG_FAULTS = ("lost log", "database failover", "database restore")
 WITHOUT_RESTORE = tuple(kind for kind in NODE_FAULTS if kind != "hub restore")
-BACKUP_AGE = 2  # seconds at least.  The hub renews its mark so often, and may miss the restore of a younger one
 LOCK_SECONDS = 0.005  # after which an application tries again to write to a database that the hub has locked
 
 
@@ -48,6 +47,8 @@ def draw_faults(random: Random, writes: list[Action], choices: list[tuple[str, s
     for _ in range(count):
         kind, system = random.choice(choices)
         arguments = {"system": system, "seconds": random.choice([0.1, 0.5, 2]), "lost": random.choice([0, 0, 1, 3])}
+        if kind == "database restore":
+            arguments["age"] = random.choice([0.1, 0.5, 1.5, 2.5, 4])  # of the backup, in seconds
         faults.append(Action(random.choice(writes[5:-10]).at + random.uniform(-0.01, 0.05), kind, arguments, True))
     return faults
 
@@ -155,7 +156,7 @@ class Tables(Scenario):
         elif kind == "database failover":
             self.databases[system].fail_over(arguments["lost"])
         elif kind == "database restore":
-            self._restore_later(self.databases[system], BACKUP_AGE + arguments["seconds"])
+            self._restore_later(self.databases[system], arguments.get("age", 2 + arguments["seconds"]))
         else:
             with self.databases[system].transaction() as transaction:
                 Write(self.layout, transaction, arguments).perform(kind)

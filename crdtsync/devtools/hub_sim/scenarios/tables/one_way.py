@@ -41,7 +41,7 @@ class OneWay(base.Tables):
         )
         writes = draw_writes(random, layout)
         choices = [(kind, SOURCE) for kind in base.LOG_FAULTS]
-        faults = base.draw_faults(random, writes, choices, random.choice([0, 0, 1]))
+        faults = base.draw_faults(random, writes, choices, random.choice([0, 0, 1, 2, 3]))
         choices = [("database failover", WAREHOUSE), ("database restore", WAREHOUSE), ("flush", CACHE)]
         choices += [("tampering", WAREHOUSE)] * 3 * bool(layout.verify_every)
         faults += base.draw_faults(random, writes, choices, random.choice([0, 1]))

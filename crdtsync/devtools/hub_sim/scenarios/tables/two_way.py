@@ -45,8 +45,7 @@ class SharedKeys(base.Tables):
         writes = draw_writes(random, layout, first=3 if layout.is_prefilled else 0.2)
         choices = [(kind, system) for kind in base.LOG_FAULTS for system in layout.systems("both")]
         faults = base.draw_faults(random, writes, choices, random.choice([0, 1]))
-        # After a restore, only `match` tells an edited row for certain from a new one with its id.
-        layout.has_match = layout.is_prefilled or any(fault.kind != "lost log" for fault in faults)
+        layout.has_match = layout.is_prefilled or random.random() < 0.5
         actions = writes + faults + base.draw_connection_faults(random, writes, layout)
         # If a database and the hub both forget the same seconds, nothing is left to tell what happened in them.
         return base.draft_of(layout, nodes, actions, base.WITHOUT_RESTORE if faults else NODE_FAULTS)
