@@ -775,7 +775,7 @@ def test_a_value_whose_echo_was_lost_does_not_win_against_later_edits(start, sys
     branch.put(key, name="First")
     until(lambda: erp.get(key, "name") == "First")
     open_a_lasting_gap(running, erp)
-    erp.answer = lambda write: Result()  # the next write is slower than the application's
+    erp.answer = lambda write: Result("retry")  # the next write is slower than the application's
     branch.put(key, name="Second")
     until(lambda: systems["cache"].get(key, "name") == "Second")
     erp.put(key, price=50)
@@ -783,8 +783,8 @@ def test_a_value_whose_echo_was_lost_does_not_win_against_later_edits(start, sys
     assert systems["cache"].get(key, "name") == "Second"
 
 
-@pytest.mark.parametrize(("typed", "asks"), [(9, True), (20, False)])
-def test_a_count_in_a_gap_is_not_dropped_for_being_a_level_that_the_hub_has_had(start, systems, typed, asks):
+@pytest.mark.parametrize("typed", [9, 20])
+def test_a_count_in_a_gap_is_not_dropped_for_being_a_level_that_the_hub_has_had(start, systems, typed):
     erp = systems["erp"]
     erp.put("01", stock=10)
     running = start(AFTER_GAPS, direction="both", entity='fields = { name = "lww", price = "lww", stock = "ledger" }')
@@ -798,10 +798,9 @@ def test_a_count_in_a_gap_is_not_dropped_for_being_a_level_that_the_hub_has_had(
     settle(running, systems)
     erp.answer, erp.records["", "01"]["stock"] = lambda write: None, typed
     report_gap(erp, "lost")
-    if asks:
-        until(lambda: list(views.conflict_log(running.pipeline.state, status="open")))
-        (conflict,) = views.conflict_log(running.pipeline.state, status="open")
-        actions.resolve(running.pipeline.state, conflict["id"], side="erp", by="test", reason="Counted.")
+    until(lambda: list(views.conflict_log(running.pipeline.state, status="open")))
+    (conflict,) = views.conflict_log(running.pipeline.state, status="open")
+    actions.resolve(running.pipeline.state, conflict["id"], side="erp", by="test", reason="Counted.")
     until(lambda: systems["cache"].get("01", "stock") == typed)
 
 

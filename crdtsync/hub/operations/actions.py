@@ -7,7 +7,7 @@ from typing import Any
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.pages import Invalid
-from crdtsync.hub.operations import old_data, referrers, sagas, views
+from crdtsync.hub.operations import incidents, old_data, referrers, sagas, views
 from crdtsync.hub.operations.description import Description, FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partition_state, partitions_with
@@ -20,6 +20,7 @@ from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.merge import counter_questions
+from crdtsync.hub.stages.merge.conflicts import answer_to
 from crdtsync.hub.stages.outbound.old_files import mark_of_sources
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
@@ -134,10 +135,12 @@ def resolve(
         raise Rejected(f"Conflict {id} is no longer open: it is {row['status']}.")
     if (value is NO_VALUE) != bool(side) or not by.strip() or not reason.strip():
         raise Rejected("A resolution needs either a value or a side, a reason, and the name of who decided.")
+    if row["kind"] == incidents.KIND and not always:
+        return _resolve_incident(store, row, side, by, reason, wait)
     if flow_conflicts.is_about_flow(row):
         _check_flow_conflict(store, row, side)
     value = _side(row, side) if side else _typed(store, row, value, cipher)
-    request = {"resolve": id, "value": value, "by": by[:200], "reason": reason[:2000]}
+    request = answer_to(row, side, value, by, reason)
     if not side:
         request["given_at"] = store.clock.time()
     if always:
@@ -156,6 +159,26 @@ def resolve(
         other = f"Conflict {id} was {outcome['status']} meanwhile: {outcome['reason']}"
         raise Rejected(outcome["reason"] if outcome["status"] == "open" else other)
     return outcome
+
+
+def _resolve_incident(store: State, row: Row, side: str, by: str, reason: str, wait: float) -> Row:
+    """Choose the side in each part that has it.  The others stay open."""
+    _check_flow_conflict(store, row, side)
+    outcome, decided = {"value": _side(row, side), "winner": side, "by": by, "reason": reason}, set()
+    for part in incidents.open_parts(store, row["id"]):
+        if (chosen := incidents.side_of(part, side)) is not None:
+            queues.put(store, queues.MERGE, answer_to(part, chosen["system"], chosen["value"], by, reason))
+            decided.add(part["id"])
+    store.node.sync()
+    until = store.clock.unique_id()
+    if wait_until(store.clock, lambda: not backlog(store, queues.MERGE, until)[0], store.clock.monotonic() + wait):
+        if left := decided.intersection(part["id"] for part in incidents.open_parts(store)):
+            raise Rejected(
+                f"Parts that have changed meanwhile, and are still open: {len(left):,}. The others are decided.",
+                hint="See: crdtsync hub conflicts list",
+            )
+        row = row | outcome | {"status": "resolved", "closed": store.clock.time()}
+    return views.shown_conflict(row, personal=False)
 
 
 def request_merge(store: State, request: Row) -> None:

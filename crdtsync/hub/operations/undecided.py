@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.operations import incidents
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.letter_causes import shown_key
 from crdtsync.hub.operations.reading import Row
@@ -26,14 +27,16 @@ class Undecided:
     def __init__(self, hub: Description) -> None:
         self._hub = hub
         self._records: dict[str, list[str]] = defaultdict(list)  # by subject
+        self._incidents: list[str] = []  # for each part of one, the id that covers it
 
     def add(self, conflict: Row, *, is_overdue: bool) -> None:
         entity, key = conflict["entity"], conflict.get("key")
+        self._incidents += [incidents.id_of(conflict)] if incidents.KIND in conflict else []
         applies = {
             "overdue": is_overdue,
             "levels": conflict["kind"] == level_conflicts.KIND,
             "starts": conflict["kind"] == starts.KIND,
-            "order": conflict.get("reason") == UNDATED,
+            "order": conflict.get("reason") == UNDATED or (conflict["kind"] == "manual" and incidents.KIND in conflict),
         }
         for subject in filter(applies.get, SUBJECTS):
             self._records[subject].append(f"{entity}:{shown_key(self._hub, entity, key)}" if key else entity)
@@ -45,3 +48,6 @@ class Undecided:
             advice = "" if subject == "overdue" else " See: crdtsync hub conflicts list"
             outward = f"{text} They are about {listed(list(dict.fromkeys(records)), 3)}."
             yield alerts.QUESTION.alert(text + advice, subject=subject, outward=outward)
+        if len(self._incidents) > 1:
+            text = "One answer can decide what a gap or a restore has left open. See: crdtsync hub conflicts show"
+            yield alerts.QUESTION.alert(f"{text} {max(self._incidents)}", subject=incidents.KIND)

@@ -14,7 +14,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.mapping.own_forms import is_spelling
 from crdtsync.hub.mapping.sameness import is_stamp, same
 from crdtsync.hub.records.merged import Merged
-from crdtsync.hub.store.links.edit import COPIED, EXISTS
+from crdtsync.hub.store.links.edit import EXISTS, is_dated
 from crdtsync.hub.store.links.link import Link
 
 
@@ -52,7 +52,7 @@ class UnsentEdits:
     def _was_edited_in_copy(self, merged: Merged, name: str) -> bool:
         """A value that a backfill has found is no edit, and an open conflict is reported as such."""
         winner = merged.winners.get(name)
-        if winner is None or winner.time <= COPIED or merged.open_conflict(name):
+        if winner is None or not is_dated(winner.time) or merged.open_conflict(name):
             return False
         return any(each.flow.system == winner.system and each.mapper.sends(name) for each in self._copies)
 

@@ -11,6 +11,7 @@ from typing import Any
 from crdtsync.errors import BucketNotHeld, CallFailed, DeadlineExceeded, Unreachable
 from crdtsync.hub.kit import codec
 from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.operations import incidents
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition
@@ -213,7 +214,15 @@ def stored_conflict(store: State, id: str) -> Row:
         row: Row | None = store.rows.get(prefix + id)
         if row is not None:
             return row
+    if id.startswith(incidents.PREFIX) and (parts := incidents.open_parts(store, id)):
+        return incidents.question(store, parts)
     raise NotFound(f"There is no conflict {id!r}.")
+
+
+def incident(store: State) -> Row | None:
+    """Return the one question about a gap or a restore, if several open conflicts are parts of it."""
+    parts = incidents.open_parts(store)
+    return shown_conflict(incidents.question(store, parts), personal=False) if len(parts) > 1 else None
 
 
 def conflict(store: State, id: str) -> Row:

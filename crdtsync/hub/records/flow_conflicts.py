@@ -28,6 +28,7 @@ import msgspec
 from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.spec import STORE, Field, Flow
 from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import masked
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
@@ -38,6 +39,8 @@ Kind = Literal[
 ]  # fmt: skip
 DROPPED: Kind = "dropped"  # nothing waits for its answer.  Its `flow` is the copy's system, and its entity may be gone
 LOSSY: Kind = "lossy"
+RESULTS_MAX = 50  # that are listed for one answer
+SHOWN_MAX = 200  # characters of a value in a result
 Row = dict[str, Any]
 
 
@@ -77,6 +80,35 @@ def new_row(store: State, flow: Flow, kind: Kind, reason: str, answers: dict[str
         "by": "", "reason": reason, "flow": flow.name, "cause": reason, "effects": [], "why": "", "always": "",
         "is_always": False,
     }  # fmt: skip
+
+
+def result(record: str, field: str, now: dict[str, Any], value: Any) -> Row:
+    """Describe what an answer gives a field in all systems.  `now` is by system.  Without a field, it is the row's."""
+    if not field:
+        now = {system: "present" if exists else "absent" for system, exists in now.items()}
+        value = "kept" if value else "deleted"
+    return {
+        "record": record,
+        "field": field,
+        "now": {name: _brief(each) for name, each in now.items()},
+        "value": _brief(value),
+    }
+
+
+def _brief(value: Any) -> Any:
+    text = str(value := masked(value))
+    return value if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "..."
+
+
+def show_results(store: State, id: str, results: Sequence[tuple[Row, Row]], more: int) -> None:
+    """Make an open conflict a part of an incident, with the `result` of each of its two sides for some fields.
+
+    Hold the pipeline's lock, or this could open a conflict again that has just been answered.
+    """
+    if (row := store.rows.get(state.OPEN_CONFLICTS + id)) is not None:
+        sides = [side | {"results": [pair[n] for pair in results], "more": more} for n, side in enumerate(row["sides"])]
+        if sides != row["sides"]:
+            store.rows.put(state.OPEN_CONFLICTS + id, row | {"sides": sides, "incident": True})
 
 
 def open_about_gap(store: State, flow: Flow, reason: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.sql import key_columns
 from crdtsync.hub.kit.catalogue import tables_named
@@ -52,3 +53,9 @@ def guards_creations(store: State, reader: Flow) -> bool:
 
 def reads_all_rows(reader: Flow) -> bool:
     return reader.backfill and not (reader.where or reader.transform)
+
+
+def keys_can_clash(store: State, route: Route) -> bool:
+    """Return whether a system's new row may be something else than another system's with the same key."""
+    is_declared = route.mapper.fields.entity.key_clash == "conflict" and route.two_way
+    return is_declared or has_generated_key(store, route.flow)

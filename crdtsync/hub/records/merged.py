@@ -82,7 +82,8 @@ class Decision(Struct, array_like=True):
 class Published(Struct, array_like=True):
     """What flows deliver.  The rows of both forms of a record start with these fields."""
 
-    version: int = 0  # 0: the hub has never had the record
+    # RULE: it grows with every change of `exists` or `values`.  It is 0 if the hub has never had the record.
+    version: int = 0
     time: Time = 0  # of the last change, in its source
     correlation: str = ""
     exists: bool = False  # as stored, false for a record that is withdrawn
@@ -110,10 +111,15 @@ _provenance_of = attrgetter(*Provenance.__struct_fields__)
 
 
 class Merged(Published):
-    winners: dict[str, Winner] = {}  # by field
-    deleted_at: Time = NEVER  # edits up to this time belong to a record that was deleted
-    store_edits: dict[str, Edit] = {}  # made through the ordinary API
+    # RULE: each value follows from the links' edits, `store_edits` and `decisions`, in whatever order they were read.
+    # Only an open conflict keeps an earlier one.  The winner names the edit.
+    winners: dict[str, Winner] = {}
+    # RULE: no edit of a field up to this time counts.  While the record is deleted, it has no values.
+    deleted_at: Time = NEVER
+    store_edits: dict[str, Edit] = {}  # made through the ordinary API, and the corrections of counters
+    # RULE: an open mark and its row in the queue change in one batch.  A field that it holds is updated nowhere.
     conflicts: dict[str, ConflictMark] = {}
+    # RULE: a decision replaces only the edits that the hub had read by then.
     decisions: dict[str, Decision] = {}
     inputs: dict[str, str] = {}  # by link, its `Link.unmerged` at the last merge
     traces: list[TraceMark] = []  # of the last edits, while tracing is on

@@ -15,6 +15,7 @@ from crdtsync.hub.records.settled import Creation, Settled, SettledLink
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, UNKNOWN, Edit, Time, fields_of
 from crdtsync.hub.store.links.link import Link, Written
+from crdtsync.hub.store.links.marks import Basis, is_packable, packed_edits, unpack_edits, unpacked_time
 
 
 def system_of(link_name: str) -> str:
@@ -28,7 +29,10 @@ def expand(settled: Settled) -> tuple[Merged, dict[str, Link]]:
     """The merged state, and the links by name.  They share no container with `settled`."""
     links = {link.name: _expanded_link(settled, index) for index, link in enumerate(settled.links)}
     systems = [system_of(link.name) for link in settled.links]
-    winners = {name: Winner(systems[settled.winners.get(name, 0)], settled.time_of(name)) for name in settled.values}
+    winners = {
+        name: Winner(systems[settled.winners.get(name, 0)], unpacked_time(settled.time_of(name)))
+        for name in settled.values
+    }
     winners[EXISTS] = Winner(systems[0], settled.created)
     merged = Merged(settled.version, settled.time, settled.correlation, True, False, dict(settled.values), winners)
     merged.store_edits = links.pop(STORE, Link()).edits
@@ -49,6 +53,7 @@ def _expanded_link(settled: Settled, index: int) -> Link:
     for name, edit in short.edits.items():
         has_records_value = settled.winners.get(name) == index and edit.value is None
         link.edits[name] = replace(edit, value=values[name] if has_records_value else edit.value)
+    unpack_edits(link.edits, link.marks)
     if short.creation is not Creation.NONE:
         _expand_creation(settled, short.creation, original, link)
     for name, seen in short.seen.items():
@@ -103,6 +108,21 @@ def settle(merged: Merged, links: Mapping[str, Link], counters: Container[str] =
         return None
     plain = replace(merged, inputs={}, traces=settled.traces, mirrored=None, last_settled=None)
     return settled if expand(settled) == (plain, wanted) else None
+
+
+def without_doubts(link: Link, merged: Merged, counters: Container[str]) -> Link:
+    """Return a link without the marks that only a comparison needs, and without the marked edits that have lost it."""
+    edits, marks = dict(link.edits), {}
+    for name, mark in link.marks.items():
+        if name not in edits or mark.time != edits[name].time:
+            continue
+        has_lost = name != EXISTS and name not in counters and edits[name].value != merged.values.get(name)
+        is_undelivered = mark.basis is Basis.FOUND and has_lost and link.known.get(name) == edits[name].value
+        if is_packable(name, mark) or is_undelivered:
+            marks[name] = mark
+        elif has_lost:
+            del edits[name]
+    return replace(link, edits=edits, marks=marks)
 
 
 def _is_at_rest(link: Link, merged_input: str | None) -> bool:
@@ -166,7 +186,7 @@ def _short_link(name: str, link: Link, values: dict[str, Any]) -> SettledLink:
         link.ref,
         created=link.edits[EXISTS].time if EXISTS in link.edits else None,
         creation=Creation.DONE if EXISTS in link.written else Creation.NONE,
-        edits=fields_of(link.edits),
+        edits=fields_of(packed_edits(link.edits, link.marks)),
         seen={field: write.seen for field, write in link.written.items() if field != EXISTS},
         differs={field: value for field, value in known.items() if values.get(field, UNKNOWN) != value},
         lacks=[field for field in values if field not in known],

@@ -158,6 +158,14 @@ class EntityWork:
         values: dict[str, Any] = self._store.bucket.map(f"{self.entity}:{key}").value
         return values
 
+    def is_compared(self, record: Record, links: Mapping[str, Link]) -> bool:
+        """Return whether no gap is open, and each two-way system has the marked values.  `links` are by name."""
+        values = record.merged.values
+        names = {name for link in links.values() for name in link.marks if name in values}
+        writers = (links[name] for name in self.layout.writers if name in links)
+        agree = all(link.has(name, values[name]) for link in writers for name in names & link.known.keys())
+        return agree and next(self._store.bucket.keys(state.GAPS), None) is None
+
     def keys_to_merge(self) -> set[str]:
         return {key for key, record in self.expanded.items() if record.to_merge}.union(self.moved)
 

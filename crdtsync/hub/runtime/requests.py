@@ -19,6 +19,7 @@ from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.edits import overlaps
 from crdtsync.hub.stages.kept import erasure
 from crdtsync.hub.stages.merge import level_conflicts, oversold, starts
+from crdtsync.hub.stages.merge.conflicts import digest_of_sides
 from crdtsync.hub.stages.merge.lost_updates import set_lost_amounts
 from crdtsync.hub.stages.merge.policies import RESOLUTION
 from crdtsync.hub.stages.merge.publishing import publish
@@ -35,7 +36,7 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
     if "undo" in request:
         undoing.carry_out(pipeline, request)
     elif "resolve" in request:
-        options = {name: request[name] for name in ("always", "given_at") if name in request}
+        options = {name: request[name] for name in ("always", "given_at", "side", "seen") if name in request}
         resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"], **options)
     elif "starts" in request:
         resolve_starts(pipeline, request["starts"], request["side"], request["by"], request["reason"])
@@ -52,11 +53,12 @@ def _is_former(pipeline: Pipeline, entity: str) -> bool:
 
 
 def resolve(
-    pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, always: bool = False, given_at: float = 0
-) -> None:
+    pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, always: bool = False, given_at: float = 0,
+    side: str = "", seen: str = "",
+) -> None:  # fmt: skip
     """Decide an open conflict.  A value that does not fit leaves it open, with the reason.
 
-    `given_at` is when a person has given the value, unless they have chosen a side.
+    `given_at` is when a person has given the value, unless they have chosen a `side`.  See `answer_to` for `seen`.
     """
     with pipeline.work() as work:
         row = work.get(state.OPEN_CONFLICTS + id)
@@ -73,6 +75,12 @@ def resolve(
             return
         merger, record, name = pipeline.mergers[row["entity"]], work.record(row["entity"], row["key"]), row["field"]
         try:
+            if row["policy"] == "sum":  # a side's total includes the changes since the answer
+                value = next((each["value"] for each in row["sides"] if each["system"] == side), value)
+            elif seen not in ("", digest_of_sides(row)):
+                raise Invalid("A system has edited the field meanwhile. Look at the conflict again.")
+            if name == EXISTS and not side:
+                raise Invalid("Choose one of the sides.")
             value = merger.fields.stored_form(record.key, name, value)
             if value is None and name in merger.fields.ledgers:
                 raise Invalid("A count needs a whole number.")

@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.connectors.sqlite import housekeeping
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.why import why
@@ -151,11 +152,14 @@ def in_doubt(day, monkeypatch):
     """`a` has been alone for so long that it has acknowledged a write of its own, and a count."""
     monkeypatch.setattr(heartbeats, "AWAITED_SECONDS", 0)
     monkeypatch.setattr(heartbeats, "TAKEOVER_TIMES", 0)
+    monkeypatch.setattr(housekeeping, "PATIENCE_SECONDS", 0)
     day.cut()
     day.sell(day.a, "sold", 2)
     day.erp("UPDATE products SET stock = 50 WHERE sku = 'counted'")
     until(lambda: (day.row("sold")[1], day.stock(day.a, "counted")) == (98, 50))
     day.sell(day.till, "sold", 10)
+    if isinstance(day.erp, SQLite):  # it prunes its log later than it acknowledges
+        until(lambda: not day.erp("SELECT seq FROM crdtsync_erp_changes WHERE seq > 0"))
     day.fail_over()
     until(lambda: len(day.conflicts()) == 2)
     return day

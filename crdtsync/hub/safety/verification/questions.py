@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection
-from typing import Literal
+from typing import Any, Literal
 
 from msgspec.structs import replace
 
@@ -16,6 +16,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.effects import Effect
 from crdtsync.hub.kit.gate_policy import Cause, Harm, Verdict, judge
+from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records import flow_conflicts
@@ -23,8 +24,10 @@ from crdtsync.hub.safety.verification.loads import Load
 from crdtsync.hub.spec import STORE, HubConfig
 from crdtsync.hub.stages.gate import allowances, cascades
 from crdtsync.hub.store import state
+from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs.allowance import Allowance
 from crdtsync.hub.store.logs.verifications import OpenGap, Question, Report, Rollback
+from crdtsync.hub.store.pii import MASK
 from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
@@ -72,6 +75,8 @@ class Questions:
         self._waits_until = 0.0  # without a conflict, for the rest of a reload
         self._reverted = Effect(STORE, self._flow.entity, "change")
         self._vanished = Effect(STORE, self._flow.entity, "delete")
+        self._results: list[tuple[flow_conflicts.Row, flow_conflicts.Row]] = []  # of following, and of keeping
+        self._unlisted_results = 0
         self._outside = 0  # of the vanished ones, those that have only left the flow's filter
         self._cascades: list[Effect] = []
         self._uncounted: list[str] = []  # the keys whose cascades matter only to a new conflict
@@ -106,9 +111,26 @@ class Questions:
             return "changed file"
         return "reload" if gap is not None and gap.is_reload else "repair"
 
-    def hold_reverted(self, keys: list[str]) -> None:
-        for key in keys:
-            self._reverted.add(key)
+    def hold_reverted(self, reverted: list[Mismatch]) -> None:
+        for row in reverted:
+            self._reverted.add(row.key)
+            for each in row.differences:
+                values = (each.found, each.expected) if each.field else (True, row.merged.exists)
+                self._add_result(row.key, each.field, *((MASK, MASK) if each.personal else values))
+
+    def _add_result(self, key: str, name: str, theirs: Any, ours: Any) -> None:
+        if len(self._results) >= flow_conflicts.RESULTS_MAX:
+            self._unlisted_results += 1
+            return
+        record, system = f"{self._flow.entity}:{key}", self._flow.system
+        now = {system: theirs, "hub": ours}
+        kept = flow_conflicts.result(record, name, now if self._side.writer else {"hub": ours}, ours)
+        self._results.append((flow_conflicts.result(record, name, now, theirs), kept))
+
+    def show_results(self, question: Question) -> None:
+        """Let the question after a restore or a lost log show what each answer does.  Hold the pipeline's lock."""
+        if question.conflict and (self.is_restore or self.has_lost_changes):
+            flow_conflicts.show_results(self._store, question.conflict, self._results, self._unlisted_results)
 
     def about_load(self, rollback: Rollback, has_changed_rows: bool, missing: list[str] | None, listed: int) -> None:
         """Take what the rows of an emptied or replaced table show.  If they have gone back, they wait for a person."""
@@ -151,6 +173,7 @@ class Questions:
         self._uncounted += keys if doubt else []
         for key in keys:
             self._vanished.add(key)
+            self._add_result(key, EXISTS, False, True)
         return ""
 
     def _judge(self, harm: Harm) -> Verdict:

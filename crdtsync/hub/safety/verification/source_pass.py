@@ -73,7 +73,10 @@ class SourcePass(Pass):
             self.tally.add_drift(1, "a record could not be compared, since its key was being changed.")
             self.repairs.has_queued = True  # so that another pass follows
         self.tally.reload_pause = self._questions.reload_pause
-        return self._questions.ask()
+        if (question := self._questions.ask()) is not None:
+            with self._job.pipeline.lock:
+                self._questions.show_results(question)
+        return question
 
     def _finish_moves(self) -> Steps[None]:
         """The gap may have swallowed the echoes of the hub's changes of keys.  Their rows would not be recognised."""
@@ -266,7 +269,7 @@ class SourcePass(Pass):
             self.repairs.take([dataclasses.replace(event, error=NEWCOMER, ref=None, aliases=()) for event in newcomers])
             self.repairs.overrule(reverted)
         else:
-            self._questions.hold_reverted([each.key for each in reverted])
+            self._questions.hold_reverted(reverted)
             self.tally.different += len(reverted)
         return [each for each in missed if not self._is_reverted(each)]
 

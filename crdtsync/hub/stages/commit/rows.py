@@ -11,7 +11,7 @@ from crdtsync.hub.kit import codec, compiled
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
-from crdtsync.hub.records.settling import settle
+from crdtsync.hub.records.settling import settle, without_doubts
 from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.store import pieces, state
 from crdtsync.hub.store.links.edit import EchoedEdit
@@ -155,6 +155,8 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
     if not record.inherited.keys() <= layout.links.keys():  # from another node's version of the hub file
         return None
     links = {info.name: records.link(record, prefix) for prefix, info in layout.links.items()}
+    if any(link.marks for link in links.values()) and records.is_compared(record, links):
+        links = {name: without_doubts(link, record.merged, layout.counters) for name, link in links.items()}
     settled = settle(record.merged, {name: link for name, link in links.items() if link != NO_LINK}, layout.counters)
     if settled is None or len(packed := settled.pack()) > SETTLED_BYTES_MAX:
         return None

@@ -7,13 +7,13 @@ and its log is read.  Until then, no flow writes the records of that entity.
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable
 
 from crdtsync.hub.rules.identity.witnesses import Witnesses
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import TICK
 from crdtsync.hub.store.logs import queues, verifications
 from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
 from crdtsync.hub.store.state import Rows
@@ -79,10 +79,10 @@ def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
 def _start_of_lost_time(pipeline: Pipeline, flow: Flow, state_time: float) -> float:
     """Return a time before every edit of the flow's records that the restore has lost.
 
-    The hub's forgotten writes get that time.  A shop dates a later edit at the start of its second.
+    A shop dates an edit at the start of its second.
     """
     readers = (pipeline.routes[each.name] for each in pipeline.config.flows_about(flow.entity) if each.inbound)
-    return state_time // 1 - TICK if any(route.rules.history for route in readers) else state_time
+    return math.nextafter(state_time // 1, 0) if any(route.rules.history for route in readers) else state_time
 
 
 def verify_at_once(
@@ -91,6 +91,8 @@ def verify_at_once(
     """A flow that is not verified is read again instead, if it can be.  `state_time` is that of a restored hub."""
     store = pipeline.state
     with pipeline.lock:
+        if flow.movements and kind == "restored":
+            store.rows.put(state.WENT_BACK + flow.name, store.clock.time())
         if _is_verified(pipeline, flow):
             is_hub_restore = state_time > 0
             verifications.note_gap(

@@ -13,8 +13,8 @@ The rules for one record in one system are in `store/links/`.  This package appl
 | `filters`        | notes that a row has left the flow's `where`, or is back          |
 | `overlaps`       | tells apart the rows of a system that have one key for a while    |
 | `reused_keys`    | recognises a new row under a deleted record's key in a backfill   |
-| `echoes`         | leaves out of an echo what may have happened in a gap of the log  |
-| `missed_edits`   | marks the edits that may have been made within a gap of the log   |
+| `recovery`       | marks what a gap of the log has hidden, for the merge to compare  |
+| `echoes`         | dates the writes that the hub knows only from their echoes        |
 | `defaults`       | dates a column's default so that it loses to a user's value       |
 | `openings`       | separates a sum's value at the start from the changes of it       |
 | `slow_reads`     | leaves out of a poll what the hub has replaced since it began     |

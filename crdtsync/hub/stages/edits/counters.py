@@ -19,7 +19,6 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.edits.echoes import still_awaiting
 from crdtsync.hub.store.links.edit import EXISTS, INITIAL, NEVER, TICK, Snapshot, moved
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs.verifications import OpenGap
 
 
 class Counters:
@@ -30,7 +29,7 @@ class Counters:
         self._others = [each for each in readers if each.exact and each is not route and not each.flow.movements]
         self._names = {name for name, policy in route.rules.policies.items() if policy == "sum"}
 
-    def prepare(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival, gap: OpenGap | None) -> None:
+    def prepare(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> None:
         """Call it before the link takes a snapshot."""
         if not (self._names and self._route.exact):
             return
@@ -41,8 +40,6 @@ class Counters:
             self._forget_deleted_rows(work, record, link)
         if snapshot[EXISTS] and link.known and (arrival.event.type == "insert" or not link.known.get(EXISTS)):
             self._take_kept_row(work, record, link, snapshot, arrival)
-        if snapshot[EXISTS] and gap is not None and gap.has_unknown_writes:
-            self._take_lost_increments(link, arrival, gap)
 
     def follow_skipped(self, work: Work, records: Sequence[Record], arrival: Arrival) -> None:
         """Take the hub's increments from an event that is quarantined or filtered, or they would count as edits later.
@@ -76,14 +73,6 @@ class Counters:
                 if value is not expressions.MISSING:
                     values[name] = self._route.mapper.fields.converters[name](value)
         return values
-
-    def _take_lost_increments(self, link: Link, arrival: Arrival, gap: OpenGap) -> None:
-        """A row has the increments that were answered before its version, even if the log has lost their echoes."""
-        if "restored" in gap.kinds or "failover" in gap.kinds:
-            return
-        for name in self._names & link.pending.keys() & link.pending_versions.keys():
-            if not link.is_written_after(name, arrival.version):
-                link.take_echo(name, link.pending[name])
 
     def _take_kept_row(self, work: Work, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival) -> None:
         """A row that an undo has put back adds nothing to a total that the record has got back already."""

@@ -28,8 +28,17 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.migrations.models import model_in
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store.links.edit import BEFORE_INITIAL, DEFAULTED, EXISTS, INITIAL, NEVER, TICK, Time, time_of
+from crdtsync.hub.store.links.edit import (
+    BLANK,
+    EXISTS,
+    INITIAL,
+    NEVER,
+    Time,
+    just_after,
+    time_of,
+)
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
 
 BOOLEANS = {"TRUE": True, "FALSE": False}
@@ -68,9 +77,9 @@ class Defaults:
                 continue
             value = arrival.event.data.get(column.name)
             if is_copy and _may_be_default(column, value, creation.time, arrival.origin.received):
-                link.edits[name].time = _time_in_copy(record, column, value)
+                _mark_in_copy(record, link, name, column, value)
             elif not is_copy and _is_constant_default(column, value):
-                link.edits[name].time = _before_first_values(record)
+                _mark_as_first_value(record, link, name)
 
     def _backdate_filled(self, work: Work, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> None:
         """For the first values of a column that a migration has added to a known row."""
@@ -87,9 +96,9 @@ class Defaults:
             if self._yields_to_original(work, record, link, name) and _may_be_default(
                 column, value, link.created_at, arrival.origin.received
             ):
-                edit.time = _time_in_copy(record, column, value)
+                _mark_in_copy(record, link, name, column, value)
             elif is_filled or _is_constant_default(column, value):
-                edit.time = _before_first_values(record)
+                _mark_as_first_value(record, link, name)
 
     def _yields_to_original(self, work: Work, record: Record, link: Link, field: str) -> bool:
         """Return whether the hub has copied the row from one in which only a user can have left the field NULL.
@@ -158,13 +167,16 @@ def _may_be_default(column: Column, value: Any, created: Time, now: Time) -> boo
     return is_computed or _is_constant_default(column, value)
 
 
-def _time_in_copy(record: Record, column: Column, value: Any) -> Time:
+def _mark_in_copy(record: Record, link: Link, name: str, column: Column, value: Any) -> None:
     if value is None:
-        return DEFAULTED - TICK  # a third database without a default must not clear another's
-    return DEFAULTED if column.nullable and record.merged.deleted_at == NEVER else _before_first_values(record)
+        link.mark(name, Basis.NO_DEFAULT, BLANK)  # a third database without a default must not clear another's
+    elif column.nullable and record.merged.deleted_at == NEVER:
+        link.mark(name, Basis.DEFAULT, BLANK)
+    else:
+        _mark_as_first_value(record, link, name)
 
 
-def _before_first_values(record: Record) -> Time:
-    """Return a time after the nulls, and after any deletion of the record, which voids earlier edits."""
+def _mark_as_first_value(record: Record, link: Link, name: str) -> None:
+    """It follows the nulls, and any deletion of the record, which voids earlier edits."""
     deleted_at = record.merged.deleted_at
-    return BEFORE_INITIAL if deleted_at == NEVER else deleted_at + TICK / 2
+    link.mark(name, Basis.DEFAULT, INITIAL if deleted_at == NEVER else just_after(deleted_at))

@@ -19,7 +19,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.privacy.screen import Screen
-from crdtsync.hub.stages.edits import echoes, missed_edits, reused_keys, slow_reads
+from crdtsync.hub.stages.edits import echoes, reused_keys, slow_reads
 from crdtsync.hub.stages.edits.counters import Counters
 from crdtsync.hub.stages.edits.defaults import Defaults
 from crdtsync.hub.stages.edits.filters import Filter
@@ -27,13 +27,23 @@ from crdtsync.hub.stages.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.stages.edits.keys import KeyReader
 from crdtsync.hub.stages.edits.openings import Openings
 from crdtsync.hub.stages.edits.overlaps import Overlaps
+from crdtsync.hub.stages.edits.recovery import Recovery
 from crdtsync.hub.stages.edits.reinsertions import Reinsertions
 from crdtsync.hub.stages.edits.restores import Restores
 from crdtsync.hub.stages.edits.settled import SettledEdits
-from crdtsync.hub.store.links.edit import COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Rules, Snapshot
+from crdtsync.hub.store.links.edit import (
+    EXISTS,
+    INITIAL,
+    NEVER,
+    TICK,
+    UNKNOWN,
+    Rules,
+    Snapshot,
+    is_dated,
+)
 from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import queues, verifications
-from crdtsync.hub.store.logs.verifications import OpenGap
 from crdtsync.hub.store.pii import masked
 
 if TYPE_CHECKING:
@@ -61,6 +71,9 @@ class RecordReader:
         self._written_amounts = self._written_counts + _written_fields(route, routes, "sum")
         self._readers = [each for each in routes if each.flow.inbound]
         self._has_coarse_rival = any(each.rules.history for each in self._readers)  # such as a shop
+        # The table gets what the hub only reads elsewhere, such as a shop's orders, and that is read again in full.
+        originals = [each for each in self._readers if each.link_prefix != route.link_prefix]
+        self._copies_documents = route.two_way and bool(originals) and not any(r.exact or r.two_way for r in originals)
         self._other_links = sorted({each.link_prefix for each in self._readers} - {route.link_prefix})
         self._writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
         self._defaults = Defaults(route, routes, self._writer)
@@ -248,17 +261,16 @@ class RecordReader:
             if (rest := slow_reads.after_writes(snapshot, replaced, link.known)) is None:
                 return False
             snapshot = rest
-        gap, echoed = None if route.rules.history else echoes.open_gap(work, route), False
-        self._counters.prepare(work, record, snapshot, arrival, gap)
+        gap, echoed = verifications.open_gap(work.state, self._flow.name) if route.exact else None, False
+        self._counters.prepare(work, record, snapshot, arrival)
         if event.own and self._written_amounts:
             echoes.claim_amounts(snapshot, link, record, self._written_amounts)
-        is_forgotten = gap and gap.state_time and event.own and arrival.version >= link.version
-        forgotten = echoes.forgotten_writes(route, snapshot, link) if is_forgotten else {}
-        remembered = echoes.remembered_writes(snapshot, link) if is_forgotten else {}
-        if gap and event.own:
-            snapshot = echoes.certain_part(work, route, record, snapshot, gap)
-        elif gap and gap.has_unknown_writes and arrival.version >= link.version:
-            echoed = echoes.take_lost_echoes(work, route, record, snapshot, gap, event.type)
+        has_rivals = route.two_way or self._other_links or self._fields.ledgers or record.merged.store_edits
+        recovery = Recovery(work, route, self._writer, record, arrival, gap) if gap and has_rivals else None
+        if recovery is not None:
+            snapshot = recovery.prepare(snapshot)
+        is_forgotten = gap and gap.state_time and event.own and route.two_way and arrival.version >= link.version
+        forgotten = echoes.take_forgotten_writes(route, record, snapshot, arrival.version) if is_forgotten else []
         baseline = self._is_baseline(record, link, arrival)
         has_returned = baseline and link.exists and NEVER < record.merged.deleted_at < link.created_at
         if baseline:
@@ -268,11 +280,11 @@ class RecordReader:
             with echoes.still_awaiting(link, snapshot) if gap else nullcontext():
                 echoed = self._observe_echo(record, link, snapshot, arrival)
         time = arrival.time
-        if arrival.may_be_unknown_write and (record.merged.exists or not self._written_counts):
-            time = COPIED  # it looks like a trigger's edit, so it counts, but as early as it can have been
         rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
         before = dict(link.edits) if event.own and not gap and work.entity(record.entity).layout.copies else None
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
+        if edited and (event.own or arrival.follows_move):
+            echoes.backdate(route, link, self._unknown_writes(record, link, arrival, edited))
         self._counters.date_edits(record, link, edited or [])
         self._reinsertions.keep_totals(work, record, snapshot)
         if edited and before is not None:
@@ -281,27 +293,20 @@ class RecordReader:
             self._defaults.backdate(work, record, link, arrival, edited, is_baseline=baseline)
         if edited and has_returned:
             self._date_after_deletion(record, link, edited)
-        if remembered:
-            link.edits |= remembered
-            edited = list({*(edited or ()), *remembered})
-        if gap and forgotten:
-            others = [work.link(record, prefix) for prefix in self._other_links]
-            noted = echoes.note_forgotten_writes(link, others, record, forgotten, gap, is_insert=event.type == "insert")
-            edited = list({*(edited or ()), *noted})
-        if edited:
-            self._backdate_creation(record, link, arrival, edited, gap)
+        if forgotten:
+            edited = list({*(edited or ()), *forgotten})
         is_new_row = EXISTS in (edited or ()) and event.type == "insert" and not event.own
         if is_reinserted and not (gap and gap.may_have_gone_back):
             edited = self._reinsertions.repeat_edits(link, rules, snapshot, edited or [], time)
         if edited is None and not echoed:
             return False
         record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
-        if gap and gap.state_time and edited and not event.own:
-            self._date_after_restore(work, record, arrival, edited, gap, is_baseline=baseline)
-        if edited:
-            self._mark_doubts(work, record, arrival, edited, gap)
-        if gap is None:
-            link.forgotten, link.only_copied = {}, {}
+        if edited and recovery is not None:
+            recovery.mark(edited)
+        if edited and gap and gap.state_time and self._copies_documents and arrival.origin.kind == "scan":
+            echoes.backdate(route, link, self._plain_fields(edited) if record.merged.deleted_at == NEVER else [])
+        elif edited and has_rivals and route.exact and event.correlation == verifications.CORRELATION:
+            self._mark_missed(link, [] if gap and gap.may_have_gone_back else edited)
         if event.ref is not None and arrival.version >= link.version:
             link.ref = event.ref
         is_certain = arrival.is_logged_edit and not (gap and (gap.has_unknown_writes or gap.may_have_gone_back))
@@ -323,52 +328,27 @@ class RecordReader:
         elif not self._fields.ledgers <= record.merged.values.keys():
             record.touch(())  # the snapshot may have a ledger's opening level
 
-    def _date_after_restore(
-        self, work: Work, record: Record, arrival: Arrival, edited: list[str], gap: OpenGap, *, is_baseline: bool
-    ) -> None:
-        """Give a time to the first values that may be edits from a restored hub's lost time."""
-        link = work.link(record, self._route.link_prefix)
-        if is_baseline:
-            echoes.date_first_values(self._route, link, record, edited, gap)
-        elif self._writer is not None and EXISTS in edited and self._may_date_nulls(work, arrival):
-            echoes.date_first_nulls(self._writer, link, record, edited, gap, arrival.time)
+    def _plain_fields(self, names: list[str]) -> list[str]:
+        """Return those in which the last edit wins."""
+        return [name for name in names if name != EXISTS and self._route.rules.policies.get(name, "lww") == "lww"]
 
-    def _may_date_nulls(self, work: Work, arrival: Arrival) -> bool:
-        """Whether a row that is new to a restored hub was created in its lost time, and all its rivals will get times.
+    def _mark_missed(self, link: Link, edited: list[str]) -> None:
+        """Even without a gap, an edit that only verification has found can be older than its rivals."""
+        for name in self._plain_fields(edited):
+            if is_dated(time := link.edits[name].time) and link.basis(name, time) is Basis.REPORTED:
+                link.mark(name, Basis.FOUND)
 
-        Unless a backfill has read all rows, it may be an old one.  A flow that is not verified has undated values.
-        """
-        if arrival.origin.kind == "stream" and arrival.event.type == "insert":
-            return False
-        if not self._flow.backfill or self._flow.name in arrival.origin.filling:
-            return False
-        return all(
-            each.flow.verify and verifications.load_report(work.state, each.flow.name, each.fingerprint) is not None
-            for each in self._readers
-        )
-
-    def _mark_doubts(
-        self, work: Work, record: Record, arrival: Arrival, edited: list[str], gap: OpenGap | None
-    ) -> None:
-        """Mark the edits about which a person may have to be asked, since a gap hides their author or their time."""
-        route = self._route
-        if gap:
-            echoes.doubt_counts(work, route, record, [name for name in self._written_counts if name in edited], gap)
-            echoes.doubt_first_values(work, route, record, edited, gap)
-        if self._other_links and arrival.origin.kind == "stream" and arrival.event.type != "insert":
-            missed_edits.doubt_times(work, route, work.link(record, route.link_prefix), edited)
-
-    def _backdate_creation(
-        self, record: Record, link: Link, arrival: Arrival, edited: list[str], gap: OpenGap | None
-    ) -> None:
-        """If the event shows a row whose creation the hub has forgotten or missed."""
-        route, event = self._route, arrival.event
-        if event.own and EXISTS in edited and route.two_way and not route.rules.history:
-            echoes.backdate_forgotten_creation(link, record)
-        elif gap and event.type == "update" and not event.previous and EXISTS in edited:
-            echoes.backdate_missed_creation(link, gap)
-        if event.own and event.type == "insert" and self._has_coarse_rival and not link.written:
-            echoes.backdate_forgotten_insert(route, link, record, edited)
+    def _unknown_writes(self, record: Record, link: Link, arrival: Arrival, edited: list[str]) -> list[str]:
+        """Return those of an echo's edits that may be the hub's own writes.  The others are a trigger's."""
+        route, merged = self._route, record.merged
+        if arrival.may_be_unknown_write and (merged.exists or not self._written_counts):
+            return edited
+        if not (EXISTS in edited and link.exists and route.two_way and route.exact):
+            return []
+        # A shop dates a deletion in whole seconds.  After an earlier one, the insert has created the record again.
+        if merged.deleted_at > NEVER and not (self._has_coarse_rival and merged.deleted_at >= arrival.time // 1):
+            return []
+        return [EXISTS, *self._plain_fields(edited)]
 
     def _rules_for(self, work: Work, record: Record, link: Link, arrival: Arrival) -> Rules:
         """In a restricted system, a deletion or a blank is an edit only if it is certainly no removal of the hub's."""

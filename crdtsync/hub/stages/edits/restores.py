@@ -29,18 +29,13 @@ REUSED = state.ROOT + "reused/"  # + digest of link and key: a new row has taken
 EARLIER_VALUES_MAX = 1_000_000  # that are remembered, the latest first
 
 
-def is_undecided(work: Work, route: Route) -> bool:
-    """Whether the system of a flow was restored or its table loaded again, and has not been brought in line since."""
-    gap = verifications.open_gap(work.state, route.flow.name)
-    return gap is not None and gap.may_have_gone_back
-
-
 def note_unseen_fields(work: Work, route: Route, answered: Sequence[Item]) -> None:
-    """Note the fields of updated rows that no event has shown since a restore.  Call it before the answers are stored.
+    """Note the fields of updated rows that no event has shown since a gap.  Call it before the answers are stored.
 
-    An answer advances `Link.synced` as an event does, so the row's reverted values would then pass for edits.
+    An answer advances `Link.synced` as an event does, so the row's hidden values would then pass for logged edits.
     """
-    if not (route.exact and (since := _gone_back_at(verifications.open_gap(work.state, route.reading.flow.name)))):
+    gap = verifications.open_gap(work.state, route.reading.flow.name) if route.exact else None
+    if gap is None or not (since := max(_gone_back_at(gap), gap.lost_at)):
         return
     updates = (item for item in answered if item.intent is not None and EXISTS not in item.intent.values)
     for record in work.records(route.flow.entity, [item.renamed_to or item.write.key for item in updates]):

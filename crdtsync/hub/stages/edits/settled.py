@@ -18,9 +18,9 @@ from crdtsync.hub.records.merged import next_version
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import EntityWork, Work
-from crdtsync.hub.stages.edits import echoes, missed_edits, restores
 from crdtsync.hub.stages.merge.policies import is_plain
 from crdtsync.hub.store.links.edit import IGNORED, moved
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.change_log import PackedChange, PackedCreation
 
 if TYPE_CHECKING:
@@ -51,9 +51,8 @@ class SettledEdits:
         records = work.entity(self.entity)
         if records.settled is None or self._route.flow.dry_run:
             return None
-        if echoes.open_gap(work, self._route) or restores.is_undecided(work, self._route):
-            return None
-        if len(records.layout.links) > 1 and missed_edits.may_be_hidden(work, self._route):
+        gap = verifications.open_gap(work.state, self._route.flow.name)
+        if gap and (self.is_two_way or gap.may_have_gone_back or (gap.hides_edits and len(records.layout.links) > 1)):
             return None
         for key in self._unusual_keys(work, records):
             records.record(key)  # the routine leaves expanded records alone

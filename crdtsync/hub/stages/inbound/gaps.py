@@ -131,29 +131,11 @@ class Gaps:
             elif flow.deletes and not flow.dry_run:
                 flow_conflicts.open_about_gap(self._store, flow, reason)
 
-    def _open(
-        self,
-        flow: Flow,
-        kind: verifications.GapKind,
-        reason: str,
-        *,
-        at_takeover: bool = False,
-        is_replaced: bool = False,
-        is_log_whole: bool = False,
-        is_only_of_table: bool = False,
-    ) -> None:
+    def _open(self, flow: Flow, kind: verifications.GapKind, reason: str, **traits: bool) -> None:
+        """`traits` are those of `note_gap`."""
         with self._lock:
             self._watched[flow.resource] = self._clock.monotonic()
-            verifications.note_gap(
-                self._store,
-                flow.name,
-                kind,
-                reason,
-                at_takeover=at_takeover,
-                is_replaced=is_replaced,
-                is_log_whole=is_log_whole,
-                is_only_of_table=is_only_of_table,
-            )
+            verifications.note_gap(self._store, flow.name, kind, reason, **traits)
 
     def screen(self, events: list[Event]) -> list[Event]:
         """The events without those that are held back.  Raises Unavailable."""

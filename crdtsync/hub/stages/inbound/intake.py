@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Collection
-from contextlib import ExitStack, closing, nullcontext
+from contextlib import ExitStack, closing
 from typing import Any
 
 from msgspec.structs import replace
@@ -128,8 +128,9 @@ class Intake:
                 traced = spans.enter_context(tracing.page(self._system, arrivals)) if tracing else None
                 readings = map_page(arrivals, mappings)
                 self._added_nulls.leave_out(work, readings)
-                with self.resumption.reading(work, readings) if is_resuming else nullcontext():
-                    findings = self._page_reader.finish(work, arrivals, find_edits(readings, self._readers, work))
+                if is_resuming:
+                    self.resumption.link_copied_rows(work, readings)
+                findings = self._page_reader.finish(work, arrivals, find_edits(readings, self._readers, work))
                 self._other_writers.report(work, findings)
                 summaries = summarise(arrivals, findings)
                 self._quarantine.update(work, events, origin, dict(zip(taken.left, summaries, strict=True)))

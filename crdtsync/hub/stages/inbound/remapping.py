@@ -24,7 +24,7 @@ from crdtsync.hub.rules.ids import new_references
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import COPIED, INITIAL, Rules
+from crdtsync.hub.store.links.edit import INITIAL, Rules, just_after
 from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
@@ -125,7 +125,7 @@ def _favour_originals(work: Work, record: Record, system: str, names: set[str]) 
     for prefix, info in layout.links.items() if layout.renames else ():  # then this node writes all links
         for name in (name for name in firsts if winners[name].system == info.system != system):
             if edit := work.link(record, prefix).edits.get(name):
-                edit.time = max(edit.time, COPIED)
+                edit.time = max(edit.time, just_after(INITIAL))
                 record.dirty.setdefault(prefix, Rules({}, history=False))
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.config.routes import Route
@@ -26,7 +26,6 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.rules.ids.former_copies import History, is_alike
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.edits import missed_edits
 from crdtsync.hub.stages.edits.openings import counters_before
 from crdtsync.hub.stages.inbound.remapping import SLICE, linked_keys
 from crdtsync.hub.store import state
@@ -86,7 +85,9 @@ class Resumption:
             with self._pipeline.work() as work:
                 for record in work.records(route.flow.entity, some):
                     if (link := work.link(record, route.link_prefix)) != Link():
-                        record.links[route.link_prefix] = Link(link.version, edits=link.edits, unmerged=link.unmerged)
+                        record.links[route.link_prefix] = Link(
+                            link.version, edits=link.edits, unmerged=link.unmerged, marks=link.marks
+                        )
                         record.dirty[route.link_prefix] = route.rules
             yield
 
@@ -101,27 +102,11 @@ class Resumption:
         }
         return [each for each in events if each.resource not in since or _is_new(each, since[each.resource])]
 
-    @contextmanager
-    def reading(self, work: Work, readings: Sequence[Reading]) -> Iterator[None]:
-        """Around the stage that finds the edits."""
-        self._link_copied_rows(work, readings)
-        yield
-        self._doubt_missed_edits(work, readings)
-
-    def _link_copied_rows(self, work: Work, readings: Sequence[Reading]) -> None:
+    def link_copied_rows(self, work: Work, readings: Sequence[Reading]) -> None:
+        """Call it before the stage that finds the edits."""
         for name, some in grouped((each for each in readings if each.key), lambda each: each.flow.name).items():
             if name in self._resumed and name in self._filling and (copy := self._resumed[name][1].copy) is not None:
                 _CopiedRows(self._pipeline, work, self._resumed[name][0], copy).link(some)
-
-    def _doubt_missed_edits(self, work: Work, readings: Sequence[Reading]) -> None:
-        """An edit that the backfill finds can be older than its rival."""
-        for reading in readings:
-            route, holder = self._resumed.get(reading.flow.name, (None, None))
-            if route is None or holder is None or holder.copy is not None or not reading.arrival.origin.baseline:
-                continue
-            record = work.entity(route.flow.entity).expanded.get(reading.key or "")
-            if record is not None and record.edited:
-                missed_edits.doubt_times(work, route, work.link(record, route.link_prefix), list(record.edited))
 
 
 def _is_new(event: Event, since: float) -> bool:

@@ -227,7 +227,7 @@ class Source:
     def take_verified(self, flow: Flow, events: list[Event]) -> None:
         """As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits.
 
-        After the hub's restore, a database's rows are edits from the time of its state; see `edits/echoes.py`.
+        After the hub's restore, a database's rows may be edits from its lost time; see `edits/recovery.py`.
         """
         self.tracker.require_noted(flow, events)
         gap = verifications.open_gap(self._pipeline.state, flow.name)
@@ -237,8 +237,6 @@ class Source:
             event.correlation = verifications.CORRELATION
             if gap and gap.loaded_at:  # so that one undo takes all of a reload back
                 event.transaction = gap.transaction or f"load-{gap.id}"
-            if state_time and not event.deleted:
-                event.time = state_time
         # A restored hub may never have seen a deleted row.  As a baseline, the deletion would lose to the row's copies.
         is_dated = state_time or (gap and gap.state_time and all(event.deleted for event in events))
         self._intake.apply(events, Origin("scan", self._clock.time(), flow.name, baseline=not is_dated))

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from crdtsync.hub.records.merged import Merged, Winner
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
-from crdtsync.hub.store.links.edit import BLANK, COPIED, EXISTS, NEVER, Edit
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, Edit, is_dated
+from crdtsync.hub.store.links.marks import Basis, Mark
 
 
 class Editor(NamedTuple):
@@ -16,6 +18,7 @@ class Editor(NamedTuple):
     system: str
     link: str
     edits: dict[str, Edit]
+    marks: Mapping[str, Mark] = {}
 
 
 def _candidate(system: str, link: str, edit: Edit) -> Candidate:
@@ -24,14 +27,15 @@ def _candidate(system: str, link: str, edit: Edit) -> Candidate:
 
 def candidates_of(merged: Merged, editors: list[Editor], name: str) -> list[Candidate]:
     """Oldest first.  Of equal times, an edit follows the value that it replaced; else the earlier editor comes last."""
-    found = [_candidate(system, link, edits[name]) for system, link, edits in reversed(editors) if name in edits]
+    found = [_candidate(system, link, edits[name]) for system, link, edits, _ in reversed(editors) if name in edits]
     if (decision := merged.decisions.get(name)) is not None:
         found = [one for one in found if one.time > decision.replaced.get(one.link, NEVER)]
         found.append(_candidate(decision.system, RESOLUTION, decision.edit))
     if merged.deleted_at > NEVER and name != EXISTS:
         found = [one for one in found if one.time > merged.deleted_at]
     if len(found) > 1:
-        found.sort(key=lambda one: one.time)
+        bases = {(each.link, mark.time): mark.basis for each in editors if (mark := each.marks.get(name))}
+        found.sort(key=lambda one: (one.time, bases.get((one.link, one.time), Basis.REPORTED)))
         found = [one for one in found if one.time > BLANK] or found[-1:]
     if len(found) > 1 and name != EXISTS and _has_replaced(found[-2], found[-1]):
         found[-2:] = found[-1], found[-2]
@@ -40,7 +44,7 @@ def candidates_of(merged: Merged, editors: list[Editor], name: str) -> list[Cand
 
 def _has_replaced(edit: Candidate, other: Candidate) -> bool:
     """Whether only their values show that `edit` came after `other`, as when a log has whole seconds."""
-    if edit.time != other.time or edit.time <= COPIED or other.link == RESOLUTION:
+    if edit.time != other.time or not is_dated(edit.time) or other.link == RESOLUTION:
         return False
     return edit.old is not None and edit.old == other.value and other.old != edit.value
 

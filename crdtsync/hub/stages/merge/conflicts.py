@@ -7,6 +7,7 @@ level, status, closed, by, reason.  Its kind is `concurrent` (the policy decided
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from crdtsync.hub.records.merged import ConflictMark
@@ -14,7 +15,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import COPIED, INITIAL
+from crdtsync.hub.store.links.edit import INITIAL, is_dated
 from crdtsync.hub.store.logs.stats import Stats
 from crdtsync.hub.store.state import State
 
@@ -23,13 +24,23 @@ def sides_of(candidates: list[Candidate]) -> list[dict[str, Any]]:
     return [{"system": one.system, "value": one.value, "time": max(one.time, INITIAL)} for one in candidates]
 
 
+def answer_to(row: dict[str, Any], side: str, value: Any, by: str, reason: str) -> dict[str, Any]:
+    """Return the request that resolves a conflict.  It says which edits the person has chosen among."""
+    seen = {"side": side, "seen": digest_of_sides(row)} if row["kind"] == "manual" else {}
+    return {"resolve": row["id"], "value": value, "by": by[:200], "reason": reason[:2000], **seen}
+
+
+def digest_of_sides(row: dict[str, Any]) -> str:
+    return state.digest(sorted({repr(side["value"]) for side in row["sides"]}))
+
+
 def _id(record: Record, name: str, candidates: list[Candidate]) -> str:
     return state.digest(record.name, name, [(one.link, one.time) for one in candidates])[:12]
 
 
 def _are_concurrent(candidates: list[Candidate]) -> bool:
     """A policy also decides between first values, and against an edit whose author had seen the winner."""
-    return len(candidates) > 1 and candidates[-2].time > max(COPIED, candidates[-1].after)
+    return len(candidates) > 1 and is_dated(candidates[-2].time) and candidates[-2].time > candidates[-1].after
 
 
 def _is_later_answer(mark: ConflictMark, own: ConflictMark | None) -> bool:
@@ -63,15 +74,25 @@ class Conflicts:
             record.merged.conflicts[name], record.merged_changed = ConflictMark(id, ""), True
 
     def open(
-        self, record: Record, name: str, field: Field, kind: str, candidates: list[Candidate], reason: str = ""
+        self,
+        record: Record,
+        name: str,
+        field: Field,
+        kind: str,
+        candidates: list[Candidate],
+        reason: str = "",
+        results: Sequence[dict[str, Any]] = (),
     ) -> None:
-        """Put a conflict in the queue, or bring the field's open conflict up to date."""
-        row, sides = self._open_row(record, name), sides_of(candidates)
+        """Put a conflict in the queue, or bring it up to date.  A part of an incident has a result for each side."""
+        row, sides = self.open_row(record, name), sides_of(candidates)
+        for side, result in zip(sides, results, strict=False):
+            side["results"] = [result]
         since = record.merged.conflicts[name].since if row else candidates[-2:][0].time
         if row is None:
             id = state.digest(self.store.clock.unique_id())[:12]
             row = self._new(record, name, field, id, kind, candidates)
             row |= {"value": record.merged.values.get(name), "deadline": row["time"] + field.deadline}
+            row |= {"incident": True} if results else {}
         elif (row["sides"], row["kind"]) == (sides, kind):
             return
         record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {"sides": sides, "kind": kind, "reason": reason}
@@ -89,11 +110,11 @@ class Conflicts:
         The mark of a question that is closed is taken over too, or the question would be asked again.
         """
         own, key = record.merged.conflicts.get(name), state.OPEN_CONFLICTS + mark.id
-        if _is_later_answer(mark, own) and self._open_row(record, name) is None and record.merged.exists:
+        if _is_later_answer(mark, own) and self.open_row(record, name) is None and record.merged.exists:
             record.merged.conflicts[name] = mark
         if not mark.kind or (own and own.id == mark.id) or key in record.rows or self._rows.get(key) is None:
             return
-        is_needless = self._open_row(record, name) is not None or not record.merged.exists
+        is_needless = self.open_row(record, name) is not None or not record.merged.exists
         record.merged.conflicts[name] = mark
         if is_needless:
             self.close(record, name, "lapsed", None, reason="Another node has merged the record since.")
@@ -101,7 +122,7 @@ class Conflicts:
 
     def close(self, record: Record, name: str, status: str, value: Any, *, by: str = "", reason: str = "") -> None:
         """Move the field's open conflict, if any, to the log.  `status` is `resolved` or `lapsed`."""
-        if row := self._open_row(record, name):
+        if row := self.open_row(record, name):
             outcome = {"status": status, "value": value, "closed": self.store.clock.time(), "by": by, "reason": reason}
             record.rows[state.OPEN_CONFLICTS + row["id"]] = None
             record.rows[state.CLOSED_CONFLICTS + row["id"]] = row | outcome
@@ -110,21 +131,16 @@ class Conflicts:
 
     def refuse(self, record: Record, name: str, reason: str) -> None:
         """Leave the field's conflict open, and say why."""
-        if row := self._open_row(record, name):
+        if row := self.open_row(record, name):
             record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {"reason": reason}
             record.touch(())
 
-    def open_policy(self, record: Record, name: str) -> str:
-        """The field's policy when its open conflict began, or "" if it has none."""
-        row = self._open_row(record, name)
-        return str(row["policy"]) if row else ""
-
     def negative_level(self, record: Record, name: str) -> int | None:
         """The level of a ledger that is below its `min`, as of its last merge."""
-        row = self._open_row(record, name)
+        row = self.open_row(record, name)
         return row["sides"][0]["value"] if row and row["kind"] == "negative" else None
 
-    def _open_row(self, record: Record, name: str) -> dict[str, Any] | None:
+    def open_row(self, record: Record, name: str) -> dict[str, Any] | None:
         if not record.merged.open_conflict(name):
             return None
         key = state.OPEN_CONFLICTS + record.merged.conflicts[name].id

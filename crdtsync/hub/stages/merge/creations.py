@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.mapping.sameness import same
-from crdtsync.hub.records.generated_keys import has_generated_key
+from crdtsync.hub.records.generated_keys import has_generated_key, keys_can_clash
 from crdtsync.hub.records.joining import shared_counters
 from crdtsync.hub.records.merged import WHOLE_RECORD, ConflictMark
 from crdtsync.hub.records.record import Record
@@ -32,7 +32,6 @@ from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import (
     ACCUMULATING,
-    COPIED,
     EXISTS,
     INITIAL,
     NEVER,
@@ -41,7 +40,7 @@ from crdtsync.hub.store.links.edit import (
     without_reinsertions,
 )
 from crdtsync.hub.store.links.link import Link
-from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.pii import masked
 
 KIND = "creation"
@@ -71,6 +70,10 @@ class Creator(NamedTuple):
     @property
     def name(self) -> str:
         return self.route.flow.link
+
+    @property
+    def basis(self) -> Basis:
+        return self.link.basis(EXISTS, self.edit.time)
 
 
 class Creations:
@@ -127,7 +130,7 @@ class Creations:
         return sorted(found, key=lambda each: each.edit.time)
 
     def _has_its_own_row(self, record: Record, creator: Creator) -> bool:
-        if not (creator.edit.value and creator.link.known.get(EXISTS)) or creator.edit.time == COPIED:
+        if not (creator.edit.value and creator.link.known.get(EXISTS)) or creator.basis is Basis.ECHOED:
             return False
         is_open = bool(record.merged.open_conflict(WHOLE_RECORD))
         if is_open and not _has_received(creator, creator.edit.time):
@@ -143,7 +146,7 @@ class Creations:
             return True
         if not any(each.route.two_way for each in rows) or not _has_new_row(work, record, rows):
             return False
-        if not any(_keys_can_clash(work, each.route) for each in rows):
+        if not any(keys_can_clash(work.state, each.route) for each in rows):
             return False
         if sum(not _is_supplement(each, rows) for each in rows) < 2:
             return False
@@ -152,8 +155,8 @@ class Creations:
         # Under a chosen key, such as a day, both sites may have begun one sum.
         fields = rows[0].route.flow.fields
         sums = {name for name, field in fields.items() if field.merge in ACCUMULATING}
-        ignored = _edited_since_copy(work, rows) | (set() if _is_generated(work, rows) else sums)
-        if _differ(rows, ignored.union(_started_counters(rows))):
+        ignored = set() if _is_generated(work, rows) else sums
+        if _differ(rows, ignored.union(_started_counters(rows))) and not _may_be_copies(rows):
             return True
         record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", later.edit.time)  # so that it is not asked again
         record.merged_changed = True
@@ -181,7 +184,7 @@ class Creations:
     def _was_deleted_unseen(self, work: Work, record: Record, row: Creator, creators: list[Creator]) -> bool:
         """Whether the last deletion is that of another row, which had the key at the same time."""
         deleters = [each for each in creators if not each.edit.value and each.edit.time >= row.edit.time]
-        if any(each.edit.after == COPIED for each in deleters):
+        if any(each.link.basis(EXISTS, each.edit.after) is not Basis.REPORTED for each in deleters):
             return False
         if row.name in record.inserted:
             is_unseen = bool(deleters) or record.merged.deleted_at >= row.edit.time
@@ -189,7 +192,7 @@ class Creations:
             is_unseen = bool(deleters) and all(
                 each.name in record.inserted and not _has_received(each, row.edit.time) for each in deleters
             )
-        return is_unseen and row.route.two_way and _keys_can_clash(work, row.route)
+        return is_unseen and row.route.two_way and keys_can_clash(work.state, row.route)
 
     def _open(self, work: Work, record: Record, rows: list[Creator]) -> None:
         systems = [each.route.flow.system for each in rows]
@@ -205,12 +208,6 @@ class Creations:
 
 def _is_generated(work: Work, rows: list[Creator]) -> bool:
     return any(has_generated_key(work.state, each.route.flow) for each in rows)
-
-
-def _keys_can_clash(work: Work, route: Route) -> bool:
-    """Whether a system's new row may be something else than another system's with the same key."""
-    is_declared = route.mapper.fields.entity.key_clash == "conflict" and route.two_way
-    return is_declared or has_generated_key(work.state, route.flow)
 
 
 def _may_choose_keys(work: Work, route: Route) -> bool:
@@ -234,18 +231,11 @@ def _has_new_row(work: Work, record: Record, rows: list[Creator]) -> bool:
     return False
 
 
-def _edited_since_copy(work: Work, rows: list[Creator]) -> set[str]:
-    """Return the fields in which a row from a restored hub's lost time has the previous value of another row.
-
-    No log shows that the hub has inserted such a row, but equal rows would have counted as one.
-    """
-    gaps = (verifications.open_gap(work.state, each.route.flow.name) for each in rows)
-    state_time = max((gap.state_time for gap in gaps if gap is not None), default=0)
-    if not state_time or len(rows) != 2 or rows[0].edit.time > state_time:
-        return set()
-    found, original = _values(rows[0]), rows[1]
-    updates = {name: edit for name, edit in original.link.edits.items() if edit.after >= original.edit.time}
-    return {name for name, edit in updates.items() if name in found and same(found[name], edit.old)}
+def _may_be_copies(rows: list[Creator]) -> bool:
+    """Return whether a gap may hide that the hub has copied one of the rows.  Their fields are then compared."""
+    logged = [each.edit.time for each in rows if each.basis is not Basis.FOUND]
+    found = [max(mark.time for mark in each.link.marks.values()) for each in rows if each.basis is Basis.FOUND]
+    return len(logged) < 2 and all(inserted <= seen for inserted in logged for seen in found)
 
 
 def _is_as_found(creator: Creator, name: str) -> bool:

@@ -26,6 +26,7 @@ from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import Candidate
 from crdtsync.hub.store import state
 from crdtsync.hub.store.links.edit import TICK
+from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import queues, verifications
 
 log = logging.getLogger("crdtsync.hub")
@@ -57,8 +58,9 @@ class DoubtedCounts:
         self, work: Work, record: Record, name: str, edits: list[Candidate]
     ) -> tuple[list[Candidate], list[Candidate]]:
         """Return the edits of a ledger that are counts, and those that are doubted.  One that is taken is in both."""
-        times = {link: record.links[route.link_prefix].doubted.get(name) for link, route in self._routes.items()}
-        doubted = [one for one in edits if times.get(one.link) == one.time and one.value is not None]
+        links = {link: record.links[route.link_prefix] for link, route in self._routes.items()}
+        levels = (one for one in edits if one.link in links and one.value is not None)
+        doubted = [one for one in levels if links[one.link].basis(name, one.time) is Basis.FOUND]
         if not doubted or record.merged.values.get(name) is None:  # a ledger has to start from something
             return edits, doubted
         counts = [one for one in edits if one not in doubted]

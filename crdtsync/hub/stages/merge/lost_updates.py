@@ -22,7 +22,7 @@ from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import COPIED, moved, total
+from crdtsync.hub.store.links.edit import is_dated, moved, total
 
 LOST = state.ROOT + "lost/"  # + entity/key: by field, the amount that its value lacks
 COUNTS = state.ROOT + "concurrent/"  # + entity: by field, the number of merges that have met concurrent edits
@@ -80,7 +80,11 @@ class LostUpdates:
         if not has_remote_edits and not (amount := self._lost_amount(record, name, before)):
             return
         candidates = candidates_of(record.merged, editors, name)
-        if len(candidates) < 2 or candidates[-2].time <= COPIED or (amount is None and not _overlap(*candidates[-2:])):
+        if (
+            len(candidates) < 2
+            or not is_dated(candidates[-2].time)
+            or (amount is None and not _overlap(*candidates[-2:]))
+        ):
             return
         if not record.merged.held(name):
             self._conflicts.log(record, name, spec, candidates, candidates[-1])

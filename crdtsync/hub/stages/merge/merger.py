@@ -25,7 +25,7 @@ from crdtsync.hub.stages.merge.publishing import Earlier, publish, withdrawal
 from crdtsync.hub.stages.merge.service_edits import ServiceEdits, comparable, restore_map
 from crdtsync.hub.stages.merge.starts import Starts
 from crdtsync.hub.stages.merge.totals import Total
-from crdtsync.hub.stages.merge.undated import UNDATED, UndatedEdits
+from crdtsync.hub.stages.merge.undated import UndatedEdits
 from crdtsync.hub.store.links.edit import ACCUMULATING, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit
 from crdtsync.hub.store.state import LinkInfo
 
@@ -208,7 +208,7 @@ class Merger:
             edits = work.link(record, link.prefix).edits
             if link.dropped:
                 edits = {name: edit for name, edit in edits.items() if name not in link.dropped}
-            editors.append(Editor(link.system, link.name, edits))
+            editors.append(Editor(link.system, link.name, edits, record.links[link.prefix].marks))
         return [*editors, Editor(STORE, STORE, record.merged.store_edits)]
 
     def _note_remote_edits(self, record: Record) -> bool:
@@ -224,7 +224,7 @@ class Merger:
 
     def _merge_existence(self, record: Record, editors: list[Editor]) -> None:
         merged, candidates = record.merged, candidates_of(record.merged, editors, EXISTS)
-        if not candidates:
+        if not candidates or self._undated.asks_about_row(record, candidates):
             return
         last = candidates[-1]
         if last.value:
@@ -268,8 +268,13 @@ class Merger:
     def _decide(self, record: Record, name: str, candidates: list[Candidate]) -> Candidate | None:
         """The winner, or None if the field has to wait for a person."""
         spec, conflicts = self._policies.field(name), self.conflicts
-        if len(candidates) > 2:
-            candidates = self._undated.without_repeats(spec, candidates)
+        if len(candidates) > 1 and spec.merge not in ACCUMULATING:
+            candidates = self._undated.without_outdated(record, name, candidates)
+        if self._undated.asks(record, name, spec, candidates):
+            if name not in record.merged.values:  # the sides arrived at once: publish the earliest meanwhile
+                record.merged.values[name] = candidates[0].value
+                set_winner(record, name, candidates[0])
+            return None
         try:
             winner = self._policies.choose(name, candidates)
             if spec.merge not in POLICIES:  # the user's function
@@ -279,9 +284,9 @@ class Merger:
             return None
         contested = len(candidates) > 1 and spec.merge not in ACCUMULATING and disagree(candidates, winner)
         is_in_doubt = contested and not replaces_rivals_null(candidates)
-        is_manual = spec.merge == "manual" or self._undated.applies(record, name, spec, candidates, is_in_doubt)
-        if self.fields.entity.writer and spec.merge == "lww" and is_in_doubt:
-            is_manual |= candidates[-2].time > INITIAL
+        is_manual = spec.merge == "manual"
+        if self.fields.entity.writer and spec.merge == "lww":
+            is_manual = (is_in_doubt and candidates[-2].time > INITIAL) or record.merged.open_conflict(name) == "manual"
         if is_manual and self._waits_for_a_choice(record, name, candidates, winner, contested):
             return None
         if self._waits_for_a_review(record, name, winner):
@@ -305,8 +310,8 @@ class Merger:
         if name not in merged.values:  # both arrived at once: publish the earlier meanwhile
             merged.values[name] = candidates[-2].value
             set_winner(record, name, candidates[-2])
-        reason = SECOND_WRITER.format(writer) if (writer := self.fields.entity.writer) else UNDATED
-        self.conflicts.open(record, name, spec, "manual", candidates, "" if spec.merge == "manual" else reason)
+        reason = "" if spec.merge == "manual" else SECOND_WRITER.format(self.fields.entity.writer)
+        self.conflicts.open(record, name, spec, "manual", candidates, reason)
         return True
 
     def _waits_for_a_review(self, record: Record, name: str, winner: Candidate) -> bool:

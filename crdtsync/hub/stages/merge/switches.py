@@ -25,7 +25,7 @@ from crdtsync.hub.stages.merge.candidates import Editor, candidates_of
 from crdtsync.hub.stages.merge.lost_updates import is_number
 from crdtsync.hub.stages.merge.merger import Merger
 from crdtsync.hub.stages.merge.reunion import AS_IT_IS
-from crdtsync.hub.store.links.edit import COPIED, INITIAL, total
+from crdtsync.hub.store.links.edit import INITIAL, just_after, total
 from crdtsync.hub.store.state import State
 
 
@@ -107,7 +107,8 @@ class Switch:
         kept = [editor.edits[name] for editor in editors if editor.link in latest]
         for edits in (*(link.edits for link in record.links.values()), merged.store_edits):
             if (edit := edits.get(name)) is not None:
-                after = COPIED if edit.after == INITIAL else edit.after  # or `starts.py` would find an opening in it
+                # `starts.py` would find an opening in an edit that directly follows a first value.
+                after = just_after(INITIAL) if edit.after == INITIAL else edit.after
                 edits[name] = replace(edit, value=value if kept and edit is kept[0] else rest, after=after)
 
     def _as_number(self, name: str, value: Any) -> Any:

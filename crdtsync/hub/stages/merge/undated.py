@@ -1,126 +1,173 @@
-"""Edits whose order the hub cannot tell.  A person chooses between them, as under the policy `manual`.
+"""Compares the sides of a field after a gap, and asks a person where more than one may have moved on.
 
-A log shows a whole row, and not which columns were set.  A restored hub has forgotten the values that it wrote after
-the copy was made.  It would take one for a part of the row's next update, and let it win against newer edits.
+`edits/recovery.py` marks the edits that only a row has shown.  Such a value was there by its time, but may be older.
 
-An edit that verification finds in a database has no time.  It may be from any moment since the pass before.
-Neither has one that the log shows between a gap and that pass; see `edits/missed_edits.py`.
+- A side whose value another system has replaced is only behind.
+- An edit that a log shows after that time wins, and so does a found value whose system had all others.
+- A counter is in doubt if a found change may hold deliveries, and other sides have moved too.
+
+The field is then held in every system.  Its conflict is a part of the one question of `operations/incidents.py`.
 """
 
 from __future__ import annotations
 
+from typing import Any
+
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.records.flow_conflicts import result
+from crdtsync.hub.records.merged import ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
-from crdtsync.hub.stages.merge.policies import Candidate
-from crdtsync.hub.store.links.edit import COPIED, NEVER, Edit
+from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, is_dated, moved, total
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.logs.verifications import OpenGap
 
 UNDATED = "The hub has missed an edit or was restored, and cannot tell which of these values is the later one."
+UNCOUNTED = (
+    "This counter has moved in a gap, and the hub cannot tell which changes each system has got from the others. "
+    "Choose a system that had them all, or `sum` if each has only its own, or give the true total."
+)
+UNDELETED = (
+    "The record was deleted, and a gap hides whether this row is the hub's copy of it or a new one with the same key."
+)
+SUM = "sum"
 
 
 class UndatedEdits:
-    """Of one entity."""
+    """Compares the sides of one entity's records.  `routes` are those that read them."""
 
     def __init__(self, routes: list[Route], conflicts: Conflicts) -> None:
-        self._flows, self._conflicts = [route.flow.name for route in routes], conflicts
-        self._databases = {route.flow.link: route for route in routes if route.exact}
+        self._routes, self._conflicts = {route.flow.link: route for route in routes}, conflicts
 
-    def applies(self, record: Record, name: str, field: Field, candidates: list[Candidate], contested: bool) -> bool:
-        """Whether the order of a field's last two edits is unknown, or a conflict about that is still open."""
-        if field.merge != "lww":
+    def without_outdated(self, record: Record, name: str, candidates: list[Candidate]) -> list[Candidate]:
+        """Leave out the found values that another system or the hub has replaced since."""
+
+        def is_outdated(found: Candidate) -> bool:
+            if self._basis(record, name, found) is not Basis.FOUND or not self._routes[found.link].two_way:
+                return False
+            if found.value not in (self._link(record, found.link).present(name), record.merged.values.get(name)):
+                return True
+            rivals = (one for one in candidates if one.time > found.after and one.value not in (found.value, found.old))
+            return found.value is not None and any(one.old == found.value for one in rivals)
+
+        return [one for one in candidates if not is_outdated(one)] or candidates
+
+    def asks(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> bool:
+        """Open or update the field's question if it needs one.  Returns whether it does."""
+        if field.merge == "sum":
+            sides, reason = self._totals(record, name, candidates), UNCOUNTED
+        else:
+            rivals = self._rivals(record, name, field, candidates)
+            sides, reason = rivals and [*rivals, candidates[-1]], UNDATED
+        if sides:
+            self._ask(record, name, field, sides, reason)
+        return bool(sides)
+
+    def asks_about_row(self, record: Record, candidates: list[Candidate]) -> bool:
+        """Ask about a deleted record whose row was found where the hub's insert has had no certain outcome."""
+        deletions = [one for one in candidates if not one.value]
+        rows = [one for one in candidates if one.value and self._basis(record, EXISTS, one) is Basis.FOUND]
+        rows = [one for one in rows if (link := self._link(record, one.link)).exists and EXISTS in link.written]
+        if record.merged.exists or not (rows and deletions) or candidates[-1] not in (*rows, *deletions):
+            self._conflicts.close(record, EXISTS, "lapsed", None, reason="A later edit settled it.")
             return False
-        if record.merged.open_conflict(name) == "manual":
-            return self._conflicts.open_policy(record, name) == field.merge
-        if not contested:
-            return False
-        earlier, later = candidates[-2:]
-        if not (state_time := self._state_time()):
-            return self._may_be_older(record, name, later, earlier)
-        if earlier.time > state_time or earlier.time == later.time == state_time:
-            return True
-        if later.link not in self._databases:
-            return False
-        if self._was_found_in_row(record, earlier, state_time):
-            return self._may_repeat_hidden_edit(record, name, later, state_time)
-        if self._was_found_in_echo(record, name, earlier):
-            return self._may_precede_echo(record, name, later, earlier, state_time)
-        return self._was_read_since(record, earlier, state_time)
+        self._ask(record, EXISTS, Field(), [deletions[-1], *rows], UNDELETED)
+        return True
 
-    def without_repeats(self, field: Field, candidates: list[Candidate]) -> list[Candidate]:
-        """Leave out the edits just before the last that have its value, while a restored hub reads its sources again.
+    def _link(self, record: Record, name: str) -> Link:
+        return record.links[self._routes[name].link_prefix]
 
-        Several databases may show the same outdated value, and would hide the edit that differs from it.
-        """
-        last, rivals = candidates[-1], candidates[:-1]
-        while rivals and rivals[-1].value == last.value:
-            rivals.pop()
-        has_hidden_rival = 0 < len(rivals) < len(candidates) - 1
-        return [*rivals, last] if has_hidden_rival and field.merge == "lww" and self._state_time() else candidates
+    def _basis(self, record: Record, name: str, edit: Candidate) -> Basis:
+        return self._link(record, edit.link).basis(name, edit.time) if edit.link in self._routes else Basis.REPORTED
 
-    def _may_precede_echo(self, record: Record, name: str, edit: Candidate, echo: Candidate, state_time: float) -> bool:
-        """Whether a database's value may be older than the one that only the echo of a forgotten write has shown."""
-        if edit.value is None and edit.old is None:  # it was cleared there, or the value has not got there yet
-            return True
-        if record.links[self._databases[echo.link].link_prefix].is_only_copied(name):
-            return False
-        is_logged = edit.time > state_time  # a row that was read since is newer than any echo
-        return is_logged and self._may_repeat_hidden_edit(record, name, edit, state_time)
+    def _gaps(self) -> list[OpenGap]:
+        gaps = (verifications.open_gap(self._conflicts.store, route.flow.name) for route in self._routes.values())
+        return [gap for gap in gaps if gap is not None]
 
-    def _was_found_in_row(self, record: Record, edit: Candidate, state_time: float) -> bool:
-        """Whether only a verification or a backfill has shown an edit, which then loses to a later one from a log.
+    def _rivals(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> list[Candidate]:
+        """Return the edits with other values that may be later than the last one."""
+        last, since = candidates[-1], self._earliest_time(record, name, field, candidates)
+        rivals = []
+        for one in reversed(candidates[:-1]) if since < last.time else ():
+            basis = self._basis(record, name, one)
+            is_unseen = one.time > max(since, BLANK) and (last.old is None or one.value != last.old)
+            # A first null may only mean that the value which the hub has written elsewhere is yet to come.
+            is_edit = basis >= Basis.REPORTED or (basis is Basis.ECHOED and last.value is last.old is None)
+            if is_unseen and is_edit and one.value != last.value:
+                rivals.append(one)
+            if basis is Basis.REPORTED and one.link in self._routes and self._routes[one.link].exact:
+                break  # it has certainly followed all before it
+        return rivals[::-1]
 
-        It has the time of the hub's state.  But so has an edit from a log that has replaced a forgotten write.
-        """
-        if (route := self._databases.get(edit.link)) is None or edit.time != state_time:
-            return False
-        return edit.after == NEVER or record.links[route.link_prefix].correlation == verifications.CORRELATION
+    def _earliest_time(self, record: Record, name: str, field: Field, candidates: list[Candidate]) -> float:
+        """Return a time that the last edit has certainly followed, or its own if that is known."""
+        last, mark = candidates[-1], record.merged.conflicts.get(name)
+        if last.link == RESOLUTION and field.merge in ("lww", "manual") and mark and mark.since is not None:
+            return BLANK if any(is_dated(one.time) for one in candidates[:-1]) else last.time  # it has not seen those
+        route = self._routes.get(last.link)
+        if route is None or field.merge not in (("lww", "rank") if route.two_way else ("lww",)):
+            return last.time
+        asked = self._conflicts.open_row(record, name) or {}
+        is_asked = asked.get("kind") == "manual" and asked["policy"] == field.merge
+        if self._basis(record, name, last) is Basis.FOUND:
+            if route.two_way:
+                return last.after
+            report = verifications.load_report(self._conflicts.store, route.flow.name, route.fingerprint)
+            return last.after if is_asked or report is None else max(last.after, report.finished or report.since)
+        if is_asked and (route.rules.history or "incident" not in asked):  # earlier releases left no marks
+            return last.after
+        # A shop marks no writes, so what it has got since a restored hub's backup may be from that hub.
+        may_be_written = route.rules.history and route.two_way and field.merge == "lww" and len(candidates) > 1
+        is_hidden = may_be_written and any(0 < gap.state_time < candidates[-2].time for gap in self._gaps())
+        return last.after if is_hidden else last.time
 
-    def _was_found_in_echo(self, record: Record, name: str, edit: Candidate) -> bool:
-        """Whether only the echo of a forgotten write has shown a value."""
-        if (route := self._databases.get(edit.link)) is None or edit.time <= COPIED:
-            return False
-        return record.links[route.link_prefix].is_forgotten_write(name)
+    def _totals(self, record: Record, name: str, candidates: list[Candidate]) -> list[Candidate]:
+        """Return the totals that a counter may have, unless there is only one.  `old` has a system's own share."""
+        links = {link: self._link(record, link) for link, route in self._routes.items() if route.two_way}
+        marks = {link: each.marks[name] for link, each in links.items() if name in each.marks and name in each.edits}
+        marks = {link: mark for link, mark in marks.items() if mark.basis is Basis.FOUND}
+        judged = record.merged.conflicts.get(name)
+        if marks and judged is not None and judged.since is not None and not judged.kind:
+            # While a hub reads again what it has forgotten, another side may still turn out to have moved.
+            starts = [gap.state_time or gap.since for gap in self._gaps() if gap.at_takeover and not judged.id]
+            marks = {link: mark for link, mark in marks.items() if mark.time > min([judged.since, *starts])}
+        if not marks:
+            return []
+        added = candidates[-1]._replace(system=SUM, link="", value=total([one.value for one in candidates]))
+        logged = {link: moved(0, mark.share, links[link].edits[name].value) for link, mark in marks.items()}
+        shares = {link: each.edits[name].value if name in each.edits else 0 for link, each in links.items()}
+        # Nothing is delivered while the question is open, so all changes since it was asked are new to the others.
+        asked = (self._conflicts.open_row(record, name) or {}).get("shares", {})
+        logged = {link: moved(0, asked[link], shares[link]) for link in asked.keys() & shares.keys()} | logged
+        sides = []
+        for link, each in links.items():
+            if name in each.known:
+                value = total([each.present(name), *(logged[other] for other in logged if other != link)])
+                sides.append(
+                    added._replace(system=self._routes[link].flow.system, link=link, value=value, old=shares[link])
+                )
+        has_gone_back = any(mark.has_gone_back for mark in marks.values())
+        if any(side.value != added.value for side in sides if has_gone_back or side.link in marks):
+            return [*sides, added]
+        if not record.merged.open_conflict(name):
+            record.merged.conflicts[name], record.merged_changed = ConflictMark("", "", added.time), True
+        return []
 
-    def _may_repeat_hidden_edit(self, record: Record, name: str, edit: Candidate, state_time: float) -> bool:
-        """Whether a logged update may have set only another field, and shows this one as the lost time has left it."""
-        link = record.links[self._databases[edit.link].link_prefix]
-        has_other_edit = any(
-            other != name and each.time >= edit.time and not _is_null_everywhere(record, other, each)
-            for other, each in link.edits.items()
-        )
-        return has_other_edit and edit.after < state_time and not link.is_forgotten_write(name)
-
-    def _was_read_since(self, record: Record, edit: Candidate, state_time: float) -> bool:
-        """Whether a log may have brought an edit only after the restore.  The hub's last heartbeat is no bound for it.
-
-        The edit may have been unread then, or the restored hub may have run once without noticing its restore.
-        """
-        if (route := self._databases.get(edit.link)) is None or edit.time <= COPIED:
-            return False
-        return record.links[route.link_prefix].synced > state_time
-
-    def _may_be_older(self, record: Record, name: str, found: Candidate, rival: Candidate) -> bool:
-        """Whether the hub has missed an edit, which may then have been made before its rival."""
-        route = self._databases.get(found.link)
-        if route is None:
-            return False
-        if (link := record.links[route.link_prefix]).doubted.get(name) == found.time:
-            return True
-        if link.correlation != verifications.CORRELATION:
-            return False
-        if name in link.written and link.written[name].time >= rival.time:  # it has replaced the rival's value
-            return False
-        report = verifications.load_report(self._conflicts.store, route.flow.name, route.fingerprint)
-        return report is not None and bool(rival.time > (report.finished or report.since))
-
-    def _state_time(self) -> float:
-        """When the hub's restored state was last current.  It is 0 once the hub has read its sources again."""
-        gaps = (verifications.open_gap(self._conflicts.store, flow) for flow in self._flows)
-        return max((gap.state_time for gap in gaps if gap), default=0)
-
-
-def _is_null_everywhere(record: Record, name: str, edit: Edit) -> bool:
-    """Whether nothing shows that a field has ever had a value, so that no update has cleared it."""
-    return edit.old is None and all(link.known.get(name) is None for link in record.links.values())
+    def _ask(self, record: Record, name: str, field: Field, sides: list[Candidate], reason: str) -> None:
+        """Every system that has the field is a side, so that one answer can choose it for all records."""
+        now: dict[str, Any] = {}
+        for link, route in self._routes.items():
+            if name in (each := self._link(record, link)).known:
+                value = now[route.flow.system] = each.present(name)
+                if route.two_way and all(side.system != route.flow.system for side in sides):
+                    sides = [Candidate(route.flow.system, link, NEVER, value, None, NEVER), *sides]
+        results = [result(record.name, name, now, side.value) for side in sides]
+        self._conflicts.open(record, name, field, "manual", sides, reason, results)
+        if field.merge == "sum":  # an answer settles all that was found so far
+            record.merged.conflicts[name].since = sides[-1].time
+            row = self._conflicts.open_row(record, name) or {}
+            row.setdefault("shares", {side.link: side.old for side in sides if side.link})

@@ -125,20 +125,27 @@ class Numbers:
         if flow.name not in self._attempts:
             self._attempts[flow.name] = _Attempt(flow, writer, self._series.last, bool(self._series.hub))
             writer.sending.add(flow.name)
+            self._note_outcome(flow, is_known=False)
 
     def note_confirmed(self, flow: Flow) -> None:
         """The results of all that the flow has sent are stored."""
         if (attempt := self._attempts.pop(flow.name, None)) is not None:
             attempt.writer.sending.discard(flow.name)
+            self._note_outcome(flow, is_known=True)
+
+    def _note_outcome(self, flow: Flow, *, is_known: bool) -> None:
+        """If the log is lost now, only this says whether a counter can hold an increment that no link knows of."""
+        if self._pipeline.layouts[flow.entity].counters:
+            self._stored.note_sending(flow.name, lacks_results=not is_known)
 
     def note_unanswered(self, flow: Flow) -> None:
         """What the flow has sent since it was last confirmed will get no results."""
-        if (attempt := self._attempts.get(flow.name)) is None:
+        if (attempt := self._attempts.pop(flow.name, None)) is None:
             return
-        self.note_confirmed(flow)
+        attempt.writer.sending.discard(flow.name)
         if self._has_numbers and attempt.writer.taken <= attempt.after:  # no COMMIT was sent
-            return
-        if attempt.is_numbered:
+            self._note_outcome(flow, is_known=True)
+        elif attempt.is_numbered:
             self._unanswered.append(attempt)
         else:
             self._source.await_log(flow)

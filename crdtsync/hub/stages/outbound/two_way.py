@@ -216,7 +216,8 @@ class TwoWay:
         """What the system lacks of a record, as far as the flow may write it."""
         flow, is_withheld = self._flow, isinstance(merged, Withheld)
         if not merged.exists:
-            return {EXISTS: False} if link.exists and (flow.deletes or merged.erased or is_withheld) else {}
+            may_delete = (flow.deletes and not merged.open_conflict(EXISTS)) or merged.erased or is_withheld
+            return {EXISTS: False} if link.exists and may_delete else {}
         values = self._mapper.select(merged.values)
         if not link.exists:
             may_return = flow.deletes or not link.known or (flow.restriction and link.was_deleted_by_hub)

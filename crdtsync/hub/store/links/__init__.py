@@ -6,10 +6,11 @@ Nothing here reads the store or calls a system.  tests/hub/test_schedules.py run
 |-------------|-----------------------------------------------------------------------------------|
 | `edit`      | a change that a system made to a field by itself, and how it is dated             |
 | `link`      | what a system has, what it edited, and what the hub wrote to it                   |
+| `marks`     | what an edit rests on, if the system has not reported it as its own               |
 | `intent`    | a write that the hub has decided on                                               |
 | `snapshots` | finds the edits of a shop, whose snapshots come late, twice and mixed with echoes |
 
-The rules, with those that `stages/edits/` adds after a gap, a failover or a restore:
+A link's invariants are beside its fields.  `stages/edits/recovery.py` has the rules for a gap, and these hold always:
 
 - A late snapshot is inserted into the history, since dropping it lets the wrong edit win.  Two different snapshots with
   one version cause a fresh read.
@@ -20,12 +21,4 @@ The rules, with those that `stages/edits/` adds after a gap, a failover or a res
 - A repeat that the system has refused is forced only for texts.  Any other value that it met is an edit.
 - An edit is dated after the last value that its system received, also one from the same whole second that it may have
   received.
-- A value in the echo of a failed node's write gets the earliest possible time, or it would pass for a trigger's edit.
-  A standby that has been silent for `failover_after` counts as failed.
-- The echo of a forgotten insert creates the record at that time too, and its row counts as a copy.  As a second
-  creation, the deletion of either row would bring the other back.
-- After a failure, the echo of an insert that follows the system's own deletion is no edit.
-- After a gap, a row that the hub was creating is its copy if ids are local or half of its values are the hub's.  After
-  an answer one value is enough, or none if no write can be lost.
-- After the hub's restore, the echo of a pending write replaces an earlier echo that was marked as a forgotten write.
 """

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from decimal import MAX_PREC, Context, Decimal
-from enum import Enum
 from functools import reduce
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -13,7 +12,7 @@ from msgspec import Struct
 from crdtsync.hub.store.pii import is_sealed
 
 if TYPE_CHECKING:
-    Time = float  # seconds since 1970, or one of `Undated`
+    Time = float  # seconds since 1970, or one of the three constants below
 else:
     Time = Any  # a stored time keeps the type of number that its connector gave it, because digests depend on that
 Version = Any  # a number that orders a system's states of a record.  It may be a Decimal, or exceed 64 bits
@@ -24,19 +23,10 @@ UNKNOWN: Final[Any] = object()  # in place of the value of a field that a system
 TICK: Final = 1e-6  # s; dates an edit just after another
 EXACT: Final = Context(prec=MAX_PREC)  # the default context would round a sum to 28 digits
 
-
-class Undated(float, Enum):
-    """What stands in for the time of something that has none.  Each is earlier than every real time."""
-
-    NEVER = -2.0  # it has not happened
-    DEFAULTED = -1.5  # the default in a column that the hub's insert has left out: it loses even to a null
-    BLANK = -1.0  # a null that was there from the start: it counts only if no system has a value
-    INITIAL = 0.0  # a value that a backfill found
-
-
-NEVER, DEFAULTED, BLANK, INITIAL = Undated.NEVER, Undated.DEFAULTED, Undated.BLANK, Undated.INITIAL
-COPIED: Final = INITIAL + TICK  # the time of an edit that is known only from the echo of a write that the hub forgot
-BEFORE_INITIAL: Final = (BLANK + INITIAL) / 2  # of a value that beats a null, and loses to any that a backfill finds
+# What has no time is ordered before all that has one.  `marks.py` says where else an edit can come from.
+NEVER: Final = -2.0  # it has not happened
+BLANK: Final = -1.0  # a null that was there from the start: it counts only if no system has a value
+INITIAL: Final = 0.0  # a value that was there from the start
 REMOVED: Final = BLANK  # the time of the hub's deletion of a row whose record is only withheld from the system
 
 ACCUMULATING: Final = ("sum", "union")  # policies for which every change counts, not only the last
@@ -81,6 +71,16 @@ class EchoedEdit(Struct, array_like=True, gc=False):
 
 def time_of(edit: Edit | None) -> Time:
     return NEVER if edit is None else edit.time
+
+
+def just_after(time: Time) -> Time:
+    """Return the earliest time of an edit that follows this one, and all that was there from the start."""
+    return max(time, INITIAL) + TICK
+
+
+def is_dated(time: Time) -> bool:
+    """Return whether a time is more than a place among the values from the start."""
+    return time > just_after(INITIAL)
 
 
 def is_reinsertion(existence: Edit | None) -> bool:

@@ -36,11 +36,12 @@ from crdtsync.hub.store.links.edit import (
     time_of,
 )
 from crdtsync.hub.store.links.intent import Intent, StampedWrite
+from crdtsync.hub.store.links.marks import Basis, Mark, packed_edits, unpack_edits
 from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
 TRY_AGAIN = None  # replaces a counter's total in `Link.refused`: the refusal stays reported, but any total is sent
-OPTIONAL_FIELDS = 7  # the last ones of a `Link`, which its row has only if they are used
+OPTIONAL_FIELDS = 8  # the last ones of a `Link`, which its row has only if they are used
 
 
 class Written(Struct, array_like=True, gc=False):
@@ -55,29 +56,41 @@ class Written(Struct, array_like=True, gc=False):
 class Link(Struct, array_like=True):
     """It is stored as a list of these fields, so only append."""
 
+    # RULE: the version never falls, and an event below it changes only the fields in `versions`.
     version: Version = -math.inf
+    # RULE: these are the values that the system had in `version`, whoever wrote them.  After a deletion it has only
+    # EXISTS, and the totals that outlast the row.
     known: Snapshot = {}
+    # RULE: a write of the hub is here only with a mark, and a counter's edit is the total of the system's own changes.
+    # An edit stays when the hub overwrites its value, so the record can always be merged again.
     edits: dict[str, Edit] = {}
     ref: Any = None
     synced: Time = 0  # when the hub last heard of the record from the system, or wrote it there
     correlation: str = ""  # of the event that brought the last edit
-    versions: dict[str, Version] = {}  # of the fields that the newest event did not send, or none since a restore
+    # RULE: none is above `version`.  These fields were not in the newest event, or in any since a gap.
+    versions: dict[str, Version] = {}
+    # RULE: with an exact log, a field is here before its first write is sent, so that the echo is no trigger's edit.
     written: dict[str, Written] = {}
-    # Written and answered, but not echoed yet.  For a counter it is `known` plus the increments that have had no echo,
-    # so the record's total less this is what the system has yet to get.
+    # RULE: `known | pending` is what the system has, but for unread edits.  These values are answered, and not echoed.
+    # A counter has `known` plus such increments, so the record's total less this is what the system has yet to get.
     pending: Snapshot = {}
     refused: Snapshot = {}  # values in a dead letter, which are not sent again
+    # RULE: only a system without an exact log has these two.  Its `known` and `edits` then follow from them.
     intent: Intent | None = None
     history: History | None = None
-    unmerged: str = ""  # identifies edits that were left to another node to merge; see `Merged.inputs`
+    # RULE: nothing is written while this differs from `Merged.inputs`.  It identifies edits that another node merges.
+    unmerged: str = ""
     traces: list[str] = []  # the trace contexts of those edits, while tracing is on
     outside: Version = None  # in which the row did not match the flow's filter, unless it has matched since
-    doubted: dict[str, Time] = {}  # by field, the time of an edit that may be earlier, or a write of the hub
-    forgotten: dict[str, Time] = {}  # by field, the time of an edit that is a write which a restored hub has forgotten
+    doubted: dict[str, Time] = {}  # has only EXISTS, with the time since which the link `is_absent`
+    forgotten: dict[str, Time] = {}  # of earlier releases, and empty once unpacked
     stamped_write: StampedWrite | None = None
-    only_copied: dict[str, Time] = {}  # the part of `forgotten` whose values cannot be edits that a gap has hidden
-    pending_versions: dict[str, Version] = {}  # for the fields that an update has made `pending`, its place in the log
+    only_copied: dict[str, Time] = {}  # likewise
+    # RULE: an entry counts only while its field is `pending`.  It is the update's place in the log.
+    pending_versions: dict[str, Version] = {}
     skipped: Snapshot = {}  # the counters as of the row's last event, if that was quarantined or filtered
+    # RULE: a mark is about the field's edit with its time, which a later one may have replaced.
+    marks: dict[str, Mark] = {}
 
     # -- what the system has
 
@@ -142,13 +155,22 @@ class Link(Struct, array_like=True):
         """Whether a verification has missed the row and asked a person, and the system has not shown it since."""
         return EXISTS in self.doubted
 
-    def is_forgotten_write(self, name: str) -> bool:
-        """Whether the field's edit stands for a write of the hub from the time that its restore has lost."""
-        return name in self.edits and self.forgotten.get(name) == self.edits[name].time
+    def basis(self, name: str, time: Time) -> Basis:
+        """Return what the field's edit of that time rests on."""
+        mark = self.marks.get(name)
+        return mark.basis if mark is not None and mark.time == time else Basis.REPORTED
 
-    def is_only_copied(self, name: str) -> bool:
-        """Whether the field's edit is a forgotten write, and certainly nobody's edit in this system."""
-        return name in self.edits and self.only_copied.get(name) == self.edits[name].time
+    def mark(self, name: str, basis: Basis, time: Time | None = None) -> None:
+        """Say what the field's last edit rests on, and give it another time if that follows."""
+        edit = self.edits[name]
+        edit.time = edit.time if time is None else time
+        self.marks[name] = Mark(basis, edit.time)
+
+    def last_certain(self, name: str) -> Time:
+        """Return the time of the latest edit of a field that the system has certainly made or got."""
+        edit = self.edits.get(name)
+        is_found = edit is not None and self.basis(name, edit.time) is Basis.FOUND
+        return max(self._seen(name), edit.after if edit and is_found else time_of(edit))
 
     def _seen(self, name: str) -> Time:
         """An edit that comes before the hub's write in the log was made without seeing the written value."""
@@ -233,6 +255,8 @@ class Link(Struct, array_like=True):
                 old = None if old is UNKNOWN else old
                 self.edits[name] = next_edit(policy, self.edits.get(name), old, value, edited_at, seen)
                 edited.append(name)
+                if is_first and self.marks:
+                    self.marks.pop(name, None)
         for name in list(self.pending) if own else ():
             if not self.is_written_after(name, version):
                 self._end_pending(name, is_echoed=name in snapshot)
@@ -498,7 +522,8 @@ class Link(Struct, array_like=True):
 
     def _packed(self, format: int) -> bytes:
         """A hub of format 1 refuses a row with an optional field, or with the last of `Intent` or `OwnWrite`."""
-        stored = self if format >= 2 else self._in_format_1()
+        stored = replace(self, edits=packed_edits(self.edits, self.marks)) if self.marks else self
+        stored = stored if format >= 2 else stored._in_format_1()
         if not stored.pending_versions.keys() <= stored.pending.keys():
             versions = {name: each for name, each in stored.pending_versions.items() if name in stored.pending}
             stored = replace(stored, pending_versions=versions)
@@ -513,9 +538,8 @@ class Link(Struct, array_like=True):
         intent, history = self.intent, self.history
         return replace(
             self,
-            forgotten={},
+            marks={},
             stamped_write=None,
-            only_copied={},
             pending_versions={},
             skipped={},
             intent=intent and astuple(intent)[:-1],
@@ -524,7 +548,13 @@ class Link(Struct, array_like=True):
 
     @staticmethod
     def unpack(packed: bytes) -> Link:
-        return _decode_link(packed)
+        link = _decode_link(packed)
+        unpack_edits(link.edits, link.marks)
+        if link.doubted or link.forgotten or link.only_copied:
+            link.marks |= {name: Mark(Basis.ECHOED, time) for name, time in link.forgotten.items()}
+            link.marks |= {name: Mark(Basis.FOUND, link.doubted.pop(name)) for name in fields_of(link.doubted)}
+            link.forgotten, link.only_copied = {}, {}
+        return link
 
 
 _decode_link = codec.decoder(Link)

@@ -19,6 +19,7 @@ class StoredNumbers:
         self._store, self._rows = store, store.rows
         prefix = f"{state.DELIVERIES}{system}/"
         self._term, self._committed, self._mismatch = prefix + "term", prefix + "committed", prefix + "mismatch"
+        self._sending = prefix + "sending/"  # + flow
 
     @property
     def term(self) -> int:
@@ -42,6 +43,13 @@ class StoredNumbers:
     def note_committed(self, number: DeliveryNumber) -> None:
         numbers = self.committed(number.hub) | {number.writer: number.value}
         self._rows.put(self._committed, [number.hub, list(numbers.items())])
+
+    def lacks_results(self, flow: str) -> bool:
+        """Return whether the last delivery of a flow with counters may have been applied without a stored result."""
+        return bool(self._rows.get(self._sending + flow))
+
+    def note_sending(self, flow: str, *, lacks_results: bool) -> None:
+        self._rows.put(self._sending + flow, lacks_results)
 
     @property
     def has_noted_mismatch(self) -> bool:

@@ -41,11 +41,17 @@ class OpenGap(Struct):
     is_replaced: bool = False  # by another table
     has_logged_rows: bool = False  # the log has shown loaded rows that differ from their records
     is_only_of_table: bool = False  # as after a migration: the system has kept its log, and the hub its state
+    lost_at: float = 0  # when the hub last heard that the log has lost changes
 
     @property
     def may_have_gone_back(self) -> bool:
         """Whether rows may show an earlier state.  A table that is loaded again may be getting an older dump."""
         return "restored" in self.kinds or self.loaded_at > 0
+
+    @property
+    def may_lack_deliveries(self) -> bool:
+        """Whether the system may have lost writes that it had answered."""
+        return "restored" in self.kinds or "failover" in self.kinds
 
     @property
     def may_have_older_schema(self) -> bool:
@@ -128,6 +134,7 @@ def note_gap(
     gap.has_logged_rows = earlier.has_logged_rows
     gap.is_log_whole = earlier.is_log_whole and (is_log_whole or kind not in HIDING_EDITS)
     gap.is_only_of_table = is_only_of_table and (earlier.is_only_of_table or not earlier.kinds)
+    gap.lost_at = earlier.lost_at if is_log_whole or kind not in HIDING_EDITS else store.clock.time()
     gap.state_time = earlier.state_time or state_time
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 

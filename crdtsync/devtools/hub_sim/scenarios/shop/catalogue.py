@@ -156,11 +156,8 @@ class Catalogue(ShopScenario):
         return next((each for each in self._products(system) if each["sku"].startswith(f"{number}-")), None)
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
-        """A restored hub asks which of two values is the later one.  The operator knows.
-
-        An answer replaces all edits so far, also those that the hub has yet to read, so it waits for the last.
-        """
-        if conflict["kind"] != "manual" or not self.has_ended:
+        """A restored hub asks which of two values is the later one.  The operator knows."""
+        if conflict["kind"] != "manual":
             return None
         edits = self._edits[int(conflict["key"].partition("-")[0])]
         return {"value": next(edit.value for edit in reversed(edits) if edit.field == conflict["field"])}

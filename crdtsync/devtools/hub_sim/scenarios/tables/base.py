@@ -22,6 +22,7 @@ from crdtsync.hub.connectors.numbering import pair_table_name
 from crdtsync.hub.operations import status, views
 from crdtsync.hub.rules.ids.pairs import SET_UP
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
+from crdtsync.hub.stages.merge.undated import UNDELETED
 from crdtsync.hub.store.state import State
 
 CONNECTION_FAULTS = ("lost response", "failed commit", "outage")
@@ -182,8 +183,10 @@ class Tables(Scenario):
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """The operator knows what has really happened."""
+        if conflict["reason"] == UNDELETED:  # no application here uses a key that another database has given
+            return {"side": next(side["system"] for side in conflict["sides"] if not side["value"])}
         if conflict["kind"] == "creation":
-            return self._choose_row(conflict)
+            return None
         if not conflict["flow"]:
             return self._later_side(conflict)
         system = conflict["flow"].partition(".")[0]
@@ -256,7 +259,7 @@ class Tables(Scenario):
         return {"side": "hub"}
 
     def _lost_or_deleted(self, system: str, conflict: Mapping[str, Any]) -> str:
-        """The operator keeps the rows unless the application has deleted them all."""
+        """The operator keeps the rows unless the application has deleted them all, and deletes the records of any."""
         database, table = self.databases[system], conflict["entity"]
         lasting = (each for each in database.journal if each.transaction not in database.undone)
         deleted = {each.before["tag"] for each in lasting if each.by != "accident" and each.before and not each.after}
@@ -264,18 +267,11 @@ class Tables(Scenario):
         missing -= {row["tag"] for row in database.rows(table)}
         if missing <= deleted:
             return system
-        self._decisions.rows |= dict.fromkeys(missing & deleted, self.world.clock.time())
+        if (state := self.world.state()) is not None:
+            for key in list(state.bucket.keys(f"{table}:")):
+                if state.bucket.map(key).value.get("tag") in missing & deleted:
+                    state.bucket.delete(key)
         return "hub"
-
-    def _choose_row(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
-        """A restored hub has forgotten that it copied a row, and asks.  Any other has no reason to."""
-        if all(fault.kind != "hub restore" for fault in self.world.node_faults):
-            return None
-        system = conflict["sides"][0]["system"]
-        for row in self.databases[system].rows(conflict["entity"]):
-            if str(row["id"]) == conflict["key"]:
-                self._decisions.rows[row["tag"]] = self.world.clock.time()
-        return {"side": system}
 
     def _later_side(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """For two edits of a field that the hub cannot order.  It has the hub's keys, so the operator looks them up."""
@@ -296,7 +292,6 @@ class Tables(Scenario):
             step.after[column] for step in steps if step.by == "application" and step.after and step.alters(column)
         ]
         value = next((each for each in reversed(edited) if each in sides), list(sides)[-1])
-        self._decisions.values[tag, column, value] = self.world.clock.time()
         return {"side": sides[value]}
 
     # -- checks

@@ -17,12 +17,10 @@ UNREAD_SECONDS = 3  # for which a change may have waited in its log when the hub
 
 @dataclass
 class Decisions:
-    """When the operator has given up other edits.  The hub acts on that within `UNREAD_SECONDS`."""
+    """When the operator has given up other edits."""
 
-    rows: dict[str, float] = field(default_factory=dict)  # by tag: in favour of one system's row
     deletions: dict[str, float] = field(default_factory=dict)  # by tag: of the record
     restores: dict[str, float] = field(default_factory=dict)  # by system: against what it has after its restore
-    values: dict[tuple[str, str, Any], float] = field(default_factory=dict)  # by tag, column and the chosen value
 
 
 class Oracle:
@@ -135,14 +133,10 @@ class Oracle:
         is_forgotten = any(map(self._is_forgotten, copies)) and (
             not self._layout.local_ids or self._is_forgotten(deletion)
         )
-        rewrites = [step for step in copies if step.system == deletion.system and step.time > deletion.time]
-        is_overwritten = any(step.missed_at or step.time < (deletion.missed_at or 0) for step in rewrites)
         return (
             self._excuses("a restore took a write back", self._was_taken_back(deletion, has_spread))
             or self._excuses("a write waited with the reverted rows", self._waited_with_reverted_rows(deletion))
-            or self._excuses("the operator chose a row", tag in self._decisions.rows)
             or self._excuses("a restored hub forgot its copy of a row", is_forgotten)
-            or self._excuses("the hub wrote to a row whose deletion the log lost", is_overwritten)
         )
 
     def _was_taken_back(self, write: Step, has_spread: bool) -> bool:
@@ -168,7 +162,7 @@ class Oracle:
         for edit in reversed(edits):
             if value == _value_of(edit, column):
                 return
-            if not self._may_be_gone(edit, column, value):
+            if not self._may_be_gone(edit, column):
                 last = f"{_value_of(edit, column)!r} in {edit}"
                 raise Violation(f"lost edit: {column} of {tag} is {value!r}, but a later edit was {last}")
         raise Violation(f"invented: nobody has given {tag} the {column} {value!r}")
@@ -186,30 +180,18 @@ class Oracle:
                 yield from (step for step in self.writes(former) if step.alters(column) and step.time > edits[-1].time)
                 yield from self._edits_of_former_rows(former, column, edits) if former != tag else ()
 
-    def _may_be_gone(self, edit: Step, column: str, value: Any) -> bool:
-        """Whether an edit may have given way to an earlier `value`."""
-        tag, decisions = edit.tag, self._decisions
+    def _may_be_gone(self, edit: Step, column: str) -> bool:
+        """Whether an edit may have given way to an earlier one."""
+        tag = edit.tag
         later = [step for step in self.steps[tag] if step.time > edit.time]
         following = [step for step in later if step.alters(column)]
         has_spread = any(step.system != edit.system and _is_same(step, edit, column) for step in following)
-        overwrites = [step for step in following if step.system == edit.system and step.by == "hub"]
-        decided = max(decisions.values.get((tag, column, value), 0), decisions.rows.get(tag, 0))
-        # "A person answers a conflict before the hub has read a further edit of that field."
-        was_read = any(step.by == "hub" and step.time < decided and _is_same(step, edit, column) for step in following)
-        is_replaced = edit.time < decided + UNREAD_SECONDS and (tag in decisions.rows or not was_read)
-        # "The hub overwrites a database's edit or deletion that it has not read, and that part of the log is lost."
-        is_unseen = not has_spread and any(step.time < (edit.missed_at or 0) for step in overwrites)
-        # "Or the hub is restored from before it read the edit, which it had not delivered yet."
-        is_forgotten = self._is_forgotten(edit) and not has_spread and any(map(self._is_forgotten, overwrites))
         # "The row returns with only the values of the row that was left."
         is_deleted = any(step.system == edit.system and step.after is None and step.by != "accident" for step in later)
         return (
             self._excuses("a restore took a write back", self._was_taken_back(edit, has_spread))
             or self._excuses("a write waited with the reverted rows", self._waited_with_reverted_rows(edit))
-            or self._excuses("the hub overwrote an edit that the log lost", is_unseen)
-            or self._excuses("the hub overwrote an edit, and was restored", is_forgotten)
             or self._excuses("a row returned without an edit of its deleted copy", is_deleted and self._deletions(tag))
-            or self._excuses("an answer replaced an edit", is_replaced)
         )
 
     # -- the columns that only a copy has

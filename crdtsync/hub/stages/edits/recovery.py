@@ -1,0 +1,200 @@
+"""Reads a database's rows where its log cannot tell who has changed them, or when.
+
+That is so after a lost log, a restore of the database or of the hub, a failover, and a time in which the hub file has
+left the table out.  A field is *hidden* from then until its row has shown it once.  After that, the log is believed.
+
+- A delivery that was answered is in the row, even if its echo is lost.
+- A hidden value that agrees with the record is no edit.
+- Any other hidden difference is an edit with the mark FOUND.  `merge/undated.py` compares it with the other sides.
+- An echo shows the whole row, so its hidden differences are left for the next update or for verification.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.mapping.pages import Arrival
+from crdtsync.hub.records.generated_keys import keys_can_clash
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.stages.edits.openings import counters_before
+from crdtsync.hub.store.links.edit import (
+    ACCUMULATING,
+    EXISTS,
+    NEVER,
+    TICK,
+    UNKNOWN,
+    Snapshot,
+    is_dated,
+    moved,
+    time_of,
+)
+from crdtsync.hub.store.links.link import Written
+from crdtsync.hub.store.links.marks import Basis, Mark
+from crdtsync.hub.store.logs import verifications
+from crdtsync.hub.store.logs.delivery_numbers import StoredNumbers
+from crdtsync.hub.store.logs.verifications import OpenGap
+
+
+class Recovery:
+    """Takes one event of one row during a gap.  Make it and call `prepare` before the link observes the event."""
+
+    def __init__(
+        self, work: Work, route: Route, writer: Route | None, record: Record, arrival: Arrival, gap: OpenGap
+    ) -> None:
+        """`writer` is the route that writes the same table."""
+        self._work, self._route, self._writer, self._record = work, route, writer, record
+        self._arrival, self._event, self._gap = arrival, arrival.event, gap
+        link = self._link = work.link(record, route.link_prefix)
+        is_compared = self._is_compared = verifications.is_compared(work.state, route.flow.name, route.fingerprint, gap)
+        self._is_answer = is_compared and arrival.origin.kind == "scan"  # a person has chosen this row
+        is_unread = not (gap.is_log_whole or is_compared) or "restored" in gap.kinds
+        self._is_unseen = is_unread and link.synced <= max(gap.since, gap.lost_at)
+        self._is_unseen |= gap.at_takeover and arrival.origin.kind == "scan"
+        self._is_new_row = not link.known.get(EXISTS)
+        self._may_be_copy = gap.at_takeover
+        self._hidden: set[str] = set()
+        self._doubted: set[str] = set()  # the fields whose first values may be from the hub
+        self._unexplained: Snapshot = {}  # the counters that may hold unknown deliveries, as the gap has left them
+
+    def prepare(self, snapshot: Snapshot) -> Snapshot:
+        """Give the link all that is no edit.  Returns the part of the snapshot that it is to observe."""
+        link, version = self._link, self._arrival.version
+        if not snapshot[EXISTS]:
+            is_lost = self._gap.has_unknown_writes and not self._event.own and version >= link.version
+            if is_lost and link.pending.get(EXISTS):  # verification asks first if the insert may be lost too
+                self._take({EXISTS: True})
+                link.pending = {}
+            return snapshot
+        if self._event.type == "insert" and self._arrival.origin.kind != "scan":
+            return snapshot
+        names = [name for name in snapshot if version >= link.versions.get(name, link.version)]
+        self._hidden = {name for name in names if self._is_unseen or name in link.versions}
+        if self._is_new_row and link.may_exist and self._gap.has_unknown_writes and EXISTS in names:
+            self._hidden = set(names)
+            self._take_creation(snapshot)
+        if self._event.own:
+            return {name: value for name, value in snapshot.items() if self._is_certain_in_echo(name, value)}
+        before = snapshot | counters_before(self._route, self._event)
+        for name in (name for name in names if name != EXISTS):
+            if self._policy(name) == "sum":
+                self._prepare_counter(name, before[name])
+            elif self._gap.has_unknown_writes or name in self._hidden:
+                self._prepare_value(name, snapshot[name])
+        return snapshot
+
+    def _policy(self, name: str) -> str:
+        return self._route.rules.policies.get(name, "lww")
+
+    def _is_written(self, name: str) -> bool:
+        return self._writer is not None and self._writer.mapper.sends(name)
+
+    def _take(self, values: Snapshot) -> None:
+        for name, value in values.items():
+            self._link.take_echo(name, value)
+        self._record.dirty[self._route.link_prefix] = self._route.rules
+
+    def _take_creation(self, row: Snapshot) -> None:
+        """The hub has set out to insert this row.  If that has failed or is lost, it can be the application's own."""
+        link, merged = self._link, self._record.merged
+        is_answered = bool(link.pending.get(EXISTS) and link.synced)
+        sent = {name: value for name, value in (merged.values | link.pending).items() if name in link.written}
+        sent = {name: value for name, value in sent.items() if name in row and name != EXISTS}
+        is_ours = self._route.flow.has_local_ids or (is_answered and not self._gap.may_lack_deliveries)
+        is_ours |= self._event.own or (bool(sent) and sent.items() <= row.items())
+        if not (is_ours or (merged.exists and not keys_can_clash(self._work.state, self._route))):
+            self._may_be_copy = True
+            return
+        self._is_new_row = False
+        self._take({EXISTS: True} | (sent if merged.exists else row))
+        for name in sent if merged.exists else ():
+            if merged.time_of(name) <= merged.time_of(EXISTS):
+                link.written[name] = Written(sent[name], sent[name], merged.time_of(name), merged.time_of(name))
+            elif row[name] != sent[name] and self._policy(name) not in ACCUMULATING:
+                # The field has been edited since, so it is unknown which of its values the row has got.
+                del link.known[name]
+                link.written[name].seen = link.created_at
+                self._doubted.add(name)
+
+    def _is_certain_in_echo(self, name: str, value: object) -> bool:
+        """Return whether a value cannot come from the gap."""
+        link, gap = self._link, self._gap
+        if name == EXISTS or name not in link.known or value in (link.known[name], link.present(name)):
+            return True
+        is_counter = self._policy(name) == "sum"
+        if name in self._hidden and (gap.at_takeover or is_counter):
+            return False
+        is_delivered = link.is_written_after(name, self._arrival.version)
+        if name in link.written and (is_delivered or value == self._record.merged.values.get(name, UNKNOWN)):
+            return True
+        if name in self._hidden or gap.may_have_gone_back:
+            return False
+        # Beside a whole log, a cascade or a migration can change the row at any time.
+        return gap.has_unknown_writes or is_counter or name not in link.written
+
+    def _is_delivered(self, name: str) -> bool:
+        """Return whether the hub has written a field before this event, and has had an answer but no echo."""
+        return name in self._link.pending and not self._link.is_written_after(name, self._arrival.version)
+
+    def _prepare_value(self, name: str, value: object) -> None:
+        link, merged = self._link, self._record.merged
+        if value == link.known.get(name, UNKNOWN) or (self._is_new_row and not merged.exists):
+            return
+        if self._is_delivered(name) and (value == link.pending[name] or not self._gap.may_lack_deliveries):
+            self._take({name: link.pending[name]})
+        # If the hub has lost its state, the record's value may be in doubt itself, so the row remains a side.
+        is_side = self._policy(name) == "ledger" or (self._gap.at_takeover and self._policy(name) == "lww")
+        agrees = value == merged.values.get(name, UNKNOWN) and time_of(link.edits.get(name)) <= merged.time_of(name)
+        if agrees and name in self._hidden and self._is_written(name) and not is_side:
+            link.assume_form(name, value, value, merged.time_of(name))
+            self._take({name: value})
+
+    def _prepare_counter(self, name: str, value: object) -> None:
+        """What the answered deliveries do not explain is the system's own change, unless there may be others."""
+        link, gap = self._link, self._gap
+        may_be_lost = gap.may_lack_deliveries and name in link.pending
+        if self._is_delivered(name) and gap.has_unknown_writes and (value == link.pending[name] or not may_be_lost):
+            self._take({name: link.pending[name]})
+        if self._writer is None or name not in self._hidden or not self._is_written(name):
+            return
+        if name not in link.known:
+            if not (self._is_new_row and self._may_be_copy) or self._route.flow.fields[name].start == "shared":
+                return  # it is an opening
+            if value == self._record.merged.values.get(name):
+                self._take({name: value})
+        is_unanswered = StoredNumbers(self._work.state, self._route.flow.system).lacks_results(self._writer.flow.name)
+        is_unanswered &= not gap.is_only_of_table  # then the log has kept its echo
+        is_in_doubt = self._may_be_copy or may_be_lost or is_unanswered or "restored" in gap.kinds
+        if is_in_doubt and value != link.known.get(name):
+            self._unexplained[name] = value
+
+    def mark(self, edited: Sequence[str]) -> None:
+        """Mark those of the edits that the link has just found which were hidden."""
+        link, is_restored = self._link, "restored" in self._gap.kinds
+        for name in () if self._is_answer else self._hidden.intersection(edited, link.edits):
+            edit = link.edits[name]
+            if name == EXISTS:
+                self._mark_creation()
+            elif name in self._unexplained:
+                share = moved(edit.value, link.known[name], self._unexplained[name])
+                link.marks[name] = Mark(Basis.FOUND, edit.time, share, is_restored)
+            elif self._policy(name) == "ledger":
+                link.mark(name, Basis.FOUND, None if edit.value is None else max(edit.time, self._arrival.time))
+            elif not self._is_compared and self._policy(name) not in (*ACCUMULATING, "fww"):
+                if name in self._doubted or (self._is_new_row and self._may_be_copy and self._is_written(name)):
+                    link.mark(name, Basis.FOUND, max(edit.time, self._arrival.time))  # even a null may be an edit
+                elif is_dated(edit.time) and link.basis(name, edit.time) is not Basis.DEFAULT:
+                    link.mark(name, Basis.FOUND)
+
+    def _mark_creation(self) -> None:
+        """A hidden insert gets the earliest time that it can have, so that it undoes no deletion in another system."""
+        link, edit, gap = self._link, self._link.edits[EXISTS], self._gap
+        if self._event.own or self._event.previous:
+            return
+        if edit.old is False and self._event.type == "update":
+            edit.time = min(edit.time, edit.after + TICK)
+        elif gap.state_time:
+            edit.time = max(min(edit.time, gap.state_time), edit.after + TICK if edit.after > NEVER else NEVER)
+        if self._may_be_copy:
+            link.mark(EXISTS, Basis.FOUND)

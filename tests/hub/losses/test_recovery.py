@@ -1,0 +1,188 @@
+"""After a gap or a restore, the hub compares the sides and asks once.  An answer gives what it has shown."""
+
+import pytest
+
+from crdtsync.hub import Unavailable
+from crdtsync.hub.kit import codec
+from crdtsync.hub.operations import Rejected, actions, views
+from crdtsync.hub.store.links.edit import BLANK, EXISTS, INITIAL, NEVER, Edit
+from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.marks import Basis
+from tests.hub.losses.site import execute, flow, rows
+from tests.lengths import first_few
+
+STOCK = "CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT, quantity INTEGER)"
+FLOWS = flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0")
+ENTITIES = '[entities.items]\nfields = { name = "lww", quantity = { merge = "sum", type = "integer" } }\n'
+
+
+@pytest.fixture
+def pair(site):
+    erp, branch = site.database("erp", STOCK), site.database("branch", STOCK)
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 100), ('2', 'Desk', 100)")
+    site.start(FLOWS, entities=ENTITIES)
+    return erp, branch
+
+
+def sell(database, units):
+    execute(database, f"UPDATE items SET quantity = quantity - {units} WHERE id = '1'")
+
+
+def rename(database, name, key="1"):
+    execute(database, f"UPDATE items SET name = '{name}' WHERE id = '{key}'")
+
+
+def start_without_logs(site, *databases):
+    for database in databases:
+        database.lose_log()
+    site.start(FLOWS, entities=ENTITIES)
+    site.wait(3)
+
+
+def previews(conflict):
+    return {
+        side["system"]: {(each["record"], each["field"]): each["value"] for each in side["results"]}
+        for side in conflict["sides"]
+    }
+
+
+def totals(site):
+    return {side: values["items:1", "quantity"] for side, values in previews(site.question()).items()}
+
+
+def until_quantity(site, pair, quantity):
+    site.wait(5)
+    site.until(lambda: not site.status())
+    assert [rows(each)[0][2] for each in pair] == [quantity] * 2
+
+
+def test_equal_sales_in_lost_logs_both_count(site, pair):
+    site.stop()
+    for database in pair:
+        sell(database, 1)
+    start_without_logs(site, *pair)
+    until_quantity(site, pair, 98)
+
+
+@pytest.mark.parametrize("is_answered", first_few([False, True]))
+def test_an_increment_whose_echo_is_lost_is_in_doubt_only_without_an_answer(site, pair, is_answered):
+    erp, branch = pair
+
+    def lose(call):
+        if call.server is branch and call.commits and rows(branch)[0][2] == 99:
+            site.network.after_call = lambda call: None
+            sell(branch, 10)
+            branch.lose_log()
+            if not is_answered:
+                raise Unavailable("The connection was lost.")
+
+    site.network.after_call = lose
+    sell(erp, 1)
+    if not is_answered:
+        assert totals(site) == {"erp": 99, "branch": 89, "sum": 88}
+        site.answer("branch")
+    until_quantity(site, pair, 89)
+
+
+@pytest.mark.parametrize("lost", first_few([[0, 1], [0], [1], []]))
+def test_a_restored_hub_counts_no_delivered_sale_twice(site, pair, lost):
+    erp, branch = pair
+    backup, slots = site.cluster.backup("a"), [dict(each.lineage.slots) for each in pair]
+    sell(erp, 5)
+    sell(branch, 3)
+    site.wait(5)
+    site.kill("a")
+    for database, earlier in zip(pair, slots, strict=True):
+        database.lineage.slots |= earlier
+    site.cluster.restore("a", backup)
+    start_without_logs(site, *(pair[each] for each in lost))
+    assert [rows(each)[0][2] for each in pair] == [92, 92]
+    sell(erp, 1)
+    sell(branch, 2)
+    site.wait(2)
+    if lost:
+        assert totals(site)["erp"] == totals(site)["branch"] == 89
+        site.answer("erp")
+    until_quantity(site, pair, 89)
+    sell(branch, 9)
+    until_quantity(site, pair, 80)
+
+
+@pytest.mark.long
+def test_a_sale_in_a_restored_database_does_not_spread_its_older_total(site, pair):
+    erp, branch = pair
+    backup = erp.back_up()
+    sell(erp, 30)
+    site.wait(5)
+    erp.restore(backup)
+    site.question()
+    sell(erp, 1)
+    site.wait(5)
+    assert rows(branch)[0][2] == 70
+    for conflict in site.conflicts():
+        answer = {"side": "hub"} if conflict["flow"] else {"value": 69}
+        actions.resolve(site.store, conflict["id"], by="test", reason="Checked.", **answer)
+    until_quantity(site, pair, 69)
+
+
+@pytest.mark.parametrize(("side", "name"), [("erp", "Light"), ("branch", "Torch")])
+def test_one_answer_decides_an_incident_as_it_has_shown(site, pair, side, name):
+    site.stop()
+    for key in "12":
+        rename(pair[0], "Light", key)
+        rename(pair[1], "Torch", key)
+    start_without_logs(site, *pair)
+    question = views.incident(site.store)
+    assert question["id"] in str(site.status())
+    assert previews(views.conflict(site.store, question["id"]))[side] == {
+        (f"items:{key}", "name"): name for key in "12"
+    }
+    with pytest.raises(Rejected, match="no side"):
+        actions.resolve(site.store, question["id"], side="depot", by="test", reason="Checked.")
+    assert actions.resolve(site.store, question["id"], side=side, by="test", reason="Checked.")["status"] == "resolved"
+    site.until(lambda: rows(pair[0]) == rows(pair[1]) == [(key, name, 100) for key in "12"] and not site.status())
+
+
+@pytest.mark.parametrize("side", first_few(["hub", "erp"]))
+def test_the_answers_about_a_restored_database_show_their_values(site, pair, side):
+    erp, branch = pair
+    backup = erp.back_up()
+    rename(branch, "Light")
+    execute(erp, "INSERT INTO items VALUES ('3', 'Rug', 1)")
+    site.wait(5)
+    erp.restore(backup)
+    name, row = ("Light", "kept") if side == "hub" else ("Lamp", "deleted")
+    assert previews(site.question())[side] == {("items:1", "name"): name, ("items:3", ""): row}
+    site.answer(side)
+    site.until(lambda: rows(erp) == rows(branch) and not site.status())
+    assert (rows(erp)[0][1], len(rows(erp))) == (name, 3 if row == "kept" else 2)
+
+
+def test_an_answer_does_not_replace_an_edit_that_the_hub_had_yet_to_read(site, pair):
+    erp, branch = pair
+    site.stop()
+    rename(erp, "Light")
+    rename(branch, "Torch")
+    start_without_logs(site, *pair)
+    branch.log_delay = 3
+    rename(branch, "Beacon")
+    site.wait(0.5)
+    site.answer("erp")
+    site.wait(5)
+    assert previews(site.question())["branch"] == {("items:1", "name"): "Beacon"}
+    site.answer("branch")
+    site.until(lambda: rows(erp)[0][1] == rows(branch)[0][1] == "Beacon")
+
+
+def test_the_special_times_of_earlier_releases_become_marks():
+    times = {EXISTS: 1e-6, "omitted": -1.5, "filled": -0.5, "echoed": 99.999999, "missed": 200.0}
+    edits = {name: Edit(time, True, None, NEVER) for name, time in times.items()}
+    link = Link.unpack(codec.pack(Link(edits=edits, forgotten={"echoed": 99.999999}, doubted={"missed": 200.0})))
+    assert [(edit.time, link.basis(name, edit.time)) for name, edit in link.edits.items()] == [
+        (1e-6, Basis.ECHOED),
+        (BLANK, Basis.DEFAULT),
+        (INITIAL, Basis.DEFAULT),
+        (99.999999, Basis.ECHOED),
+        (200.0, Basis.FOUND),
+    ]
+    assert Link.unpack(link.pack({})) == link
