@@ -244,7 +244,7 @@ def shown_conflict(row: Row, *, personal: bool) -> Row:
     times = {name: instant(row[name]) for name in ("time", "deadline", "closed")}
     found = row | times | {"sides": sides, "value": shown(row["value"], personal=personal)}
     found |= {name: row.get(name, empty) for name, empty in OF_FLOW_CONFLICTS.items()}
-    return {name: value for name, value in found.items() if name != "notified"}
+    return {name: value for name, value in found.items() if name not in ("notified", "shares")}
 
 
 def dead_letters(
