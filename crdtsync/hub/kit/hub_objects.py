@@ -68,6 +68,10 @@ class Inventory:
         for each in objects:
             self._objects.pop(each.key, None)
 
+    def is_complete(self) -> bool:
+        """See `Use.is_recorded`."""
+        return True
+
     def objects(self) -> list[HubObject]:
         """Some may have gone since, or may never have come about."""
         return list(self._objects.values())

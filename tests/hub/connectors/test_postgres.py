@@ -556,7 +556,7 @@ def test_check_finds_an_identity_beside_the_key_and_a_partial_publication(db):
     db.run("""CREATE TABLE items (id int PRIMARY KEY, sku text NOT NULL UNIQUE);
               CREATE PUBLICATION crdtsync_erp WITH (publish = 'insert')""")
     findings = apply_fixes(db, resource="items")
-    assert "USING INDEX items_sku_key" in findings and "leaves changes out" in findings
+    assert "REPLICA IDENTITY FULL" in findings and "leaves changes out" in findings
 
 
 @pytest.mark.long

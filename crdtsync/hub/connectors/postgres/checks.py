@@ -203,7 +203,7 @@ def _identity(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:
         and flow.options.mode != "outbox"
         and not set(keys) <= set(table.identity)
     ):
-        fixes = " ".join(identity_fix(part, keys) for part in (table, *db.catalog.partitions(table)))
+        fixes = " ".join(identity_fix(db, part, keys) for part in (table, *db.catalog.partitions(table)))
         message = (
             f"The replica identity of {table.name} does not cover the key, so the hub must store an alias for each "
             f"row and cannot delete the record of a row that it never read. Run: {fixes}"

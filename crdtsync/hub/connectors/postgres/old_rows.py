@@ -32,7 +32,14 @@ def statements(parts: Sequence[Relation]) -> str:
 
 
 def obstacle(db: Database, table: Relation, parts: Sequence[Relation]) -> str:
-    """Say why the hub cannot run the `statements`, or return an empty string.
+    """Say why the hub cannot run the `statements`, or return an empty string."""
+    if reason := ruled_out(db, table, parts):
+        return reason
+    return "" if all(db.catalog.access(part.oid).is_owner for part in parts) else f"Run: {statements(parts)}"
+
+
+def ruled_out(db: Database, table: Relation, parts: Sequence[Relation]) -> str:
+    """Say why nobody should run the `statements`, or return an empty string.
 
     The server refuses the application's updates if a publication leaves out a column of the replica identity.
     """
@@ -41,7 +48,7 @@ def obstacle(db: Database, table: Relation, parts: Sequence[Relation]) -> str:
         return f"The publication {name} lists columns of the table, which rules out REPLICA IDENTITY FULL."
     if version >= 18_0000 and (name := _first_name(db, UNPUBLISHED_COLUMNS, [table.oid])):
         return f"The generated column {name!r} is not published, which rules out REPLICA IDENTITY FULL."
-    return "" if all(db.catalog.access(oid).is_owner for oid in oids) else f"Run: {statements(parts)}"
+    return ""
 
 
 def _first_name(db: Database, query: str, tables: Sequence[int]) -> str:

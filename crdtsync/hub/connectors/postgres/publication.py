@@ -17,7 +17,7 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import old_rows
-from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, explain
+from crdtsync.hub.connectors.postgres.database import PATIENCE, Database, Transaction, explain
 from crdtsync.hub.connectors.postgres.position import Server
 from crdtsync.hub.connectors.postgres.reader import aspects
 from crdtsync.hub.connectors.postgres.relations import Relation
@@ -86,10 +86,11 @@ def obstacles(db: Database, table: Relation, keys: Sequence[str], *, is_keyless:
         if not part.identity:
             yield (
                 f"The table {part.name} has no replica identity. Publishing it would make every UPDATE and DELETE on "
-                f"it fail. Run: {identity_fix(part, keys)}"
+                f"it fail. Run: {identity_fix(db, part, keys)}"
             )
         elif lacks_identity(part, keys, is_keyless=is_keyless):
-            yield f"The log has only some columns of the deleted rows of {part.name}. Run: {identity_fix(part, keys)}"
+            fix = identity_fix(db, part, keys)
+            yield f"The log has only some columns of the deleted rows of {part.name}. Run: {fix}"
 
 
 def lacks_identity(table: Relation, keys: Sequence[str], *, is_keyless: bool) -> bool:
@@ -100,17 +101,20 @@ def lacks_identity(table: Relation, keys: Sequence[str], *, is_keyless: bool) ->
 def identity_fixes(db: Database, table: Relation, flow: Flow) -> list[str]:
     """The statements that a table and its partitions need before they are published."""
     keys, parts = sql.identifying_columns(flow, table.columns), (table, *db.catalog.partitions(table))
-    return [identity_fix(part, keys) for part in parts if lacks_identity(part, keys, is_keyless=flow.is_keyless)]
+    return [identity_fix(db, part, keys) for part in parts if lacks_identity(part, keys, is_keyless=flow.is_keyless)]
 
 
-def identity_fix(table: Relation, keys: Sequence[str]) -> str:
+def identity_fix(db: Database, table: Relation, keys: Sequence[str]) -> str:
     """The SQL that gives a table a replica identity with these columns."""
-    return f"ALTER TABLE {table.sql} REPLICA IDENTITY {identity_for(table, keys)};"
+    return f"ALTER TABLE {table.sql} REPLICA IDENTITY {identity_for(db, table, keys)};"
 
 
-def identity_for(table: Relation, keys: Sequence[str]) -> str:
+def identity_for(db: Database, table: Relation, keys: Sequence[str]) -> str:
+    """An index is the last resort: once a migration has dropped it, the server refuses updates and deletions."""
     index = next((i for i in table.row_keys if i.immediate and set(keys) <= set(i.columns)), None)
-    return f"USING INDEX {index.sql.rpartition('.')[2]}" if index and not table.partitioned else "FULL"
+    if index and not table.partitioned and old_rows.ruled_out(db, table, [table]):
+        return f"USING INDEX {index.sql.rpartition('.')[2]}"
+    return "FULL"
 
 
 class Publication:
@@ -119,7 +123,7 @@ class Publication:
         self.default_name = _name(system)
         self.name = db.settings.publication or self.default_name
         self.inventory: Callable[[], Inventory] = Inventory  # the connector sets it
-        self.lacks_old_rows = False  # the last `publish` could not give some counters their replica identity
+        self.lacks_old_rows = False  # the last `publish` could not give some tables a full replica identity
 
     @cached_property
     def slot(self) -> str:
@@ -239,7 +243,37 @@ class Publication:
         if obstacle := self.generated_obstacle(table):
             raise Unavailable(obstacle)
         sql.require_columns(flow, table.columns)
-        return self.db.table(flow.resource) if self._log_old_rows(table, flow) else table
+        has_changed = self._log_old_rows(table, flow) or self._give_up_index(table, flow)
+        return self.db.table(flow.resource) if has_changed else table
+
+    def _give_up_index(self, table: Relation, flow: Flow) -> bool:
+        """Replace an index that the hub has made the replica identity.  Returns whether it has changed the table."""
+        recorded, is_complete = self._own_indexes
+        if not self.db.settings.set_replica_identity or (is_complete and not recorded):
+            return False
+        parts = [table, *self.db.catalog.partitions(table)]
+        parts = [each for each in parts if each.oid in recorded or not (is_complete or each.primary_key)]
+        present = self.db.catalog.about_each([each.oid for each in parts], aspects.REPLICA_IDENTITY) if parts else []
+        parts = [part for part, rows in zip(parts, present, strict=True) if rows and rows[0][1].startswith("USING")]
+        if not parts or old_rows.obstacle(self.db, table, parts):
+            return False
+        try:
+            with Transaction(self.db) as transaction:  # the record changes only once nothing is in the way
+                transaction.query(f"{PATIENCE}; LOCK TABLE {', '.join(each.sql for each in parts)}")
+                self._note_identities(flow, {each.oid: "FULL" for each in parts if each.oid in recorded})
+                transaction.add(old_rows.statements(parts))
+        except errors.LockNotAvailable:
+            self.lacks_old_rows = True
+            return False
+        self.db.catalog.forget(table)
+        return True
+
+    @cached_property
+    def _own_indexes(self) -> tuple[set[int], bool]:
+        """The OIDs of the tables whose identity the hub has set to an index, and whether it has recorded them all."""
+        inventory = self.inventory()
+        noted = (each.former for each in inventory.objects() if each.kind == IDENTITY and each.former)
+        return {each["oid"] for each in noted if each["now"] != "FULL"}, inventory.is_complete()
 
     def _log_old_rows(self, table: Relation, flow: Flow) -> bool:
         """Return whether it has changed the table.  A busy table that is read already is tried again later."""
@@ -272,7 +306,7 @@ class Publication:
             return False
         keys, parts = sql.identifying_columns(flow, table.columns), (table, *self.db.catalog.partitions(table))
         lacking = (part for part in parts if lacks_identity(part, keys, is_keyless=flow.is_keyless))
-        self._note_identities(flow, {part.oid: identity_for(part, keys) for part in lacking})
+        self._note_identities(flow, {part.oid: identity_for(self.db, part, keys) for part in lacking})
         try:
             self.db.query(f"SET LOCAL lock_timeout = '2s'; {' '.join(fixes)}")
         except (errors.InsufficientPrivilege, errors.LockNotAvailable):
@@ -286,7 +320,7 @@ class Publication:
         earlier = {each.name: each.former for each in inventory.objects() if each.kind == IDENTITY and each.former}
         present = self.db.catalog.about_each(list(settings), aspects.REPLICA_IDENTITY)
         for (oid, setting), ((name, was),) in zip(settings.items(), present, strict=True):
-            if name in earlier and earlier[name]["now"] == was:
+            if name in earlier and was in (earlier[name]["now"], "NOTHING"):  # the latter: its index is gone
                 was = earlier[name]["was"]
             former = {"oid": oid, "was": was, "now": setting, "is_for_counters": is_for_counters}
             inventory.note(HubObject(IDENTITY, name, flow.resource, True, is_shared=True, former=former))

@@ -9,13 +9,14 @@ from crdtsync.hub.kit.hub_objects import HubObject, Inventory
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
+USAGE = state.ROOT + "inventory/systems/"  # + system: a `Usage`
 OBJECTS = state.ROOT + "inventory/objects/"  # + system/ and the `_name_of` a `HubObject`: that, as a dict
 OF_SYSTEM, OF_TABLE = "system/", "table/"
 
 
 class StoredInventory(Inventory):
     def __init__(self, store: State, system: str) -> None:
-        self._store, self._prefix = store, f"{OBJECTS}{system}/"
+        self._store, self._system, self._prefix = store, system, f"{OBJECTS}{system}/"
         self._noted: list[HubObject] = []  # by the last call, which a writer repeats for each batch
 
     def note(self, *objects: HubObject) -> None:
@@ -32,6 +33,9 @@ class StoredInventory(Inventory):
         names, self._noted = [_name_of(each) for each in objects], []
         stored = zip(names, self._store.rows.packed(self._prefix, names), strict=True)
         self._store.rows.delete_all(self._prefix + name for name, row in stored if row is not None)
+
+    def is_complete(self) -> bool:
+        return bool(self._store.rows.get(USAGE + self._system, {}).get("is_recorded", True))
 
     def objects(self) -> list[HubObject]:
         return self._listed(self._prefix)

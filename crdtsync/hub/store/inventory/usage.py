@@ -16,9 +16,9 @@ from crdtsync.hub.kit.hub_objects import Use
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.inventory import renames
+from crdtsync.hub.store.inventory.objects import USAGE
 from crdtsync.hub.store.state import State
 
-USAGE = state.ROOT + "inventory/systems/"  # + system: a `Usage`
 FILE = state.ROOT + "inventory/file"  # the absolute path of the file of the hub that has started last
 
 
