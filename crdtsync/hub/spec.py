@@ -532,6 +532,7 @@ class Addition(Struct):
     is_entity: bool = False  # otherwise it only completes an entity of the file, if that has one with this name
     ending: Ending | None = None  # then the entity is left out, even if the file has it
     replaces: list[str] = []  # the earlier entities of its table, which are left out too
+    beside: list[str] = []  # the systems in which it first fills a table beside theirs; see `renames.name_beside`
 
 
 class Alteration(Struct):

@@ -26,15 +26,16 @@ def wildcard_flows(document: Document) -> list[Document]:
 def merge(document: Document, additions: Sequence[Addition]) -> None:
     """Change the document of a valid file."""
     entities, successors = document.setdefault("entities", {}), _successors(additions)
+    rekeyed = _with_new_keys(entities, additions, successors)
     for name in [name for name in entities if name in successors]:
         _end(document, name, successors[name])
     for entity in entities.values() if successors else ():
-        entity.update(_with_successors(entity, successors))
+        entity.update(_with_successors(entity, successors, rekeyed))
     wildcards = wildcard_flows(document)
     used = [each for each in additions if (each.is_entity or each.entity in entities) and each.entity not in successors]
     names = {*entities, *(each.entity for each in used)}
     for addition in used:
-        keys = addition.keys | _with_successors(addition.keys, successors)
+        keys = addition.keys | _with_successors(addition.keys, successors, rekeyed)
         entities[addition.entity] = _completed(entities.get(addition.entity, {}), keys, names)
         for wildcard in wildcards:
             system = wildcard["system"]
@@ -50,6 +51,13 @@ def _successors(additions: Sequence[Addition]) -> dict[str, str]:
     for each in additions:
         found |= dict.fromkeys(each.replaces, each.entity if each.is_entity and not each.ending else "")
     return found
+
+
+def _with_new_keys(entities: Document, additions: Sequence[Addition], successors: dict[str, str]) -> list[str]:
+    """Return the entities whose successors have another key, which the references to them do not hold."""
+    keys = {each.entity: each.keys.get("key", "id") for each in additions}
+    keys |= {name: entity["key"] for name, entity in entities.items() if "key" in entity}
+    return [name for name, successor in successors.items() if successor and keys.get(name, "id") != keys[successor]]
 
 
 def _end(document: Document, name: str, successor: str) -> None:
@@ -79,7 +87,7 @@ def _replaced(names: list[str], old: str, new: str) -> list[str]:
     return list(dict.fromkeys(filter(None, (new if name == old else name for name in names))))
 
 
-def _with_successors(entity: Document, successors: dict[str, str]) -> Document:
+def _with_successors(entity: Document, successors: dict[str, str], rekeyed: list[str]) -> Document:
     """Return an entity's `foreign_keys`, in which one to an entity without a successor is no reference."""
 
     def parent(name: str | bool) -> str | bool:
@@ -93,7 +101,9 @@ def _with_successors(entity: Document, successors: dict[str, str]) -> Document:
         return old | {"entities": {kind: parent(name) for kind, name in old.get("entities", {}).items()}}
 
     references = entity.get("foreign_keys") if successors else None
-    return {"foreign_keys": {field: reference(each) for field, each in references.items()}} if references else {}
+    if not references:
+        return {}
+    return {"foreign_keys": {field: reference(each) for field, each in references.items() if each not in rekeyed}}
 
 
 def _completed(written: Document, added: Document, entities: set[str]) -> Document:

@@ -8,6 +8,7 @@ may use either name.
 from __future__ import annotations
 
 import dataclasses
+import zlib
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
@@ -64,8 +65,27 @@ def naming_of(flow: Flow, namings: Sequence[Naming]) -> Naming | None:
     return next((each for each in own if flow.first_resource in (each.first_resource, *each.resources)), None)
 
 
+def name_beside(resource: str, entity: str) -> str:
+    """Return the name under which a new copy of a table is filled.  Any hub takes it for a migration tool's."""
+    schema, dot, name = resource.rpartition(".")
+    return f"{schema}{dot}_{name.encode()[:40].decode(errors='ignore')}_{zlib.crc32(entity.encode()):014d}_new"
+
+
+def is_beside(flow: Flow) -> bool:
+    """Return whether the flow fills a new copy, which is yet to take the place of the old table."""
+    return bool(flow.first_names) and flow.resource == name_beside(flow.first_resource, flow.entity)
+
+
+def _namings_beside(config: HubConfig, stored: Sequence[Naming]) -> list[Naming]:
+    """A new copy starts as if its table had been renamed.  The switch is then a rename like any other."""
+    places = {(system, each.entity) for each in config.additions for system in each.beside}
+    flows = (each for each in config.flows if (each.system, each.entity) in places and not naming_of(each, stored))
+    return [Naming.of(flow).with_resource(name_beside(flow.resource, flow.entity)) for flow in flows]
+
+
 def with_namings(config: HubConfig, namings: Sequence[Naming]) -> HubConfig:
     """`config` has none yet.  Raises ConfigError."""
+    stored, namings = list(namings), [*namings, *_namings_beside(config, namings)]
     if not namings:
         return config
     by_entity: dict[str, list[Naming]] = {}
@@ -85,7 +105,7 @@ def with_namings(config: HubConfig, namings: Sequence[Naming]) -> HubConfig:
         flows.append(flow)
     _refuse_second_entities(config, flows)
     file = config.without_additions
-    return dataclasses.replace(config, entities=entities, flows=flows, namings=list(namings), original=file)
+    return dataclasses.replace(config, entities=entities, flows=flows, namings=stored, original=file)
 
 
 def _refuse_second_entities(config: HubConfig, flows: Sequence[Flow]) -> None:

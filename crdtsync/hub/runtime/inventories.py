@@ -11,6 +11,7 @@ from functools import partial
 
 from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.connectors.sql.switching import REPLACED
 from crdtsync.hub.kit.hub_objects import SEQUENCE
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.spec import HubConfig
@@ -58,5 +59,6 @@ def take_inventory(config: HubConfig, store: State, connector: Connector) -> Non
     needs, before = Needs(config.flows_of(system), usage), inventory.objects()
     found = {each.key: each for each in connector.hub_objects(usage.use) if each.kind != SEQUENCE}
     recorded = {each.key for each in before}
-    inventory.note(*(each for each in found.values() if each.key not in recorded))
+    lasting = (each for each in found.values() if REPLACED not in each.table)  # such a table is about to be dropped
+    inventory.note(*(each for each in lasting if each.key not in recorded))
     inventory.forget(*(each for each in before if each.key not in found and not needs.include(each)))

@@ -9,6 +9,7 @@ import pytest
 from crdtsync.hub.kit.catalogue import Column
 from crdtsync.hub.operations import actions, remembered, views
 from crdtsync.hub.rules.migrations.values import converted, survives
+from crdtsync.hub.schema.tables.recopying import preparation
 from crdtsync.hub.store import state
 from tests.hub.helpers import rows, until
 from tests.hub.kinds.conftest import database
@@ -303,30 +304,32 @@ def test_another_primary_key_follows_if_nothing_is_lost(site, kinds, options):
 
 
 @long
-def test_another_primary_key_is_a_question_if_the_copy_has_an_edit_that_the_source_lacks(site):
+def test_another_primary_key_keeps_the_policies_and_delivers_an_edit_that_the_source_lacks(site):
     source, target = start_with(site, SQLITE, "id int PRIMARY KEY, n int", "(1, 7), (2, 2)")
     site.edit("[entities.item]", '[entities.item]\nfields.n = { merge = "max" }')
     site.start()
     widen_key(source)
     until(lambda: "key" in waits_for(site))
     target.run("UPDATE item SET n = 3 WHERE id = 2")
-    assert "has not got: 1" in answer(site, "source")["reason"]
-    has(target, "SELECT id, place, n FROM item ORDER BY 1, 2", [(1, 1, 7), (1, 2, 50), (2, 1, 2)])
-    assert target.run(f"SELECT * FROM {saved_tables(target)[0]}") == [(1, 7), (2, 3)]
+    for each in (target, source):
+        has(each, "SELECT id, place, n FROM item ORDER BY 1, 2", [(1, 1, 7), (1, 2, 50), (2, 1, 3)])
+    assert not saved_tables(target)
     assert site.running.config.entities["item_2"].fields["n"].merge == "max"
     ends_well(site)
 
 
 @long
 @pytest.mark.parametrize("rule", ["NO ACTION", "CASCADE"])
-def test_a_table_that_waits_for_a_person_holds_only_the_tables_that_could_harm_or_need_its_rows(site, rule):
+def test_a_table_that_waits_for_a_person_holds_only_the_tables_that_could_harm_or_need_its_rows(
+    site, rule, monkeypatch
+):
+    monkeypatch.setattr(preparation, "_forgotten_rows", lambda *_: 1)
     columns = f"id int PRIMARY KEY, owner int, {REFERENCE}"
     tables = {"item": f"{columns} ON DELETE {rule}", "stock": columns, "tag": "id int PRIMARY KEY, n int"}
     source, target = site.prepare(SQLITE, TWO_WAY, *(f"CREATE TABLE {name} ({text})" for name, text in tables.items()))
     source.run("INSERT INTO customer VALUES (2, 'bob')", "INSERT INTO item VALUES (1, 2)")
     site.start()
     has(target, "SELECT id FROM item", [(1,)])
-    target.run("ALTER TABLE item ADD own text")
     widened = f"id int, place int, owner int, PRIMARY KEY (id, place), {REFERENCE} ON DELETE {rule}"
     rebuild(source, "item", widened, "id, 1, owner")
     until(lambda: questions(site), 60)
@@ -345,22 +348,28 @@ def test_a_table_that_waits_for_a_person_holds_only_the_tables_that_could_harm_o
 
 
 @long
-def test_a_copy_stays_while_another_has_a_question_about_the_new_key_and_other_tables_go_on(site, tmp_path):
+def test_a_copy_stays_while_another_has_a_question_about_the_new_key_and_other_tables_go_on(
+    site, tmp_path, monkeypatch
+):
     source, target = site.prepare(SQLITE, [], *(f"CREATE TABLE {name} (id int PRIMARY KEY, n int)" for name in TABLES))
     source.run(*(f"INSERT INTO {name} VALUES (1, 7), (2, 2)" for name in TABLES))
     third = SQLite(tmp_path / "third.db")
     assert init(tmp_path, source, third).code == 0
     site.start()
     has(third, "SELECT count(*) FROM item", [(2,)])
-    third.run("ALTER TABLE item ADD own text")
+    third.run("ALTER TABLE item ADD own text DEFAULT 'mine'")
+    monkeypatch.setattr(
+        preparation, "_forgotten_rows", lambda copies, flow: (copies.system, flow.entity) == ("third", "item")
+    )
     for name in TABLES:
         widen_key(source, name)
     for each in (target, third):
         has(each, "SELECT count(place) FROM stock", [(3,)])
         assert each.run("SELECT id, n FROM item") == [(1, 7), (2, 2)]
-    assert "only third has: own" in answer(site, "source")["reason"]
+    assert "Forgotten records" in answer(site, "source")["reason"]
     for each in (target, third):
         has(each, "SELECT count(place) FROM item", [(3,)])
+    assert third.run(f"SELECT count(own) FROM {saved_tables(third)[0]}") == [(2,)] and not saved_tables(target)
 
 
 @pytest.mark.parametrize(

@@ -139,11 +139,10 @@ def test_withdrawn_consent_reaches_the_rows_that_are_saved_for_a_new_key(site):
     site.edit('direction = "out"', 'direction = "out"\npurpose = "marketing"')
     site.start()
     has(target, "SELECT count(*) FROM item", [(4,)])
-    target.run("ALTER TABLE item ADD own text")  # so that a person is asked, and the rows are saved
+    target.run("ALTER TABLE item ADD own text DEFAULT 'mine'")  # so that the rows are saved
     rebuild(source, "item", "id int, agreed int, place int NOT NULL DEFAULT 1, PRIMARY KEY (id, place)", "*, 1")
     until(lambda: "key" in waits_for(site))
     source.run("UPDATE item SET agreed = 0 WHERE id = 2", "INSERT INTO item VALUES (1, 1, 2)")
-    answer(site, "source")
     has(target, "SELECT id, place FROM item ORDER BY 1, 2", [(1, 1), (1, 2), (3, 1), (4, 1)])
     (saved,) = saved_tables(target)
     has(target, f"SELECT id FROM {saved} ORDER BY 1", [(1,), (3,), (4,)])
@@ -158,6 +157,7 @@ def test_withdrawn_consent_reaches_the_rows_that_are_saved_for_a_new_key(site):
 @long
 def test_a_record_that_is_forgotten_while_its_table_waits_is_not_left_in_the_saved_rows(site):
     source, target = start_with(site, SQLITE, "id int PRIMARY KEY, n text", "(1, 'Lovelace'), (2, 'Hopper')")
+    target.run("ALTER TABLE item ADD own text DEFAULT 'mine'")  # so that the rows are saved
     widen_key(source)
     until(lambda: "key" in waits_for(site))
     assert "pending" in forget(site, "item", "2", wait=1).values()

@@ -27,6 +27,7 @@
 | `deferring`                                        | checks the foreign keys of rows that need each other       |
 | `locks`                                            | locks a delivery's rows, and gives way                     |
 | `multisets`                                        | writes to a table without a key                            |
+| `switching`                                        | puts a new copy of a table in its place                    |
 | `marks`                                            | tells the stream which writes are the hub's                |
 | `user_triggers`, `guards`, `replacement`           | read the application's triggers, and guard them            |
 | `services`                                         | where hosted services have the server's settings           |

@@ -25,12 +25,12 @@ def alter(db: Database, statements: Sequence[str], *, has_body: bool = False) ->
 
     `has_body`: the last creates a program.  MySQL would keep a semicolon after it as part of its text.
     """
-    with unavailable_on_error(), db.script_apart(ends_request=has_body) as run, _refused_on_error(db):
+    with unavailable_on_error(), db.script_apart(ends_request=has_body) as run, refused_on_error(db):
         run([SHORT_WAIT, *statements])
 
 
 @contextmanager
-def _refused_on_error(db: Database) -> Iterator[None]:
+def refused_on_error(db: Database) -> Iterator[None]:
     try:
         yield
     except pymysql.MySQLError as error:

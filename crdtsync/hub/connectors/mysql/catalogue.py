@@ -17,6 +17,7 @@ from crdtsync.hub.connectors.mysql.exact import writing
 from crdtsync.hub.connectors.mysql.exact.products import OF_MARIADB_ONLY, VECTOR_STAND_IN, has_vectors
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.sequences import MySQLSequences
+from crdtsync.hub.connectors.mysql.switching import MySQLSwitch
 from crdtsync.hub.connectors.mysql.tables import HOLDS_UTC, HOLDS_UUID, Relation
 from crdtsync.hub.connectors.mysql.tables import Column as TableColumn
 from crdtsync.hub.connectors.sql import ddl
@@ -361,6 +362,9 @@ class MySQLCatalogue(Catalogue):
     ) -> Identities:
         with unavailable_on_error():
             return migrations.identities(self._schema, self._stream_position(), tables, known, mark)
+
+    def switch(self) -> MySQLSwitch:
+        return MySQLSwitch(self, self._schema)
 
     def alterations(self) -> MySQLAlterations:
         with unavailable_on_error():

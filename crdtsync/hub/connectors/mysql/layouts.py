@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from crdtsync.hub.connectors.mysql import marks, table_maps
 from crdtsync.hub.connectors.mysql.cascades import Cascades
-from crdtsync.hub.connectors.mysql.migrations import Step, present_names
+from crdtsync.hub.connectors.mysql.migrations import Step, is_replaced, present_names
 from crdtsync.hub.connectors.mysql.row_events import TABLE_NUMBER, RowReader
 from crdtsync.hub.connectors.mysql.rows import Source
 from crdtsync.hub.connectors.mysql.table_maps import NAME_AT, Unreadable
@@ -48,7 +48,8 @@ class Layouts:
             return name
         tables = self._watch.schema.tables
         present = tables.name_of(present_names(self.steps, self._tally.done.count, tables.resource_of(name), ())[0])
-        return present if present in self._watch.names.values() or present in self._cascades.tables else name
+        matters = present in self._watch.names.values() or present in self._cascades.tables
+        return present if matters or is_replaced(present) else name
 
     def take(self, table_map: bytes) -> None:
         description = table_map[NAME_AT:]

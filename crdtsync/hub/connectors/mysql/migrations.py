@@ -20,6 +20,7 @@ from crdtsync.hub.connectors.mysql.gtids import GtidSet
 from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.transactions import BEGINNINGS, beginning_of
+from crdtsync.hub.connectors.sql.switching import REPLACED
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.migrations import Identities, TableIdentity
 
@@ -42,6 +43,11 @@ class Mark(Struct):
     steps: list[Step] = []
 
 
+def is_replaced(name: tuple[str, str] | None) -> bool:
+    """Return whether the hub has put a new copy in this table's place.  Its earlier rows are not that copy's."""
+    return name is not None and name[1].startswith(REPLACED)
+
+
 def steps_in(mark: Any) -> list[Step]:
     return msgspec.convert(mark, Mark).steps if mark else []
 
@@ -51,6 +57,8 @@ def present_names(steps: Sequence[Step], done: int, table: str, columns: Sequenc
     name, names = table, list(columns)
     for step in steps:
         if step.at > done and step.table == name:
+            if step.name.rpartition(".")[2].startswith(REPLACED):
+                return step.name, list(columns)
             if step.name != name and not step.is_followed:
                 return table, list(columns)
             name, names = step.name, [step.columns.get(each.lower(), each) for each in names]
@@ -122,4 +130,4 @@ def _steps(schema: Schema, done: GtidSet) -> Iterator[Step]:
                 done.add(beginning_of(event).gtid)
             elif event[KIND_AT] in (Kind.QUERY, Kind.QUERY_COMPRESSED) and not event.endswith(b"\0BEGIN"):
                 for table, name, columns in statements.renames_in(statements.statement_in(event)):
-                    yield Step(done.count, resource(table), resource(name), columns)
+                    yield Step(done.count, resource(table), resource(name), columns, is_replaced(name))

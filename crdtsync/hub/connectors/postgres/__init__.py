@@ -40,6 +40,8 @@
 | `locks`       | locks a delivery's rows, and gives way                    |
 | `cycles`      | writes rows that need each other in one statement         |
 | `multisets`   | writes to a table without a key                           |
+| `switching`   | puts a new copy of a table in its place                   |
+| `partitions`  | removes those that a model has given up                   |
 | `violations`  | finds the rows of a batch that a foreign key refuses      |
 | `names`       | refuses a row whose `regclass` or the like is unknown     |
 | `renames`     | changes keys in place                                     |

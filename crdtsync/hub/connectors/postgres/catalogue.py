@@ -10,7 +10,7 @@ from typing import Any
 
 from psycopg2.errors import InsufficientPrivilege
 
-from crdtsync.hub.connectors.postgres import details, guards, migrations, rules
+from crdtsync.hub.connectors.postgres import details, guards, migrations, partitions, rules
 from crdtsync.hub.connectors.postgres.alterations import PostgresAlterations
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.reader import aspects
@@ -19,6 +19,7 @@ from crdtsync.hub.connectors.postgres.schema import extensions, reading, rights
 from crdtsync.hub.connectors.postgres.schema.entries import PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter
 from crdtsync.hub.connectors.postgres.sequences import PostgresSequences
+from crdtsync.hub.connectors.postgres.switching import PostgresSwitch
 from crdtsync.hub.connectors.sql import ddl, literal, quote
 from crdtsync.hub.connectors.sql.closest import closest
 from crdtsync.hub.connectors.sql.formula_reader import NoCounterpart
@@ -222,6 +223,12 @@ class PostgresCatalogue(Catalogue):
     ) -> Identities:
         with unavailable_on_error():
             return Identities(migrations.identities(self._db, list(tables)))
+
+    def replace_partitions(self, old: Sequence[SchemaObject], new: Sequence[SchemaObject]) -> None:
+        partitions.replace_partitions(self._schema, old, new)
+
+    def switch(self) -> PostgresSwitch:
+        return PostgresSwitch(self, self._db, self._schema)
 
     def alterations(self) -> PostgresAlterations:
         return PostgresAlterations(self._db, self._schema, PostgresDialect(), self.table)

@@ -20,6 +20,7 @@ from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.definitions import drop_not_null, edit_definition
 from crdtsync.hub.connectors.sqlite.layout import ROW_ID, Layout, address_of, foreign_keys_of, layout_of
+from crdtsync.hub.connectors.sqlite.switching import SQLiteSwitch
 from crdtsync.hub.kit.catalogue import (
     OWN_PREFIXES,
     Catalogue,
@@ -178,6 +179,9 @@ class SQLiteCatalogue(Catalogue):
             return Identities({})
         with self._database.reading() as db:
             return Identities(migrations.identities(ChangeTable(db, self._system)))
+
+    def switch(self) -> SQLiteSwitch:
+        return SQLiteSwitch(self, self._database)
 
     def alterations(self) -> SQLiteAlterations:
         return SQLiteAlterations(self._database, self._dialect, self.table)

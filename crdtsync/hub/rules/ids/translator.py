@@ -157,6 +157,13 @@ class Translator(Connector):
             for page in pages:
                 yield dataclasses.replace(page, records={resource: next(events).data for resource in page.records})
 
+    def with_local_ids(self, flow: Flow, row: dict[str, Any]) -> dict[str, Any] | None:
+        """Return a row with the database's ids in place of the hub's keys, unless one of those has none."""
+        if not self._translates(flow):
+            return row
+        located = self._located(flow, [Write("", row, {}, {})])
+        return located[0].key_data if located else None
+
     def _located(self, flow: Flow, writes: Sequence[Write]) -> dict[int, Write]:
         return locate(self._tables.columns[flow.resource], flow, writes, self._loose, self._pairs)
 

@@ -20,7 +20,7 @@ from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
 from crdtsync.hub.kit.migrations import Migrating
-from crdtsync.hub.rules.migrations import outcomes, questions
+from crdtsync.hub.rules.migrations import outcomes, questions, recopies
 from crdtsync.hub.rules.migrations.changes import Change, Doubt, Kind, changes_between, match_columns, match_tables
 from crdtsync.hub.rules.migrations.documents import as_kept
 from crdtsync.hub.rules.migrations.holds import Hold, HoldReader, Holds, Question, load_holds, store_holds
@@ -338,12 +338,23 @@ class Tracker:
             elif flow.is_keyless and any(each.kind is Kind.COLUMN_DROPPED for each in changes):
                 look.gaps[flow.name] = f"The table {flow.resource} has no key, and has lost a column."
             _replace_naming(look.namings, flow, naming)
-            if hold := outcomes.hold_after(look.holds.held.get(flow.entity), old, new, flow, naming):
+            earlier = look.holds.held.get(flow.entity)
+            hold = self._hold_for_new_copy(earlier, flow, changes, new)
+            if hold := outcomes.hold_after(earlier, old, new, flow, naming) or hold:
                 look.held[flow.entity] = hold
         for change in changes:
             if change.kind in outcomes.FOLLOWED_FIRST:
                 parent = look.flows.get(change.name, ()) if change.kind is Kind.LOOSENED else ()
                 look.revised.update(flow.entity for flow in (*look.flows.get(old.name, ()), *parent))
+
+    def _hold_for_new_copy(
+        self, earlier: Hold | None, flow: Flow, changes: list[Change], new: TableModel
+    ) -> Hold | None:
+        is_held = earlier is not None and earlier.condition == conditions.NEW_COPY.name
+        is_needed = is_held or recopies.needs_new_copy(self._config, flow, changes, new.table)
+        if is_needed and recopies.can_be_copied_again(self._config, self._store, flow):
+            return Hold(conditions.NEW_COPY.name, new.name, "Its copies can be used meanwhile.")
+        return None
 
     def _fields_of_model(self, flow: Flow) -> list[str]:
         reader = self._config.model_of(flow)

@@ -4,11 +4,11 @@
 |---------------------------------------------------|----------------------------------------------------------------|
 | is missing for a while                            | ends.  Its records and its copies stay                         |
 | returns, and nobody has answered about its copies | goes on.  A person decides about the rows that the table lacks |
-| returns after an answer, or without the key       | gets a successor                                               |
-| is held, since its key is no longer unique        | gets a successor                                               |
+| returns after an answer, or without its key       | gets a successor                                               |
+| is held, since no copy can follow it in place     | gets a successor                                               |
 
 A *successor* is a new entity for the same table, with the policies of the old one and none of its records.  It begins
-once `schema/tables/` has taken the old copies away.
+once `schema/tables/` has taken the old copies away, or is ready to replace them.
 """
 
 from __future__ import annotations
@@ -22,17 +22,21 @@ from crdtsync.hub.config import added
 from crdtsync.hub.config.ids import is_local
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.records import flow_conflicts
-from crdtsync.hub.rules.migrations.holds import Holds
+from crdtsync.hub.rules.migrations.holds import Hold, Holds
+from crdtsync.hub.rules.migrations.recopies import policies_have_names
 from crdtsync.hub.schema.new_tables.proposal import Tables
 from crdtsync.hub.schema.tables.copies import SUCCESSIONS, is_own_table, successions
 from crdtsync.hub.schema.tables.erasures import row_key_of
 from crdtsync.hub.schema.tables.questions import load_cases
-from crdtsync.hub.spec import Addition, Ending, Field, Flow, HubConfig
+from crdtsync.hub.schema.tables.recopying.progress import Recopy, load_recopies
+from crdtsync.hub.spec import Addition, Ending, Flow, HubConfig
+from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.lifecycle import conditions
 
 QUIET_SECONDS = 3.0  # for which a new or returning table must not change
 VANISHED_SECONDS = 10.0  # for which a table may be missing or without its key, as in the middle of a migration
+REPLACING = (conditions.KEY.name, conditions.NEW_COPY.name)  # the holds that end with a successor
 
 
 class Endings:
@@ -53,9 +57,7 @@ class Endings:
         stored = added.stored_additions(store, system) or []
         replaced = {name for each in stored for name in each.replaces}
         self._ended = {each.entity: each.ending for each in stored if each.ending and each.entity not in replaced}
-        self._keyless = {
-            hold.table: entity for entity, hold in holds.held.items() if hold.condition == conditions.KEY.name
-        }
+        self._held = {entity: hold for entity, hold in holds.held.items() if hold.condition in REPLACING}
         present = {*tables, *(hold.table for hold in holds.held.values())}
         self._missing = {name: flow for name, flow in flows.items() if name not in present and flow.inbound}
         self.returned = {each.table: entity for entity, each in self._ended.items() if each.table in tables}
@@ -65,7 +67,7 @@ class Endings:
     @property
     def is_open(self) -> bool:
         """Whether more may become possible without another change of the tables."""
-        return bool(self._missing or self._keyless or self.returned)
+        return bool(self._missing or self._held or self.returned)
 
     # -- dropped and returning tables
 
@@ -91,7 +93,7 @@ class Endings:
             name,
             sql.key_columns(flow),
             copies={each.system: each.resource for each in own},
-            can_be_replaced=self._policies_have_names(flow),
+            can_be_replaced=policies_have_names(self._config, flow),
             row_keys={each.system: row_key_of(self._config, self._store, each) for each in own},
         )
 
@@ -127,8 +129,9 @@ class Endings:
         """Return the entities, by their tables."""
         returned = {name: entity for name, entity in self.returned.items() if self._needs_successor(entity)}
         found = {name: entity for name, entity in returned.items() if self._age(name) >= QUIET_SECONDS}
-        for name, entity in self._keyless.items():
-            if name in self._flows and name in self._tables and self._age(name) >= VANISHED_SECONDS:
+        for entity, hold in self._held.items():
+            name, is_announced = hold.table, entity in successions(self._store, self._system)  # before a restart
+            if name in self._flows and name in self._tables and (is_announced or self._age(name) >= _patience(hold)):
                 found |= {name: entity} if self._can_take_new_key(name) else {}
         return found
 
@@ -140,41 +143,36 @@ class Endings:
             for case in cases
             if (case.topic, case.entity) == ("table", entity)
         )
-        has_key = all(map(self._tables[ending.table].column, ending.key))
+        has_key = ending.key and all(map(self._tables[ending.table].column, ending.key))
         return ending.can_be_replaced and (is_answered or not has_key)
 
     def _can_take_new_key(self, name: str) -> bool:
         """Any other target would keep the records under their old keys."""
         flow, others = self._flows[name], self._others(self._flows[name].entity)
         is_copied = all(map(self._is_own, others)) and len(self._config.flows_about(flow.entity)) == len(others) + 1
-        is_free = not (flow.table_like or self._reference_to(flow.entity)) and self._policies_have_names(flow)
-        return bool(self._tables[name].keys) and is_copied and is_free
-
-    def _policies_have_names(self, flow: Flow) -> bool:
-        """Whether the file's policies would apply to a successor, which knows no renames or withheld columns."""
-        has_policies = any(replace(spec, type="") != Field() for spec in flow.fields.values())
-        namings = (each for each in self._config.namings if each.entity == flow.entity)
-        return not (has_policies and any(each.columns or each.later_fields for each in namings))
+        is_free = not (flow.table_like or self._reference_to(flow.entity)) and policies_have_names(self._config, flow)
+        gap = verifications.open_gap(self._store, flow.name)
+        awaits_key = gap and "restored" in gap.kinds and not (flow.is_keyless or self._tables[name].keys)  # of a dump
+        return is_copied and is_free and not awaits_key
 
     def announce(self, entities: list[str]) -> list[str]:
-        """Have the copies of these entities taken away.  Returns those whose copies are gone."""
+        """Have the copies of these entities prepared for a successor.  Returns those whose copies are ready."""
         if entities != successions(self._store, self._system):
             if entities:
                 self._store.rows.put(SUCCESSIONS + self._system, entities)
             else:
                 self._store.rows.delete(SUCCESSIONS + self._system)
-        return list(filter(self._are_copies_gone, entities))
+        return list(filter(self._are_copies_ready, entities))
 
-    def _are_copies_gone(self, entity: str) -> bool:
-        ending = self._ended.get(entity)
-        topic = "table" if ending else "key"
-        systems = ending.copies if ending else [flow.system for flow in self._others(entity)]
+    def _are_copies_ready(self, entity: str) -> bool:
+        if (ending := self._ended.get(entity)) is None:
+            return {flow.system for flow in self._others(entity)} <= {each.system for each in self._recopies([entity])}
         return all(
             any(
-                (case.topic, case.entity, case.is_done) == (topic, entity, True)
+                (case.topic, case.entity, case.is_done) == ("table", entity, True)
                 for case in load_cases(self._store, name)
             )
-            for name in systems
+            for name in ending.copies
             if self._config.flows_of(name)
         )
 
@@ -182,4 +180,22 @@ class Endings:
         """Return (system, table) for each."""
         ended = (self._ended[name].copies.items() for name in entities if name in self._ended)
         running = {(flow.system, flow.resource) for name in entities for flow in self._others(name)}
-        return running.union(*ended)
+        old = (
+            each
+            for each in load_recopies(self._store)
+            if (flow := each.flow_in(self._config)) and flow.entity in entities
+        )
+        return running.union(*ended, ((each.system, each.table) for each in old))
+
+    def with_old_tables(self, successor: Addition) -> Addition:
+        """Return it with the systems in which the table of its predecessor stays until the new copy is complete."""
+        systems = [each.system for each in self._recopies(successor.replaces[-1:]) if each.table]
+        return replace(successor, beside=successor.beside or systems)
+
+    def _recopies(self, entities: list[str]) -> list[Recopy]:
+        return [each for each in load_recopies(self._store) if each.ready_for in entities and not each.is_switched]
+
+
+def _patience(hold: Hold) -> float:
+    """A key that is missing may yet return."""
+    return VANISHED_SECONDS if hold.condition == conditions.KEY.name else QUIET_SECONDS

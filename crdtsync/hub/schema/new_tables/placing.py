@@ -79,6 +79,14 @@ class Placer:
                 yield table, f"In {system}, {flow.resource} is the table of the entity {flow.entity}."
             elif not (placement.exists or may_create):
                 yield table, f"It follows once {system} has it too, so run the migration there."
+            elif not placement.exists and self._is_partition(system, placement.resource):
+                yield table, f"It follows once {placement.resource} is no longer a partition in {system}."
+
+    def _is_partition(self, system: str, unlisted: str) -> bool:
+        """Rows that were written to a partition would be new rows of its parent, and would return to the source."""
+        if self._config.systems[system].type != "postgres" or (system, unlisted) in self._leaving:
+            return False
+        return self._connect(system).catalogue().table(unlisted) is not None
 
 
 def flow_keys(placement: Placement) -> Document:

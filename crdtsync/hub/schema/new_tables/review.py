@@ -12,10 +12,11 @@ from contextlib import ExitStack, closing
 from typing import NamedTuple
 
 from crdtsync.hub.config import added
+from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.rules.identity.checks import known_connector
-from crdtsync.hub.rules.migrations.holds import load_holds
+from crdtsync.hub.rules.migrations.holds import Holds, load_holds
 from crdtsync.hub.rules.migrations.models import load_models
 from crdtsync.hub.schema.new_tables.endings import QUIET_SECONDS, Endings
 from crdtsync.hub.schema.new_tables.placing import IsQuiet
@@ -70,10 +71,10 @@ class Review:
         endings = Endings(self._config, self._store, self._system, self._tables, later.flows, holds, age)
         new = [table for table in new if table.name not in endings.returned]
         renamed = {table.name: why for table in new if (why := self._renaming(formers.get(table.name, "")))}
-        held = self._while_paused(new) | renamed
+        held = self._while_paused(new) | self._children_of_old_tables(new, holds) | renamed
         held |= dict.fromkeys(endings.returned, "It has been dropped before, and follows once its copies are ready.")
         proposal, is_succession = self._successors(endings)
-        additions = proposal.additions
+        additions = list(map(endings.with_old_tables, proposal.additions))
         if not is_succession:
             refusals = proposal.warnings
             proposal = later.propose([table for table in new if table.name not in held], held, new_columns, is_quiet)
@@ -116,6 +117,15 @@ class Review:
         if former and (former in self._later.known or not is_covered):
             return f"It seems to be {former} under a new name, which is left out. To copy it, give it an entity."
         return ""
+
+    def _children_of_old_tables(self, new: list[TableDefinition], holds: Holds) -> dict[str, str]:
+        """A table that came before the new copy of its parent would not get its foreign key."""
+        entities = {*holds.held, *(flow.entity for flow in self._config.flows if is_beside(flow))}
+        parents = {name for name, flow in self._later.flows.items() if flow.entity in entities}
+        pairs = ((table.name, key.table) for table in new for key in table.foreign_keys if key.table in parents)
+        return {
+            child: f"It follows once the copies of {parent} have followed their migration." for child, parent in pairs
+        }
 
     def _while_paused(self, new: list[TableDefinition]) -> dict[str, str]:
         """A new flow would not be paused like the others of its system."""

@@ -26,8 +26,9 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `dropped_objects`  | drops the views, functions and types that a model has dropped    |
 | `drop_answers`     | whether `follow_drops` or an earlier answer covers a drop        |
 | `conversions`      | follows a narrower or another type                               |
-| `new_keys`         | takes a copy away whose model has another primary key            |
-| `questions`        | asks a person before those four lose data                        |
+| `recopying/`       | copies a table again if it cannot follow in place                |
+| `partitions`       | removes the partitions that a model has given up                 |
+| `questions`        | asks a person before a copy loses data                           |
 | `copies`           | what they share during a look                                    |
 | `refusals`         | turns what a database refuses into warnings                      |
 | `retries`          | when a refused object or key is tried again                      |

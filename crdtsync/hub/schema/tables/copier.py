@@ -151,6 +151,10 @@ class Copier:
     def note_rename(self, table: str, column: str, name: str) -> None:
         self._copied.note_rename(table, column, name)
 
+    def listings(self) -> tuple[dict[ObjectId, SchemaObject], dict[ObjectId, SchemaObject], Copied]:
+        """Return the objects of the model and of the copy, as of the last `refresh`, and what the hub has copied."""
+        return self._model.objects, self._target.objects, self._copied
+
     def columns_beyond(self, tables: Mapping[str, TableDefinition]) -> set[ObjectId]:
         """The columns that the model has gained since these of its tables were read."""
         ids = (id for id in self._model.objects if id.kind == "column" and id.table in tables)

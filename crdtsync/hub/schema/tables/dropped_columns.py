@@ -6,7 +6,8 @@ A column that the model gets under the name of a kept one is another column.  Th
 own, so that they are neither lost nor taken for new ones.
 
 The rows of a table without a key are known by their values, so a drop turns them into other rows.  One whose deletion
-was still on its way would stay, and pass for an insert.  Such a copy keeps the column until it has caught up.
+was still on its way would stay, and pass for an insert.  If such a table cannot be copied again, as when it also goes
+to a queue, the copy keeps the column until it has caught up.
 """
 
 from __future__ import annotations

@@ -96,7 +96,7 @@ def _ask(copies: Copies, case: Case, table: TableDefinition) -> None:
 
 def drop(copies: Copies, case: Case, name: str, saved_as: str = "") -> None:
     """Drop a table of the hub's.  Rows that still have the case's digest need no saving.  Raises SchemaRefused."""
-    _drop_references_to(copies, name)
+    drop_references_to(copies, name)
     copies.alterations.drop_table(name, saved_as, case.detail)
     copies.catalogue.forget()
     _forget_model(copies, name)
@@ -118,7 +118,7 @@ def _forget_model(copies: Copies, name: str) -> None:
         store_models(store, copies.system, {name: model}, {})
 
 
-def _drop_references_to(copies: Copies, name: str) -> None:
+def drop_references_to(copies: Copies, name: str) -> None:
     """The hub's other tables get theirs back if their models have them."""
     config, store = copies.pipeline.config, copies.pipeline.state
     own = {flow.resource: flow for flow in config.flows_of(copies.system) if copies.is_own(flow)}

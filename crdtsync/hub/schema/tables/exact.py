@@ -9,10 +9,11 @@ from functools import partial
 import msgspec
 
 from crdtsync.hub.kit.catalogue import ObjectId
+from crdtsync.hub.schema.tables import partitions
 from crdtsync.hub.schema.tables.awaited_keys import may_await_unique_keys
 from crdtsync.hub.schema.tables.choice import Scope
 from crdtsync.hub.schema.tables.completion import Completion
-from crdtsync.hub.schema.tables.copier import Copier
+from crdtsync.hub.schema.tables.copier import Copied, Copier
 from crdtsync.hub.schema.tables.creation import large_tables, note_creation
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.look import Look
@@ -31,6 +32,9 @@ class ExactCopies:
         if Known.load(self._store, flow).is_exact:
             copier = self.copiers.get(flow.table_like) or Copier(self._store, self._system, flow.table_like)
             copier.note_rename(flow.resource, column, name)
+
+    def copied_from(self, model: str) -> Copied:
+        return self.copiers[model].listings()[2] if model in self.copiers else Copied(self._store, self._system, model)
 
     def copy(self, look: Look) -> None:
         """Create and alter the objects.  This sets `look.exact`, and brings `look.tables` up to date."""
@@ -69,6 +73,7 @@ class ExactCopies:
             changed = scope.exact.intersection(id.table for id in made)
             look.read_again([scope.likenesses[name].flow for name in sorted(changed)])
             look.note_schema_change()
+        partitions.follow(look, copier, scope.exact, made)
         for each in missing:
             id = ObjectId.of_table(each.model.name)
             if each.flow.resource not in tables and not copier.is_coming(id):

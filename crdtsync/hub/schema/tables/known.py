@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 from msgspec import Struct
 
+from crdtsync.hub.rules.migrations.recopies import table_row_key
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 
@@ -29,12 +29,8 @@ class Known(Struct):
 
     @classmethod
     def load(cls, store: State, flow: Flow) -> Known:
-        return msgspec.convert(store.rows.get(_row_key(flow), {}), cls)
+        return msgspec.convert(store.rows.get(table_row_key(flow), {}), cls)
 
     def save(self, store: State, flow: Flow) -> None:
         if self != self.load(store, flow):
-            store.rows.put(_row_key(flow), msgspec.to_builtins(self))
-
-
-def _row_key(flow: Flow) -> str:
-    return state.TABLES + state.digest(flow.name, flow.first_resource)
+            store.rows.put(table_row_key(flow), msgspec.to_builtins(self))

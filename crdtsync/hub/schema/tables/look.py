@@ -25,6 +25,7 @@ class Look:
     keys: Keys
     tables: dict[str, TableDefinition] = field(default_factory=dict)  # those that exist, by their resource
     wanted: list[Flow] = field(default_factory=list)  # the flows that have a model and are not paused
+    beside: list[Flow] = field(default_factory=list)  # likewise, those that fill a new copy; see `recopying/`
     likenesses: list[Likeness] = field(default_factory=list)  # of the tables that may be created or altered now
     followed: list[Likeness] = field(default_factory=list)  # of those whose columns and keys this look compares
     exact: set[str] = field(default_factory=set)  # the flows whose tables are exact copies, or soon will be

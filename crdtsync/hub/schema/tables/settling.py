@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from crdtsync.hub.config.renames import stored_namings
 from crdtsync.hub.rules.migrations.holds import HoldReader
+from crdtsync.hub.rules.migrations.recopies import may_get_hold
 from crdtsync.hub.schema.tables import dropped_tables
 from crdtsync.hub.schema.tables.look import Look
 from crdtsync.hub.schema.tables.renaming import Renames, is_unnoted
@@ -18,7 +19,7 @@ class Settling:
 
     def find_due_revisions(self, look: Look) -> None:
         followed = self._holds.of(self._system).followed
-        for flow in look.wanted:
+        for flow in (*look.wanted, *look.beside):
             revision = self._holds.of(flow.table_like).revisions.get(flow.entity, 0)
             if revision > followed.get(flow.entity, 0):
                 look.revisions[flow.entity] = revision
@@ -34,7 +35,8 @@ class Settling:
         for flow, likeness in zip(flows, look.models.likenesses(flows), strict=True):
             reader, table = config.model_of(flow), tables.get(flow.resource)
             assert reader is not None
-            is_held = any(flow.entity in self._holds.of(name).held for name in (flow.system, flow.table_like))
+            is_held = likeness is not None and may_get_hold(config, look.store, reader, likeness.model)
+            is_held |= any(flow.entity in self._holds.of(name).held for name in (flow.system, flow.table_like))
             is_unknown = is_unnoted(look.store, reader, likeness.model if likeness else None)
             is_unknown |= look.reader.is_unnoted(flow, table) and (table is not None or renames.is_due(flow))
             if is_held or is_unknown or is_outdated or (likeness and renames.follow(likeness, table)):

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
+from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.rules.migrations.holds import HoldReader
 from crdtsync.hub.schema.tables import columns, declared, dropped_columns, dropped_tables, rights
@@ -19,9 +21,9 @@ from crdtsync.hub.schema.tables.keys import Keys
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.look import Look
 from crdtsync.hub.schema.tables.models import Models
-from crdtsync.hub.schema.tables.new_keys import NewKeys
 from crdtsync.hub.schema.tables.present import PresentTables
 from crdtsync.hub.schema.tables.questions import Cases
+from crdtsync.hub.schema.tables.recopying import preparation, switching
 from crdtsync.hub.schema.tables.redeliveries import Redeliveries
 from crdtsync.hub.schema.tables.sequences import interleave_new_tables
 from crdtsync.hub.schema.tables.settling import Settling
@@ -47,16 +49,17 @@ class LookSteps:
         self.retained = RetainedTables(pipeline, worker, system)
         self._settling = Settling(self.holds, system, self.exact.before_rename)
         self._conversions = Conversions(self.models.fitted)
-        self._new_keys = NewKeys(lambda flow: (self.models.likeness(flow), self.models.catalogue(flow)))
 
     def in_order(self) -> list[Callable[[Look], None]]:
         return [
             self._take_answers,
+            switching.conclude,
             self._follow_dropped_tables,
             self._create_declared_tables,
             self._read_tables,
             self._settling.find_due_revisions,
             self._settling.find_settled,
+            preparation.prepare,
             self._make_room,
             self._loosen_keys,
             rights.create_file,
@@ -68,6 +71,7 @@ class LookSteps:
             self._follow_rules,
             self._follow_dropped_columns,
             self._ask,
+            partial(switching.advance, self.exact),
             self._publish,
         ]
 
@@ -103,11 +107,11 @@ class LookSteps:
         existing = (flow for flow in self._flows if flow.resource in look.tables)
         if not self.has_begun and any(Known.load(look.store, flow).copied for flow in existing):
             self.begin()
-        look.wanted = [flow for flow in self._flows if flow.table_like and not look.store.is_paused(flow.name)]
+        for flow in (each for each in self._flows if each.table_like and not look.store.is_paused(each.name)):
+            (look.beside if is_beside(flow) else look.wanted).append(flow)
 
     def _make_room(self, look: Look) -> None:
-        """Take away what a model's new columns and keys replace."""
-        self._new_keys.follow(look.copies, look.wanted)
+        """Take away what a model's new columns replace."""
         for each in look.present():
             dropped_columns.make_room(look.copies, each, look.tables[each.flow.resource])
         look.is_outdated = look.take_alterations()

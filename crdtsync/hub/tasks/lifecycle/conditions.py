@@ -207,6 +207,7 @@ RENAME = _define(
     None,
     Phase.NEEDS_PERSON,
 )
+NEW_COPY = _define("new copy", "The table {subject} is about to be copied again.", Awaited.SYSTEM, 15 * MINUTE)
 KEY = _define(
     "key", "The flow's key no longer tells the rows of {subject} apart.", Awaited.PERSON, None, Phase.NEEDS_PERSON
 )

@@ -215,7 +215,7 @@ class SchemaWriter:
 
     def _rebuild_around(self, present: PostgresObject, change: list[str]) -> None:
         """Take the views and triggers that use an object out of the way of its change, and put them back."""
-        gone = _dependants(reading.read_objects(self._db), {present.id}, REBUILT_KINDS)
+        gone = dependants(reading.read_objects(self._db), {present.id}, REBUILT_KINDS)
         with self._transaction() as transaction:
             self._run(transaction, self._keeping_grants([present, *gone], _around(gone, change)))
 
@@ -226,7 +226,7 @@ class SchemaWriter:
             if any((each.id, each.statements) == (wanted.id, wanted.statements) for each in objects):
                 return
             columns = dropping.columns_of_type(wanted, objects)
-            gone = _dependants(objects, {wanted.id, *(each.id for each, _ in columns)}, USERS_OF_ENUMS)
+            gone = dependants(objects, {wanted.id, *(each.id for each, _ in columns)}, USERS_OF_ENUMS)
             statements = self._keeping_grants(gone, _around(gone, dropping.enum_replacement(wanted, columns)))
             with self._transaction() as transaction:
                 self._run(transaction, [*dropping.enum_trial(wanted, columns), *statements])
@@ -264,7 +264,7 @@ class SchemaWriter:
             self._run(transaction, [*moving, *self._closing([wanted])])
 
 
-def _dependants(objects: list[PostgresObject], changed: set[ObjectId], kinds: Sequence[str]) -> list[PostgresObject]:
+def dependants(objects: list[PostgresObject], changed: set[ObjectId], kinds: Sequence[str]) -> list[PostgresObject]:
     """Return the objects of these kinds that need a `changed` one, and all that needs those, in order."""
     found: dict[ObjectId, PostgresObject] = {}
     more = [each for each in objects if each.id.kind in kinds and not changed.isdisjoint(each.needs)]

@@ -1,0 +1,135 @@
+"""Puts a new copy of a table in the old one's place.  See `connectors/sql/switching.py`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+from crdtsync.hub.connectors.postgres import rules, values
+from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
+from crdtsync.hub.connectors.postgres.own_rights import closed
+from crdtsync.hub.connectors.postgres.relations import table_name, tree_sql
+from crdtsync.hub.connectors.postgres.schema import reading
+from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, PostgresObject
+from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter, dependants
+from crdtsync.hub.connectors.postgres.whole_rows import PostgresRows
+from crdtsync.hub.connectors.sql import quoted
+from crdtsync.hub.connectors.sql.dialect import SqlRows
+from crdtsync.hub.connectors.sql.switching import REPLACED, Exchange, Switch
+from crdtsync.hub.connectors.sql.tables import Table
+from crdtsync.hub.kit.alterations import alterations_of
+from crdtsync.hub.kit.catalogue import Catalogue, ObjectId, SchemaObject, SchemaRefused, TableDefinition
+from crdtsync.hub.spec import Flow
+
+VIEWS = ("view", "materialized view")
+BOUND_KINDS = (*VIEWS, "policy", "rule", "function")  # these would stay with the old table
+LATE_KINDS = (*GUARDED_KINDS, "ownership of the sequence")
+# The partitions, indexes and identity sequences of a table, whose names no other relation of their schema can have.
+BELONGINGS = f"""
+    WITH parts AS ({tree_sql("%s::regclass::oid")})
+    SELECT oid, oid::regclass::text, quote_ident(relname) FROM pg_class WHERE oid IN (
+        SELECT oid FROM parts WHERE joined != ''
+        UNION SELECT indexrelid FROM pg_index JOIN parts ON indrelid = parts.oid
+        UNION SELECT seqrelid FROM pg_sequence JOIN pg_depend ON (objid, deptype) = (seqrelid, 'i')
+            JOIN parts ON refobjid = parts.oid)"""
+# The statements that give the first relation the grants of the second, and of its columns.
+GRANTS = """
+    SELECT format('GRANT %%s %%s ON %%s TO %%s%%s', privilege_type, part, %s::text,
+        CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
+        CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END)
+    FROM pg_class c, LATERAL (
+        SELECT '', relacl UNION ALL
+        SELECT format('(%%I)', attname), attacl FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped
+    ) lists (part, list), aclexplode(list)
+    WHERE c.oid = %s::regclass AND grantee != relowner"""
+SEQUENCES = """
+    SELECT attname, pg_get_serial_sequence(attrelid::regclass::text, attname) FROM pg_attribute
+    WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped"""
+CONTINUING = """
+    SELECT setval(seqrelid, earlier)
+    FROM pg_sequence_last_value(%s) earlier, pg_sequence_last_value(%s) later, pg_sequence
+    WHERE seqrelid = %s::regclass AND earlier BETWEEN coalesce(later, seqmin) AND seqmax"""
+
+
+class PostgresSwitch(Switch):
+    def __init__(self, catalogue: Catalogue, db: Database, writer: SchemaWriter) -> None:
+        super().__init__(catalogue, lambda: PostgresRows(db, ()))
+        self._db, self._writer, self._alterations = db, writer, alterations_of(catalogue)
+
+    def create_beside(self, old: str, new: str, objects: Sequence[SchemaObject]) -> None:
+        """The model's statements have the old table's names, so that steps aside within the transaction."""
+        table, *others = (each for each in objects if each.id.kind not in LATE_KINDS)
+        names = set(re.findall(reading.NAME, " ".join(text for each in objects for text in each.statements)))
+        with self._writer.one_change():
+            self._run(f"ALTER TABLE {table_name(old)} RENAME TO {REPLACED}")
+            for oid, relation, name in self._db.query(BELONGINGS, rules.beside(old, REPLACED)):
+                if name in names:
+                    self._run(f"ALTER TABLE {relation} RENAME TO {REPLACED}{oid}")
+            self._writer.create(table)
+            for each in others:
+                with suppress(SchemaRefused):  # the copier tries it again after the switch, and warns
+                    self._writer.create(each)
+            self._alterations.rename_table(table.id.name, new)
+            self._run(closed("SELECT", table_name(new)))
+            self._run(f"ALTER TABLE {rules.beside(old, REPLACED)} RENAME TO {quoted([old.rpartition('.')[2]])}")
+
+    def exchange(self, tables: Exchange) -> None:
+        """The old table can be read until its edits have been repeated.  The new one gets exactly its grants."""
+        old, new = table_name(tables.old), table_name(tables.new)
+        with unavailable_on_error():
+            objects = reading.read_objects(self._db)
+            own = {each.id for each in objects if each.id.table == tables.old}
+            indexes = [each.drop for each in objects if each.id in own and each.id.kind == "index" and each.drop]
+            bound = dependants(objects, own, BOUND_KINDS)
+            heirs = {old: table_name(tables.final)} | {e.id.name: e.id.name for e in bound if e.id.kind in VIEWS}
+            grants = [text for name, heir in heirs.items() for (text,) in self._db.query(GRANTS, heir, name)]
+        with self._writer.one_change():
+            self._run(f"LOCK TABLE {new}", f"LOCK TABLE {old} IN EXCLUSIVE MODE")
+            self._continue_sequences(old, new)
+            tables.before()
+            self._run(f"LOCK TABLE {old}", *(each.drop for each in reversed(bound) if each.drop), *indexes)
+            self._alterations.rename_table(tables.old, tables.replaced)
+            self._alterations.rename_table(tables.new, tables.final)
+            for each in bound:
+                with suppress(*[SchemaRefused] * (each.id in tables.model)):  # the copier sees to the model's
+                    self._writer.create(tables.model.get(each.id, each))
+            tables.after()
+            for grant in (*(closed("SELECT", heir) for heir in heirs.values()), *grants):
+                with suppress(SchemaRefused):  # its column or its view is gone
+                    self._run(grant)
+
+    def _continue_sequences(self, old: str, new: str) -> None:
+        """The application has used the numbers of the old table's sequences."""
+        earlier, later = (dict(self._db.query(SEQUENCES, table)) for table in (old, new))
+        for column, sequence in later.items():
+            if sequence and earlier.get(column):
+                self._db.query(CONTINUING, earlier[column], sequence, sequence)
+
+    def take_baseline(self, flow: Flow, name: str) -> None:
+        """A publication for all tables would have it too."""
+        with self._writer.one_change():
+            super().take_baseline(flow, name)
+            self._run(closed(f"ALTER TABLE {table_name(name)} REPLICA IDENTITY FULL", table_name(name)))
+
+    def create_closest(self, table: TableDefinition) -> None:
+        with self._writer.one_change():
+            super().create_closest(table)
+            self._run(closed("SELECT", table_name(table.name)))
+
+    def digest_of(self, db: SqlRows[Any], table: Table, columns: Sequence[str]) -> str:
+        return f"encode(sha224(convert_to(ROW({quoted(columns)})::text, getdatabaseencoding())), 'hex')"
+
+    def _run(self, *statements: str) -> None:
+        self._writer.create(PostgresObject(ObjectId("alteration", ""), statements))
+
+    def _in_sql(self, resource: str) -> str:
+        return table_name(resource)
+
+    def _written(self, db: SqlRows[Any], table: Any, name: str, value: Any) -> str:
+        if value is None or name in db.json_columns(table):
+            return db.written_literal(table, name, value)
+        column = table.columns[name]
+        record = values.dumps({"value": values.json_input(value, column.parser)}).decode()
+        return f"(SELECT value FROM json_to_record({self._db.literal(record)}) given (value {column.type}))"

@@ -1,0 +1,136 @@
+"""What a database offers so that a table can be copied again beside itself; see `schema/tables/recopying/`.
+
+The *baseline* is a table with the rows that the old table would have without the edits that its source lacks.  So the
+difference between the two is exactly those edits, whenever they were made.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any, Protocol, runtime_checkable
+
+from crdtsync.hub.connector import Notes, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.sql.dialect import SqlRows
+from crdtsync.hub.connectors.sql.multisets import Multiset
+from crdtsync.hub.connectors.sql.tables import Table
+from crdtsync.hub.kit.catalogue import Catalogue, ObjectId, SchemaObject, SchemaRefused, TableDefinition
+from crdtsync.hub.spec import Flow
+
+REPLACED = "crdtsync_replaced_"  # begins the name of an old table from the switch until it is dropped
+
+
+@dataclass
+class Exchange:
+    """The table `old` gets the name `replaced`, and `new` the name `final`.  All four are resources."""
+
+    old: str
+    replaced: str
+    new: str
+    final: str
+    statement: str  # that has created the model, if the new table is an exact copy
+    model: Mapping[ObjectId, SchemaObject]  # likewise, the objects of the model's schema
+    before: Callable[[], None]  # runs when nobody can write to the old table any more
+    after: Callable[[], None]  # runs when the tables have their names
+
+
+class Switch(ABC):
+    """Each method may raise SchemaRefused and Unavailable."""
+
+    is_transactional = True  # an exchange takes effect together with what it calls, or not at all
+
+    def __init__(self, catalogue: Catalogue, rows: Callable[[], SqlRows[Any]]) -> None:
+        self._catalogue, self.rows = catalogue, rows
+
+    @abstractmethod
+    def create_beside(self, old: str, new: str, objects: Sequence[SchemaObject]) -> None:
+        """Create a model's table, which is the first of its `objects`, as `new`, without foreign keys and triggers."""
+
+    def create_closest(self, table: TableDefinition) -> None:
+        """Create a new table that is no exact copy."""
+        self._catalogue.create_tables([replace(table, foreign_keys=())])
+
+    @abstractmethod
+    def exchange(self, tables: Exchange) -> None:
+        """Give the new table the old one's place.  No foreign key may refer to either."""
+
+    @abstractmethod
+    def digest_of(self, db: SqlRows[Any], table: Table, columns: Sequence[str]) -> str:
+        """Return the SQL of a short text that changes with any value of these columns."""
+
+    @abstractmethod
+    def _run(self, *statements: str) -> None:
+        """Run statements that change the schema."""
+
+    @abstractmethod
+    def _in_sql(self, resource: str) -> str: ...
+
+    def carried(self, db: SqlRows[Any], value: Any, old: tuple[Table, str], new: tuple[Table, str]) -> str:
+        """Return the SQL that gives a column of the new table a value which was read from one of the old."""
+        return db.literal(*new, value)
+
+    def _written(self, db: SqlRows[Any], table: Table, name: str, value: Any) -> str:
+        return db.written_literal(table, name, value)
+
+    def _key_values(self, table: Any, key: dict[str, str]) -> dict[str, Any]:
+        return key
+
+    # -- the baseline
+
+    def baseline_of(self, old: Table, name: str) -> Table:
+        """It is described by the old table, whose declared types it may not have."""
+        return replace(old, sql=self._in_sql(name), rows=self._in_sql(name))
+
+    def take_baseline(self, flow: Flow, name: str) -> None:
+        """Copy the present rows of a flow's table."""
+        table, rows = self._in_sql(name), self._in_sql(flow.resource)
+        self._run(f"DROP TABLE IF EXISTS {table}", f"CREATE TABLE {table} AS SELECT * FROM {rows}")
+        with (db := self.rows()).session():
+            key = db.table_of(flow.resource).quoted(sql.key_columns(flow))
+        if key:
+            with suppress(SchemaRefused):  # it only saves time
+                self._run(f"CREATE INDEX {name.rpartition('.')[2]}_key ON {table} ({key})")
+
+    def write_baseline(self, flow: Flow, name: str, writes: Sequence[Write]) -> None:
+        """Apply writes of the flow, with the database's own ids, to the baseline.  Raises Refused."""
+        with (db := self.rows()).attempt(flow):
+            table = self.baseline_of(db.table_of(flow.resource), name)
+
+            def insert(rows: Iterable[tuple[int, dict[str, Any]]]) -> None:
+                db.run([insertion(db, table, self._literals(db, table, row)) for _, row in rows])
+
+            if flow.is_keyless:
+                Multiset(db, flow, Notes(), table).write(dict(enumerate(writes)), insert)
+                return
+            keys, found = sql.key_columns(flow), dict(db.find(flow, table, writes))
+            for index, row in found.items():
+                where = db.any_of(table, keys, [[row[place] for place in table.places(keys)]])
+                if writes[index].deleted:
+                    db.run([f"DELETE FROM {table.rows} WHERE {where}"])
+                elif values := self._literals(db, table, writes[index].changed):
+                    db.run([updating(table, values, where)])
+            missing = ((at, each) for at, each in enumerate(writes) if not (at in found or each.deleted))
+            insert((at, each.data | self._key_values(table, each.key_data)) for at, each in missing)
+
+    def _literals(self, db: SqlRows[Any], table: Table, row: Mapping[str, Any]) -> dict[str, str]:
+        names = (name for name, column in table.columns.items() if name in row and not column.generated)
+        return {name: self._written(db, table, name, row[name]) for name in names}
+
+
+def insertion(db: SqlRows[Any], table: Table, values: Mapping[str, str]) -> str:
+    return f"INSERT INTO {table.sql} ({table.quoted(values)}) {db.insert_option} VALUES ({', '.join(values.values())})"
+
+
+def updating(table: Table, values: Mapping[str, str], where: str) -> str:
+    assignments = ", ".join(f"{table.quote(name)} = {value}" for name, value in values.items())
+    return f"UPDATE {table.rows} SET {assignments} WHERE {where}"
+
+
+@runtime_checkable
+class CanSwitch(Protocol):
+    """The catalogue of a database has this, and that of a lake has not."""
+
+    def switch(self) -> Switch: ...

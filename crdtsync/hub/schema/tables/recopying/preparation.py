@@ -1,0 +1,183 @@
+"""Gets a copy ready for the successor of its entity, while the old records can still say what it would lose."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from crdtsync.hub.config.ids import is_local
+from crdtsync.hub.config.renames import is_beside
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.sql.switching import CanSwitch
+from crdtsync.hub.kit.alterations import alterations_of
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.kit.effects import Effect
+from crdtsync.hub.kit.sentences import listed
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.operations.reading import record_keys
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations.values import survives
+from crdtsync.hub.schema.tables import dropped_tables
+from crdtsync.hub.schema.tables.copies import Copies, successions
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.likeness import Likeness
+from crdtsync.hub.schema.tables.look import Look
+from crdtsync.hub.schema.tables.recopying.progress import Recopy, load_recopies
+from crdtsync.hub.schema.tables.recopying.undelivered import Undelivered
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import verifications
+
+KEYS_AT_ONCE = 1000
+GAP_SECONDS = 30.0  # for which it waits until a verification has found the edits that the copy's log lacks
+
+
+def prepare(look: Look) -> None:
+    copies, store = look.copies, look.store
+    due = {name for model in look.models.systems for name in successions(store, model)}
+    for case in (each for each in copies.cases.about("key") if each.entity not in due):
+        copies.cases.close(case, "The table has changed again.")
+    unswitched = (each for each in load_recopies(store, copies.system) if not each.is_switched)
+    running = {flow.entity: each for each in unswitched if (flow := each.flow_in(look.config))}
+    for flow in (each for each in [*look.wanted, *look.beside] if each.entity in due):
+        recopy, copies.is_unfinished = running.get(flow.entity), True
+        if (recopy and recopy.ready_for == flow.entity) or not (likeness := look.models.likeness(flow)):
+            continue
+        with copies.attempt(f"copy the table {flow.first_resource} again"):
+            if _awaits_answer(copies, likeness):
+                continue
+            recopy = recopy or _begin(look, flow)
+            if is_beside(flow):  # the model has changed again, so another successor starts from the same baseline
+                recopy.columns = {likeness.model_flow.column_for(name): own for name, own in recopy.columns.items()}
+            elif flow.resource not in look.tables:
+                recopy.table = ""
+            elif not _judge(look, recopy, likeness):
+                continue
+            recopy.ready_for = flow.entity
+            recopy.flows += [each.name for each in look.config.flows_about(flow.entity)]
+            recopy.save(store)
+
+
+def _begin(look: Look, flow: Flow) -> Recopy:
+    copies, key = look.copies, sql.key_columns(flow)
+    case = copies.cases.new("key", flow.entity, "", flow.table_like)
+    is_two_way, is_exact = copies.pipeline.routes[flow.name].two_way, Known.load(look.store, flow).is_exact
+    recopy = Recopy(flow.system, case, flow.resource, key, copies.row_key(flow), is_two_way, is_exact)
+    recopy.local_id = key[0] if is_local(look.config, flow.entity) else ""
+    recopy.save(look.store)
+    return recopy
+
+
+def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
+    """Return whether the copy is ready.  The baseline is taken first, and the copy's log is read up to then."""
+    copies, flow, table = look.copies, likeness.flow, look.tables[likeness.flow.resource]
+    switch = look.catalogue.switch() if isinstance(look.catalogue, CanSwitch) else None
+    if not recopy.taken_at:
+        # A cascade from the source's deletions would pass for an edit, and new children would find no parent.
+        dropped_tables.drop_references_to(copies, flow.resource)
+        dropped_tables.detach(copies, flow, table)
+        if copies.refusals.has_any and (found := look.catalogue.table(flow.resource)) and found.foreign_keys:
+            return False
+        if switch and recopy.is_two_way:
+            switch.take_baseline(flow, recopy.baseline)
+        else:
+            recopy.digest = copies.alterations.digest_rows(flow.resource)
+        recopy.taken_at = look.store.clock.time()
+        recopy.save(look.store)
+    if switch and recopy.is_two_way:
+        has_gap = any(verifications.open_gap(look.store, each.name) for each in look.config.flows_on(flow.link))
+        is_read = copies.worker.context.progress.streams.has_reached(flow.system, recopy.taken_at)
+        if not is_read or (has_gap and look.store.clock.time() < recopy.taken_at + GAP_SECONDS):
+            return False
+        if Undelivered(copies, likeness, switch, recopy.baseline).revert() or has_gap or _has_refused_edits(look, flow):
+            recopy.losses.append(f"It may have edits that {flow.table_like} will not get.")
+    elif count := _own_rows(copies, flow):
+        recopy.losses.append(f"Rows that did not come from {flow.table_like}: {count:,}.")
+    recopy.columns = _continued_columns(copies, likeness, table)
+    recopy.losses += _losses(look, recopy, likeness, table)
+    if switch is None:
+        is_whole = not recopy.losses and len(recopy.columns) == len(table.columns)
+        case = replace(recopy.case, detail=recopy.digest if is_whole else "")
+        dropped_tables.drop(copies, case, flow.resource, copies.prepare_saving(case, flow.resource, recopy.row_key))
+        recopy.table = ""
+    return True
+
+
+def _continued_columns(copies: Copies, likeness: Likeness, table: TableDefinition) -> dict[str, str]:
+    """A kept column is not continued by one that the model has added under its name."""
+    flow = likeness.flow
+    kept = {flow.column_for(case.field) for case in copies.cases.about("column") if case.entity == flow.entity}
+    return {theirs: ours for theirs, ours in likeness.names().items() if table.column(ours) and ours not in kept}
+
+
+def _losses(look: Look, recopy: Recopy, likeness: Likeness, table: TableDefinition) -> Iterator[str]:
+    flow = likeness.flow
+    if not (flow.deletes and likeness.model_flow.deletes):
+        yield f"With `deletes = false`, it may have rows that {flow.table_like} has deleted."
+    gap = verifications.open_gap(look.store, likeness.model_flow.name)
+    has_lost_key = recopy.key and not likeness.model.keys  # a dump adds the keys last
+    if gap and ("restored" in gap.kinds or (gap.is_replaced and has_lost_key)):
+        yield f"{flow.table_like} may have been restored."
+    ours = look.copies.alterations.count_rows(recopy.baseline if recopy.is_two_way else flow.resource)
+    if (theirs := alterations_of(look.models.catalogue(flow)).count_rows(likeness.model.name)) < ours:
+        yield f"It had {ours:,} rows when {flow.table_like} had {theirs:,}."
+    if names := _unfit_columns(look, likeness, table):
+        yield f"Columns with values that their new types do not hold: {listed(sorted(names))}."
+
+
+def _unfit_columns(look: Look, likeness: Likeness, table: TableDefinition) -> set[str]:
+    flow, copied, wanted = likeness.flow, Known.load(look.store, likeness.flow).copied, likeness.table()
+    names = (name for name, type in likeness.declared_types().items() if copied.get(flow.first_name(name)) != type)
+    pairs = [(old, new) for name in names if (old := table.column(name)) and (new := wanted.column(name))]
+    rows = (event.data for events in look.copies.rows(flow) for event in events) if pairs else ()
+    return {old.name for row in rows for old, new in pairs if not survives(row.get(old.name), old, new)}
+
+
+def _has_refused_edits(look: Look, flow: Flow) -> bool:
+    letters = (letter for _, letter in look.store.rows.items(state.DEAD_LETTERS))
+    return any(letter["flow"] == flow.name and letter["kind"] != "delivery" for letter in letters)
+
+
+def _awaits_answer(copies: Copies, likeness: Likeness) -> bool:
+    """Only a person can let forgotten records return, since a new entity does not block their keys."""
+    flow, cases = likeness.flow, copies.cases
+    case = cases.find("key", flow.entity) or cases.new("key", flow.entity, "", flow.table_like)
+    if case.answer or not (count := _forgotten_rows(copies, likeness.model_flow)):
+        cases.lapse(case, "The hub saves what the copy would lose.")  # an earlier release has asked about that
+        return False
+    if not case.conflict:
+        cases.ask(
+            case,
+            f"After a migration, the hub has to copy the table {likeness.model.name} to {flow.system} again. Forgotten "
+            f"records, which return unless you first delete them in {flow.table_like}: {count:,}. The table waits.",
+            [Effect(flow.system, flow.resource, "change", count)],
+            follow=f"Copy all rows that {flow.table_like} has now.",
+            reader=likeness.model_flow,
+        )
+    return True
+
+
+def _forgotten_rows(copies: Copies, reader: Flow) -> int:
+    """Count the erased records that the model may still have."""
+    store, prefix, count = copies.pipeline.state, copies.pipeline.routes[reader.name].link_prefix, 0
+    has_erasures = store.rows.get(state.ERASED + reader.entity) is not None
+    for keys in chunks(record_keys(store, reader.entity), KEYS_AT_ONCE) if has_erasures else ():
+        work = Work(store)
+        erased = (record for record in work.records(reader.entity, keys) if record.merged.erased)
+        count += sum(work.link(record, prefix).exists for record in erased)
+    return count
+
+
+def _own_rows(copies: Copies, flow: Flow) -> int:
+    """Count the rows of a one-way copy that never had a record."""
+    mapper, count = copies.pipeline.routes[flow.name].mapper, 0
+    for events in copies.rows(flow):
+        try:
+            keys = [mapper.key(event.data) or "" for event in events]
+        except Invalid:
+            return count + 1
+        count += sum(not record.version for record in load_published(copies.pipeline.state, flow.entity, keys))
+    return count

@@ -1,0 +1,99 @@
+"""Takes the edits that a copy's source has not got out of the copy's baseline, so that the switch repeats them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from crdtsync.hub.connector import Write
+from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE
+from crdtsync.hub.connectors.sql.refusals import Refused, Results, narrow_down
+from crdtsync.hub.connectors.sql.switching import Switch
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.mapping.pages import Invalid
+from crdtsync.hub.operations.reading import record_keys
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.schema.tables.copies import Copies
+from crdtsync.hub.schema.tables.likeness import Likeness
+from crdtsync.hub.spec import STORE
+from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.links.link import Link
+
+
+class Undelivered:
+    def __init__(self, copies: Copies, likeness: Likeness, switch: Switch, baseline: str) -> None:
+        self._copies, self._flow, self._switch, self._baseline = copies, likeness.flow, switch, baseline
+        routes = copies.pipeline.routes
+        self._route, self._model_route = routes[likeness.flow.name], routes[likeness.model_flow.name]
+        self._counters = {name for name, field in likeness.flow.fields.items() if field.merge == "sum"}
+        self._doubtful: set[str] = set()
+
+    def revert(self) -> int:
+        """Return the number of records with an edit that cannot be repeated."""
+        store, entity = self._copies.pipeline.state, self._flow.entity
+        for keys in chunks(record_keys(store, entity), KEYS_AT_ONCE):
+            work, writes = Work(store), []
+            for record in (each for each in work.records(entity, keys) if not each.merged.erased):
+                own, model = (work.link(record, route.link_prefix) for route in (self._route, self._model_route))
+                try:
+                    if write := self._reversal(record.key, record.merged, own, model):
+                        writes.append(self._with_local_ids(write))
+                except Invalid:
+                    self._doubtful.add(record.key)
+            self._write(writes)
+        return len(self._doubtful)
+
+    def _reversal(self, key: str, merged: Merged, own: Link, model: Link) -> Write | None:
+        """Return the write that gives the row what its source has had, where this copy has changed that."""
+        flow, mapper = self._flow, self._route.mapper
+        # A deletion that came after the migration has found no row without a key, so only its echo counts.
+        existed = model.exists or (flow.is_keyless and bool(model.known.get(EXISTS)))
+        names = (name for name in merged.values if not model.has(name, merged.values[name]))
+        authors = {name: merged.winners[name].system for name in names if name in merged.winners}
+        edited = {name for name, system in authors.items() if system == flow.system}
+        # A counter that lacks changes of other systems would take those back.
+        behind = {name for name in self._counters if merged.exists and not own.has(name, merged.values.get(name))}
+        is_unmerged = own.unmerged not in ("", merged.inputs.get(flow.link))
+        if is_unmerged or merged.conflicts or behind or STORE in authors.values():
+            self._doubtful.add(key)
+        if merged.exists != existed:
+            if own.exists != merged.exists or EXISTS not in own.edits:
+                return None
+        elif not existed:
+            return None
+        else:
+            edited |= {name for name in self._counters if not model.has(name, merged.values.get(name))}
+            if not (edited := edited - behind):
+                return None
+        if not existed:
+            return Write(key, mapper.key_data(key), {}, {}, deleted=True)
+        values = {name: model.present(name) for name in (*model.known, *model.pending) if name != EXISTS}
+        changed = {name: values.get(name) for name in edited}
+        return Write(key, mapper.key_data(key), self._shaped(values), self._shaped(changed))
+
+    def _shaped(self, values: dict[str, Any]) -> dict[str, Any]:
+        return self._route.mapper.shape(self._route.mapper.select(values))
+
+    def _with_local_ids(self, write: Write) -> Write:
+        from crdtsync.hub.rules.ids.translator import Translator  # only a hub with local ids loads it at its start
+
+        connector = self._copies.worker.connector
+        if not isinstance(connector, Translator):
+            return write
+        if (row := connector.with_local_ids(self._flow, write.changed | write.data | write.key_data)) is None:
+            raise Invalid("The row refers to one that this database has never had.")
+        key, data, changed = (
+            {name: row[name] for name in part} for part in (write.key_data, write.data, write.changed)
+        )
+        return replace(write, key_data=key, data=data, changed=changed)
+
+    def _write(self, writes: list[Write]) -> None:
+        def attempt(batch: list[int]) -> Results:
+            try:
+                self._switch.write_baseline(self._flow, self._baseline, [writes[index] for index in batch])
+            except Refused as error:
+                raise Refused(error.result) from None  # its places are those in the batch
+            return {}
+
+        self._doubtful.update(writes[index].key for index in narrow_down(list(range(len(writes))), attempt))

@@ -1,0 +1,234 @@
+"""What no copy can follow in place is copied again beside the old table, without a question and without a loss."""
+
+import itertools
+import threading
+from contextlib import contextmanager
+
+import pytest
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.schema.tables.known import Known
+from crdtsync.hub.schema.tables.recopying import switching
+from crdtsync.hub.schema.tables.recopying.progress import load_recopies
+from tests.hub.helpers import until
+from tests.hub.kinds.conftest import database
+from tests.hub.whole_databases.databases import Postgres, SQLite
+from tests.hub.whole_databases.sites import TWO_WAY, has, numbered, site
+from tests.hub.whole_databases.test_lossy_migrations import (
+    MARIADB,
+    POSTGRES,
+    ends_well,
+    saved_tables,
+    start_with,
+    widen_key,
+)
+from tests.hub.whole_databases.test_migrations import SQLITE, is_refused, long, pairs, rebuild
+
+__all__ = ["database", "site"]
+
+WORDS, TWO_WORDS = "mark int, word varchar(20)", "(1, 'kettle'), (NULL, 'teapot')"
+REFERENCE = "FOREIGN KEY (mark) REFERENCES customer (id)"
+
+
+@contextmanager
+def before_the_switch(site, monkeypatch):
+    """Yield a function that waits until the new table of an entity is filled."""
+    filled, is_filled = set(), switching.has_had_first_copy
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            switching, "has_had_first_copy", lambda store, flow: is_filled(store, flow) and filled.add(flow.entity)
+        )
+        yield lambda entity="item_2": until(lambda: entity in filled, 90)
+
+
+def add_id(source, rules=""):
+    if isinstance(source, SQLite):
+        rebuild(source, "item", f"{WORDS}, id INTEGER PRIMARY KEY{rules}", "*, NULL")
+    else:
+        source.run(f"ALTER TABLE item ADD {numbered(source)}")
+
+
+def ends_with(site, query, rows):
+    for each in (site.target, site.source):
+        has(each, query, rows)
+    until(lambda: not load_recopies(site.running.pipeline.state))
+    until(
+        lambda: not any(Known.load(site.running.pipeline.state, flow).lacks_keys for flow in site.running.config.flows)
+    )
+    ends_well(site)
+    assert site.source.run(query) == site.target.run(query) == rows
+
+
+@pairs("postgres postgres", "mariadb mariadb", "postgres mariadb", "sqlite postgres", quick=True)
+def test_a_table_without_a_key_gets_an_id_and_keeps_the_edits_of_its_copy(site, kinds, monkeypatch):
+    source, target = start_with(site, kinds, f"{WORDS}, {REFERENCE}", TWO_WORDS)
+    if kinds == POSTGRES:  # whose ids are equal everywhere
+        target.run("INSERT INTO customer (name) VALUES ('eve')")
+    else:
+        site.cross_ids()
+    site.stop()
+    add_id(source, f", {REFERENCE}")
+    target.run("DELETE FROM item WHERE mark = 1", "INSERT INTO item SELECT id, 'cup' FROM customer WHERE name = 'eve'")
+    with before_the_switch(site, monkeypatch) as await_rows:
+        site.start()
+        await_rows()
+        target.run("INSERT INTO item VALUES (1, 'jug'), (1, 'jug')", "UPDATE item SET word = 'pot' WHERE mark IS NULL")
+        source.run("INSERT INTO item (word) VALUES ('mug')")
+    query = "SELECT word, name FROM item LEFT JOIN customer c ON c.id = mark WHERE item.id > 0 ORDER BY word"
+    ends_with(site, query, [("cup", "eve"), ("jug", "ann"), ("jug", "ann"), ("mug", None), ("pot", None)])
+    assert not saved_tables(target) and is_refused(target, "INSERT INTO item (mark) VALUES (99)")
+
+
+@pairs("postgres postgres", "mariadb mariadb")
+def test_edits_reach_the_rows_under_a_new_key_and_one_that_is_contested_is_saved(site, kinds, monkeypatch):
+    source, target = start_with(site, kinds, "id int PRIMARY KEY, n int", "(1, 7), (2, 2)")
+    source.run("INSERT INTO item VALUES (3, 3), (4, 4), (5, 5)")
+    has(target, "SELECT count(*) FROM item", [(5,)])
+    site.stop()
+    widen_key(source)
+    target.run("UPDATE item SET n = 8 WHERE id = 1", "DELETE FROM item WHERE id = 2", "INSERT INTO item VALUES (6, 6)")
+    with before_the_switch(site, monkeypatch) as await_rows:
+        source.run("UPDATE item SET n = 41 WHERE id = 4")
+        site.start()
+        await_rows()
+        target.run("UPDATE item SET n = 10 * n WHERE id IN (3, 4, 6)", "DELETE FROM item WHERE id = 5")
+    rows = [(1, 1, 8), (1, 2, 50), (3, 1, 30), (4, 1, 41), (6, 1, 60)]
+    ends_with(site, "SELECT id, place, n FROM item ORDER BY 1, 2", rows)
+    assert target.run(f"SELECT n FROM {saved_tables(target)[0]} WHERE id = 4") == [(40,)]
+
+
+@long
+@pytest.mark.parametrize("kinds", [POSTGRES, MARIADB], ids=["postgres", "mariadb"])
+def test_an_application_writes_to_the_copy_throughout(site, kinds):
+    source, target = start_with(site, kinds, WORDS, TWO_WORDS)
+    is_over, numbers, failures = threading.Event(), itertools.count(2), []
+
+    def write():
+        while not is_over.wait(0.02):
+            number = next(numbers)
+            statements = (
+                f"INSERT INTO item (mark) VALUES ({number})",
+                f"UPDATE item SET word = 'x' WHERE mark = {number}",
+            )
+            failures.extend(each for each in statements if is_refused(target, each))
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    try:
+        add_id(source)
+        has(target, "SELECT 1 FROM item WHERE id > 0 LIMIT 1", [(1,)])
+    finally:
+        is_over.set()
+        writer.join()
+    rows = [(number, "x") for number in range(2, next(numbers))]
+    ends_with(site, "SELECT mark, word FROM item WHERE mark > 1 ORDER BY 1", rows)
+    assert not failures
+
+
+@pairs("postgres postgres", "mariadb sqlite")
+def test_rows_without_a_key_do_not_double_when_a_column_is_converted(site, kinds):
+    source, target = start_with(site, kinds, "n varchar(9), word varchar(9)", "('007', 'a'), ('8', 'b')")
+    if isinstance(source, SQLite):
+        rebuild(source, "item", "n int, word varchar(9)", "*")
+    else:
+        source.run(
+            f"ALTER TABLE item {'ALTER n TYPE int USING n::int' if isinstance(source, Postgres) else 'MODIFY n int'}"
+        )
+    ends_with(site, "SELECT * FROM item ORDER BY n", [(7, "a"), (8, "b")])
+    assert target.run(f"SELECT n FROM {saved_tables(target)[0]} ORDER BY n") == [("007",), ("8",)]
+
+
+@pairs("postgres postgres")
+def test_the_source_migrates_again_while_the_new_table_is_filled(site, kinds, monkeypatch):
+    source, target = start_with(site, kinds, WORDS, TWO_WORDS)
+    with before_the_switch(site, monkeypatch) as await_rows:
+        add_id(source)
+        await_rows()
+        target.run("INSERT INTO item VALUES (2, 'cup')")
+        source.run("ALTER TABLE item RENAME word TO term", "ALTER TABLE item ADD n int NOT NULL DEFAULT 5")
+        await_rows("item_3")
+    ends_with(site, "SELECT term, n FROM item ORDER BY 1", [("cup", 5), ("kettle", 5), ("teapot", 5)])
+    assert not saved_tables(target)
+
+
+@long
+@pytest.mark.parametrize("options", [[], TWO_WAY], ids=["one-way", "two-way"])
+@pytest.mark.parametrize("step", ["_replay", "_note_final_name", "_drop_old_table", "_end"])
+def test_a_hub_that_ends_during_the_switch_goes_on(site, monkeypatch, step, options):
+    source, target = start_with(site, SQLITE, WORDS, TWO_WORDS, options)
+    failures = []
+
+    def fail(*_):
+        failures.append(step)
+        raise Unavailable("The hub is stopping.")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(switching, step, fail)
+        source.run("ALTER TABLE item DROP mark")
+        until(lambda: failures, 90)
+        site.stop()
+    (target if options else source).run("INSERT INTO item (word) VALUES ('cup')")
+    site.start()
+    ends_with(site, "SELECT * FROM item ORDER BY 1", [("cup",), ("kettle",), ("teapot",)])
+    assert target.run(f"SELECT word FROM {saved_tables(target)[0]} WHERE mark = 1") == [("kettle",)]
+
+
+@pairs("postgres postgres", "mariadb mariadb")
+def test_no_trigger_or_cascade_fires_and_what_uses_the_table_goes_on(site, kinds, monkeypatch):
+    noting = "INSERT INTO audit VALUES (NEW.word);"
+    function = f"CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN {noting} RETURN NULL; END'"
+    body = "EXECUTE FUNCTION note()" if kinds == POSTGRES else f"BEGIN {noting} END"
+    source, target = site.prepare(
+        kinds,
+        TWO_WAY,
+        f"CREATE TABLE item ({WORDS} NOT NULL UNIQUE)",
+        "CREATE TABLE part (word varchar(20) PRIMARY KEY, FOREIGN KEY (word) REFERENCES item (word) ON DELETE CASCADE)",
+        "CREATE TABLE audit (word varchar(20))",
+        "CREATE VIEW words AS SELECT word FROM item",
+        f"INSERT INTO item VALUES {TWO_WORDS}",
+        "INSERT INTO part VALUES ('kettle')",
+        *[function] * (kinds == POSTGRES),
+        trigger := f"CREATE TRIGGER noting AFTER INSERT ON item FOR EACH ROW {body}",
+    )
+    site.start()
+    site.becomes_healthy()
+    target.run(
+        "CREATE UNIQUE INDEX own ON item (mark)", *["GRANT SELECT ON item, words TO pg_monitor"] * (kinds == POSTGRES)
+    )
+    with before_the_switch(site, monkeypatch) as await_rows:
+        if kinds == SQLITE:
+            source.run("DROP VIEW words")
+            rebuild(source, "item", f"{WORDS} NOT NULL UNIQUE, id INTEGER PRIMARY KEY", "*, NULL")
+            source.run("CREATE VIEW words AS SELECT word FROM item", trigger)
+        else:
+            add_id(source)
+        await_rows()
+        target.run("INSERT INTO item VALUES (2, 'cup')", "INSERT INTO part VALUES ('cup')")
+    ends_with(site, "SELECT word FROM part JOIN item USING (word) WHERE id > 0 ORDER BY 1", [("cup",), ("kettle",)])
+    target.run("INSERT INTO item (word) VALUES ('jug')")
+    ends_with(site, "SELECT word FROM audit JOIN words USING (word) ORDER BY 1", [("cup",), ("jug",)])
+    assert is_refused(target, "INSERT INTO part VALUES ('none')") and is_refused(target, "UPDATE item SET mark = 1")
+    for name in ("item", "words") if kinds == POSTGRES else ():
+        assert target.run(f"SELECT has_table_privilege('pg_monitor', '{name}', 'SELECT')") == [(True,)]
+
+
+@long
+def test_the_source_drops_the_table_while_the_new_one_is_filled(site, monkeypatch):
+    source, target = start_with(site, SQLITE, WORDS, TWO_WORDS)
+    with before_the_switch(site, monkeypatch) as await_rows:
+        add_id(source)
+        await_rows()
+        target.run("INSERT INTO item VALUES (2, 'cup')")
+        source.run("DROP TABLE item")
+    has(target, "SELECT * FROM item", None)
+    ends_well(site)
+    assert target.run(f"SELECT count(*) FROM {saved_tables(target)[0]}") == [(3,)]
+
+
+@long
+def test_a_table_without_a_key_that_returns_does_not_get_its_old_rows_back(site):
+    source, _ = start_with(site, SQLITE, WORDS, TWO_WORDS)
+    source.run("DROP TABLE item")
+    until(lambda: "item" not in site.entities, 90)
+    source.run("CREATE TABLE item (word text)", "INSERT INTO item VALUES ('cup')")
+    ends_with(site, "SELECT * FROM item", [("cup",)])
