@@ -308,6 +308,16 @@ def test_a_row_that_replace_removes_is_reported_as_deleted(db, schema, statement
     assert (deletion.deleted, deletion.data, change.deleted) == (True, {"sku": "A"}, False)
 
 
+def test_a_replaced_row_is_reported_although_a_trigger_updates_the_table_first(db):
+    db.run("CREATE TABLE t (sku TEXT PRIMARY KEY, code UNIQUE, size); INSERT INTO t VALUES ('A', 1, 0), ('B', 2, 0)")
+    stream = db.stream(resource="t")
+    db.run("""CREATE TRIGGER sizing AFTER INSERT ON t BEGIN UPDATE t SET size = 1 WHERE sku = NEW.sku; END;
+              REPLACE INTO t VALUES ('N', 1, 0);
+              INSERT OR IGNORE INTO t VALUES ('O', 2, 0); DELETE FROM t WHERE sku = 'B'; UPDATE t SET size = 2""")
+    events, *_ = read_on(stream)
+    assert [event.data["sku"] for event in events if event.deleted] == ["A", "B"]
+
+
 def test_a_conflict_that_removes_no_key_is_no_deletion(db):
     db.run("CREATE TABLE t (sku TEXT PRIMARY KEY, code UNIQUE); INSERT INTO t VALUES ('A', 1), ('B', 2)")
     stream = db.stream(resource="t")

@@ -63,6 +63,9 @@ class Triggers:
         if self._other_indexes:
             bodies["before-insert"] = ("BEFORE INSERT", self._note_rivals(""))
             bodies["before-update"] = ("BEFORE UPDATE", self._note_rivals(f" AND NOT ({self._is_row('OLD')})"))
+        if self._other_indexes and self.keys:
+            is_recorded = same_key(_slots(self.keys), old_keys)
+            bodies["delete"][1].append(f"DELETE FROM {self._changes} WHERE {self._is_note} AND {is_recorded}")
         return {
             self.name(suffix): f"CREATE TRIGGER {quote(self.name(suffix))} {when} ON {self._table} "
             f"BEGIN {'; '.join(body)}; END"
@@ -96,9 +99,13 @@ class Triggers:
         return self._record(op, self.description, [*row, *more], f"{source} WHERE {self._is_row('NEW')}")
 
     def _note_rivals(self, but_not_itself: str) -> list[str]:
-        """An ignored statement leaves its notes behind, so they are cleared first."""
+        """An ignored statement leaves its notes behind, so they are cleared first.
+
+        They may also be those of a REPLACE whose trigger runs this statement, so keys that are gone are recorded.
+        """
         notes = [self._note(number, index, but_not_itself) for number, index in enumerate(self._other_indexes)]
-        return [f"DELETE FROM {self._changes} WHERE {self._is_note}", *notes]
+        deletions, clearing = self._record_replaced()
+        return [deletions, clearing, *notes] if self.keys else [clearing, *notes]
 
     def _note(self, number: int, index: dict[str, str], but_not_itself: str) -> str:
         equal = (f"{quote(name)} = NEW.{quote(name)} COLLATE {quote(collation)}" for name, collation in index.items())
