@@ -232,3 +232,29 @@ def test_a_table_without_a_key_that_returns_does_not_get_its_old_rows_back(site)
     until(lambda: "item" not in site.entities, 90)
     source.run("CREATE TABLE item (word text)", "INSERT INTO item VALUES ('cup')")
     ends_with(site, "SELECT * FROM item", [("cup",)])
+
+
+@pairs("postgres postgres", "mariadb mariadb")
+def test_a_table_without_a_key_is_refilled_without_a_question(site, kinds):
+    source, _ = start_with(site, kinds, "version int", "(1), (2)")
+    for first in (11, 21):
+        refill = "TRUNCATE item", f"INSERT INTO item VALUES ({first}), ({first + 1})"
+        if kinds == SQLITE:
+            rebuild(source, "item", "version int", "version + 10")
+        else:
+            source.run(*(["; ".join(refill)] if kinds == POSTGRES else refill))
+        ends_with(site, "SELECT * FROM item ORDER BY 1", [(first,), (first + 1,)])
+
+
+@long
+def test_a_parent_and_its_child_get_new_keys_together(site):
+    child = "name text, n int, {}PRIMARY KEY ({key}, n), FOREIGN KEY ({key}) REFERENCES parent ({key})"
+    tables = "CREATE TABLE parent (name text PRIMARY KEY)", f"CREATE TABLE child ({child.format('', key='name')})"
+    source, target = site.prepare(SQLITE, TWO_WAY, *tables)
+    source.run("INSERT INTO parent VALUES ('a')", "INSERT INTO child VALUES ('a', 1)")
+    site.start()
+    site.becomes_healthy()
+    rebuild(source, "parent", "name text, space int, PRIMARY KEY (space, name)", "*, 1")
+    rebuild(source, "child", child.format("space int, ", key="space, name"), "*, 1")
+    ends_with(site, "SELECT n FROM child JOIN parent USING (space, name)", [(1,)])
+    assert target.run("SELECT \"table\" FROM pragma_foreign_key_list('child')") == [("parent",)] * 2

@@ -62,6 +62,9 @@ class SQLiteSwitch(Switch):
                 # The hub's triggers, which record the new table's changes, read that table too.
                 renaming = "UPDATE sqlite_master SET sql = replace(sql, ?, ?) WHERE type = 'trigger' AND tbl_name = ?"
                 db.execute(renaming, (f"FROM {quote(tables.new)}", f"FROM {quote(tables.final)}", tables.final))
+                # A foreign key to columns that only the new table has is in no catalogue, and has followed the old one.
+                referring = "UPDATE sqlite_master SET sql = replace(sql, ?, ?) WHERE type = 'table' AND name != ?"
+                db.execute(referring, (quote(tables.replaced), quote(tables.final), tables.replaced))
                 if tables.statement:  # it has the foreign keys
                     defining = "UPDATE sqlite_master SET sql = ? WHERE type = 'table' AND name = ?"
                     db.execute(defining, (tables.statement, tables.final))

@@ -139,16 +139,20 @@ class Questions:
         self._offer = self._load.offer(len(missing or ()), listed)
         self.is_restore |= has_changed_rows and self._load.needs_answer_for_rollback
 
-    def about_missing(self, vanished: list[str], outside: list[str], listed: int, doubt: str) -> Answer:
+    def about_missing(
+        self, vanished: list[str], outside: list[str], listed: int, doubt: str, *, is_refill: bool
+    ) -> Answer:
         """What to do about the records that a system no longer has, or whose rows have left the flow's filter.
 
         Without an answer, they are held.  `doubt` is why the listing, which has `listed` rows, may not prove that.
-        Raises Unavailable.
+        `is_refill`: the table has no key, and as many new rows.  Raises Unavailable.
         """
         flow, earlier, keys = self._flow, self._earlier, [*vanished, *outside]
         if self.answer and earlier is not None and len(keys) <= earlier.records + flow.deletes_max:
             return self.answer
         if not (flow.deletes or self.is_restore) or (self.is_cascade and not doubt and earlier is None):
+            return "follow"
+        if is_refill and not (doubt or self.is_restore or (self._load and self._load.rollback == "exact")):
             return "follow"
         self._offer = self._load.offer(len(keys), listed) if self._load else _offer_for(self._cause)
         allowance = self._load.allowance_for(self._offer) if self._load and self._offer else None

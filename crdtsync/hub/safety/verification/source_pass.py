@@ -14,6 +14,7 @@ from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.rules.migrations import refills
 from crdtsync.hub.safety.verification.forgotten_rows import deleted_since_backup
 from crdtsync.hub.safety.verification.passes import Abandoned, Job, Pass, may_be_under_way
 from crdtsync.hub.safety.verification.questions import Questions
@@ -331,7 +332,9 @@ class SourcePass(Pass):
         if vanished and not doubt:  # MySQL logs no cascade
             outdated = self._job.source.tracker.keys.outdated_cascades(self._questions.verified_at)
             doubt = next((each.sentence for each in outdated if flow.entity in each.reached), "")
-        answer = self._questions.about_missing(list(vanished), outside, comparison.read, doubt)
+        changes = self._job.pipeline.change_log.entries(flow.entity)
+        is_refill = refills.are_replaced(flow, self._job.gap, len(vanished) + len(outside), changes)
+        answer = self._questions.about_missing(list(vanished), outside, comparison.read, doubt, is_refill=is_refill)
         if answer == "keep":
             self.repairs.overrule(self._left_filter)
             for keys in chunks(vanished, KEYS_AT_ONCE):

@@ -16,6 +16,7 @@ from crdtsync.hub.rules.migrations.models import load_model, store_models
 from crdtsync.hub.schema.tables import dropped_tables
 from crdtsync.hub.schema.tables.copies import successions
 from crdtsync.hub.schema.tables.exact import ExactCopies
+from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.look import Look
 from crdtsync.hub.schema.tables.recopying.new_table import NewTable
 from crdtsync.hub.schema.tables.recopying.progress import Recopy, load_recopies
@@ -55,8 +56,18 @@ def advance(exact: ExactCopies, look: Look) -> None:
         with look.copies.attempt(f"replace the table {recopy.table} with its new copy"):
             if flow.resource not in look.tables:
                 table.create(_switch_of(look))
-            elif has_had_first_copy(look.store, flow):
+            elif has_had_first_copy(look.store, flow) and not _awaits_parent(look, likeness):
                 _switch(look, recopy, flow, table)
+
+
+def _awaits_parent(look: Look, child: Likeness) -> bool:
+    """Its foreign keys may not fit the old table of its parent.  In a cycle, any may be the first."""
+    others = filter(None, look.models.likenesses(look.beside))
+    parents = {each.model.name: {key.table for key in each.model.foreign_keys} for each in others}
+    ancestors = [name for name in parents.get(child.model.name, ()) if name in parents and name != child.model.name]
+    for name in ancestors:  # which grows
+        ancestors += (parents[name] & parents.keys()).difference(ancestors)
+    return bool(ancestors) and child.model.name not in ancestors
 
 
 def _switch_of(look: Look) -> Switch:
