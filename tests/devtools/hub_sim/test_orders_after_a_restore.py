@@ -9,7 +9,16 @@ from crdtsync.devtools.hub_sim.systems import Database, Network
 from crdtsync.devtools.hub_sim.systems.shop import Shop
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub import parse, run
+from crdtsync.hub.operations import actions, views
 from tests.lengths import first_few
+
+
+def choose_the_shop(time, hub):
+    """Without its log, the ERP's row may have been edited there, so the hub asks."""
+    time.sleep(8)
+    store = hub.pipeline.state
+    question = views.incident(store) or next(views.conflict_log(store, status="open"))
+    actions.resolve(store, question["id"], side="woo", by="anna", reason="Checked")
 
 
 @pytest.mark.parametrize("change", first_few(["cancellation", "removal"]))
@@ -58,7 +67,7 @@ def test_a_change_in_the_second_of_the_orders_insert_reaches_the_erp(tmp_path, c
 
 
 def test_a_cancellation_in_the_second_of_the_backup_reaches_the_erp(tmp_path):
-    """The restored hub finds its insert only in the row, and gives it the time of its own state."""
+    """The restored hub finds its insert only in the row."""
     world = World(0)
     time, text = world.time, "[hub]\nfailover_after = 1\n" + hub_file(FLOWS % {"shops": ["woo"]}, ["a"], ["woo"])
     cluster = SimulatedCluster(time, ["a"])
@@ -78,7 +87,8 @@ def test_a_cancellation_in_the_second_of_the_backup_reaches_the_erp(tmp_path):
 
         cluster.kill("a")
         shop.come_up()
-        run(cluster.restore("a", backup), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        hub = run(cluster.restore("a", backup), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        choose_the_shop(time, hub)
         assert time.run_until(lambda: erp.rows("orders")[0]["status"] == "cancelled", 20, every=0.1)
         cluster.kill("a")
     cluster.close()
@@ -137,10 +147,12 @@ def test_an_order_that_verification_finds_before_the_poll_beats_the_hubs_forgott
         shop.site.refund(order, {"A": 1 if trace == "echo of an update" else 2})
 
         shop.poll_lag = 60  # a list by time lacks the latest changes
-        run(cluster.restore("a", backup), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        hub = run(cluster.restore("a", backup), parse(text, tmp_path / "hub.toml"), scheduler=time)
         for held in ({"erp", "woo"} - {first}, set()):
             time.may_step = lambda task, held=held: task.name.rpartition("/")[2] not in held
             time.sleep(4)
+        if trace == "row":
+            choose_the_shop(time, hub)
         assert time.run_until(lambda: erp.rows("orders")[1]["payment"] == "refunded", 20, every=0.1)
 
 
@@ -170,5 +182,7 @@ def test_a_refund_in_the_second_of_the_backup_beats_the_update_that_the_hub_has_
         cluster.kill("a")
         shop.come_up()
         time.may_step = lambda task: True
-        run(cluster.restore("a", backup), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        hub = run(cluster.restore("a", backup), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        if trace == "row":
+            choose_the_shop(time, hub)
         assert time.run_until(lambda: erp.rows("orders")[0]["payment"] == "refunded", 20, every=0.1)

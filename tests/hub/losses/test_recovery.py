@@ -125,6 +125,21 @@ def test_a_sale_in_a_restored_database_does_not_spread_its_older_total(site, pai
     until_quantity(site, pair, 69)
 
 
+@pytest.mark.long
+def test_an_increment_of_a_reverted_counter_does_not_hide_the_restore(site, pair):
+    erp, branch = pair
+    backup = erp.back_up()
+    sell(erp, 30)
+    site.wait(5)
+    erp.restore(backup)
+    site.question()
+    sell(branch, 1)
+    site.until(lambda: rows(erp)[0][2] == 99)
+    site.wait(2)
+    site.answer("hub")
+    until_quantity(site, pair, 69)
+
+
 @pytest.mark.parametrize(("side", "name"), [("erp", "Light"), ("branch", "Torch")])
 def test_one_answer_decides_an_incident_as_it_has_shown(site, pair, side, name):
     site.stop()

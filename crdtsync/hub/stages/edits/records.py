@@ -71,9 +71,6 @@ class RecordReader:
         self._written_amounts = self._written_counts + _written_fields(route, routes, "sum")
         self._readers = [each for each in routes if each.flow.inbound]
         self._has_coarse_rival = any(each.rules.history for each in self._readers)  # such as a shop
-        # The table gets what the hub only reads elsewhere, such as a shop's orders, and that is read again in full.
-        originals = [each for each in self._readers if each.link_prefix != route.link_prefix]
-        self._copies_documents = route.two_way and bool(originals) and not any(r.exact or r.two_way for r in originals)
         self._other_links = sorted({each.link_prefix for each in self._readers} - {route.link_prefix})
         self._writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
         self._defaults = Defaults(route, routes, self._writer)
@@ -303,9 +300,7 @@ class RecordReader:
         record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
         if edited and recovery is not None:
             recovery.mark(edited)
-        if edited and gap and gap.state_time and self._copies_documents and arrival.origin.kind == "scan":
-            echoes.backdate(route, link, self._plain_fields(edited) if record.merged.deleted_at == NEVER else [])
-        elif edited and has_rivals and route.exact and event.correlation == verifications.CORRELATION:
+        if edited and has_rivals and route.exact and event.correlation == verifications.CORRELATION:
             self._mark_missed(link, [] if gap and gap.may_have_gone_back else edited)
         if event.ref is not None and arrival.version >= link.version:
             link.ref = event.ref

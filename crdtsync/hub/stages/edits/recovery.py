@@ -49,7 +49,9 @@ class Recovery:
         link = self._link = work.link(record, route.link_prefix)
         is_compared = self._is_compared = verifications.is_compared(work.state, route.flow.name, route.fingerprint, gap)
         self._is_answer = is_compared and arrival.origin.kind == "scan"  # a person has chosen this row
-        is_unread = not (gap.is_log_whole or is_compared) or "restored" in gap.kinds
+        is_in_question = "restored" in gap.kinds or (gap.loaded_at > 0 and (is_compared or gap.has_logged_rows))
+        self._may_be_reverted = is_in_question and arrival.origin.kind != "scan"  # verification asks about those
+        is_unread = not (gap.is_log_whole or is_compared) or self._may_be_reverted
         self._is_unseen = is_unread and link.synced <= max(gap.since, gap.lost_at)
         self._is_unseen |= gap.at_takeover and arrival.origin.kind == "scan"
         self._is_new_row = not link.known.get(EXISTS)
@@ -75,7 +77,11 @@ class Recovery:
             self._hidden = set(names)
             self._take_creation(snapshot)
         if self._event.own:
-            return {name: value for name, value in snapshot.items() if self._is_certain_in_echo(name, value)}
+            certain = {name: value for name, value in snapshot.items() if self._is_certain_in_echo(name, value)}
+            for name in (snapshot.keys() - certain.keys()) & link.written.keys():
+                if self._policy(name) == "sum":  # the gap, and no rounding, explains the total in the answer
+                    link.written[name].stored = link.written[name].value
+            return certain
         before = snapshot | counters_before(self._route, self._event)
         for name in (name for name in names if name != EXISTS):
             if self._policy(name) == "sum":
@@ -123,7 +129,7 @@ class Recovery:
         if name == EXISTS or name not in link.known or value in (link.known[name], link.present(name)):
             return True
         is_counter = self._policy(name) == "sum"
-        if name in self._hidden and (gap.at_takeover or is_counter):
+        if (name in self._hidden and (gap.at_takeover or is_counter)) or (is_counter and self._may_be_reverted):
             return False
         is_delivered = link.is_written_after(name, self._arrival.version)
         if name in link.written and (is_delivered or value == self._record.merged.values.get(name, UNKNOWN)):
@@ -165,20 +171,20 @@ class Recovery:
                 self._take({name: value})
         is_unanswered = StoredNumbers(self._work.state, self._route.flow.system).lacks_results(self._writer.flow.name)
         is_unanswered &= not gap.is_only_of_table  # then the log has kept its echo
-        is_in_doubt = self._may_be_copy or may_be_lost or is_unanswered or "restored" in gap.kinds
+        is_in_doubt = self._may_be_copy or may_be_lost or is_unanswered or self._may_be_reverted
         if is_in_doubt and value != link.known.get(name):
             self._unexplained[name] = value
 
     def mark(self, edited: Sequence[str]) -> None:
         """Mark those of the edits that the link has just found which were hidden."""
-        link, is_restored = self._link, "restored" in self._gap.kinds
+        link = self._link
         for name in () if self._is_answer else self._hidden.intersection(edited, link.edits):
             edit = link.edits[name]
             if name == EXISTS:
                 self._mark_creation()
             elif name in self._unexplained:
                 share = moved(edit.value, link.known[name], self._unexplained[name])
-                link.marks[name] = Mark(Basis.FOUND, edit.time, share, is_restored)
+                link.marks[name] = Mark(Basis.FOUND, edit.time, share, self._may_be_reverted)
             elif self._policy(name) == "ledger":
                 link.mark(name, Basis.FOUND, None if edit.value is None else max(edit.time, self._arrival.time))
             elif not self._is_compared and self._policy(name) not in (*ACCUMULATING, "fww"):
