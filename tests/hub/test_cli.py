@@ -174,4 +174,4 @@ def test_reconcile_repairs_a_change_that_left_no_trace_and_forget_erases(example
 def test_a_missing_package_names_the_extra(monkeypatch):
     monkeypatch.delitem(sys.modules, "crdtsync.hub.operations.check", raising=False)
     monkeypatch.setitem(sys.modules, "crdtsync.hub.config", None)
-    assert "pip install 'crdtsync[hub]'" in call("hub", "check", "hub.toml").err
+    assert "Install crdtsync[hub] with: " in call("hub", "check", "hub.toml").err

@@ -10,7 +10,15 @@ import pytest
 import crdtsync.hub
 
 HUB = Path(crdtsync.hub.__file__).parent
-MAY_NAME_IT = ("__init__.py", "commerce/", "runtime/", "operations/", "schema/setup/", "connectors/shopify/", "connectors/woocommerce/")
+MAY_NAME_IT = (
+    "__init__.py",
+    "commerce/",
+    "runtime/",
+    "operations/",
+    "schema/setup/",
+    "connectors/shopify/",
+    "connectors/woocommerce/",
+)
 NAMES_IT = re.compile(r"hub\.commerce\b|hub import (\([^)]*|.*)\bcommerce\b")
 STAGES = (
     "stages.core.pipeline",

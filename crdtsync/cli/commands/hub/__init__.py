@@ -23,6 +23,7 @@ from crdtsync.cli.commands.hub import (
 )
 from crdtsync.cli.groups import write_sections
 from crdtsync.errors import ExtraMissing
+from crdtsync.support.extras import install_advice
 
 SECTIONS = {
     "Set up, before `crdtsync start DIR --hub FILE`": {
@@ -71,7 +72,7 @@ class HubGroup(click.Group):
         try:
             return super().invoke(ctx)
         except ModuleNotFoundError as error:
-            hint = "Install it with: pip install 'crdtsync[hub]'."
+            hint = install_advice("hub")
             raise ExtraMissing(f"The hub needs the package {error.name}.", hint=hint) from error
 
 
