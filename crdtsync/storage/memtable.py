@@ -141,8 +141,9 @@ class Memtable(LayerState):
         self, keys: list[bytes], images: list[bytes | None], before: list[bytes | None], objects: ObjectCache
     ) -> None:
         """Add rows that no local event produced. Their events are added to the event log lazily."""
+        has_events = any(images)  # collected rows have none.  An interrupt must not part the rows from their events
         self.replaced += layer_put(self, keys, images, before, objects)
-        if any(images):  # collected rows have no events
+        if has_events:
             self.arrived.append((keys, images, before))
 
     def add_records(self, records: dict[bytes, bytes], objects: ObjectCache) -> None:
