@@ -179,8 +179,11 @@ def hub_conflicts(
     """List the open conflicts by priority and deadline, then the closed ones, newest first.
 
     The partitions' open conflicts about whole flows come first, each with its `partition`.
+    The kind `incident` gives the one question that joins the open conflicts of a gap or a restore.
     """
     with hub_state(call, bucket) as store:
+        if kind == "incident":
+            return Page([whole] if (whole := operations.views.incident(store)) else [], None)
         log = operations.views.conflicts_of_hub
         rows = log(store, status=status, entity=entity, key=key, system=system, since=_seconds(since))
         wanted = (row for row in rows if field in ("", row["field"]) and kind in ("", row["kind"]))
@@ -193,7 +196,7 @@ def hub_conflict(call: Call, id: str, bucket: Bucket = "") -> Row:
     """Get a conflict, with each system's value. It is looked for in the hub's partitions too.
 
     One about a whole `flow` has its `cause`, `why` the hub asks, and the `effects` that wait. The value of each
-    side says what that answer does.
+    side says what that answer does. A side's `results` are the values that the systems have `now`, and will have.
     """
     with hub_state(call, bucket) as store:
         return next(_named(call, store, [operations.views.find_conflict(store, id)]))

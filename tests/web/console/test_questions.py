@@ -8,8 +8,10 @@ import crdtsync
 import crdtsync.hub
 from crdtsync.hub.operations import views
 from crdtsync.web.server import serve_http
+from tests.hub.helpers import ready, until
 from tests.hub.lost_updates.sites import Sites
 from tests.hub.plan.planning import Site
+from tests.hub.stock.test_restored_hub import FILE
 from tests.hub.whole_databases.databases import SQLite, has
 from tests.web.console.tab import HOSTILE, Tab
 
@@ -87,3 +89,31 @@ def test_a_column_becomes_a_counter_and_its_refused_total_gets_a_level(browser, 
         tab.page.get_by_label("Reason").fill("Counted")
         tab.click("Resolve", "button")
         sites.reach(5)
+
+
+def test_each_answer_about_a_lost_log_shows_its_result(browser, tmp_path):
+    erp, file = SQLite(tmp_path / "erp.db"), tmp_path / "hub.toml"
+    erp.run(
+        "CREATE TABLE products (sku text PRIMARY KEY, stock integer)", "INSERT INTO products VALUES ('A', 9), ('B', 9)"
+    )
+    file.write_text(FILE.format(settings='type = "sqlite"\npath = "erp.db"'))
+    with crdtsync.open(tmp_path / "node") as node, ExitStack() as stack:
+        with ready(crdtsync.hub.run(node, file)):
+            for sku in "AB":
+                node.map(f"product:{sku}").ledger("stock").post("sale", -1)
+            has(erp, "SELECT stock FROM products", [(8,), (8,)])
+        erp.run("UPDATE products SET stock = 147", "DELETE FROM crdtsync_erp_changes")
+        running = stack.enter_context(crdtsync.hub.run(node, file))
+        until(lambda: views.incident(running.pipeline.state))
+        server = stack.enter_context(serve_http(node, "127.0.0.1:0", hub=running))
+        tab = Tab(stack.enter_context(browser.new_context(reduced_motion="reduce")).new_page())
+        tab.page.goto(f"{server.url}/#/conflicts")
+        tab.click("product:A")
+        tab.see("Afterwards 147", "Afterwards 8", "A count made now")
+        tab.page.go_back()
+        tab.click("Answer them at once")
+        tab.see("product:A stock", "product:B stock", "Afterwards 147", "Afterwards 8")
+        tab.page.locator("[name=side][value=erp]").check()
+        tab.page.get_by_label("Reason").fill("Counted")
+        tab.click("Resolve", "button")
+        until(lambda: [node.get(f"product:{sku}")["stock"] for sku in "AB"] == [147, 147])

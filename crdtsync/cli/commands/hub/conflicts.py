@@ -62,7 +62,7 @@ def list_(store: State, output: str, status: str | None, limit: int | None, **fi
     A policy has decided the merged ones, a person the resolved ones, and a later change the lapsed ones.
     Without --partition, it includes the partitions' open conflicts about whole flows.
     """
-    from crdtsync.hub.operations.views import conflicts_of_hub
+    from crdtsync.hub.operations.views import conflicts_of_hub, incident
 
     status = status or "open"
     rows = conflicts_of_hub(store, status="" if status == "all" else status, **given(filters))
@@ -70,6 +70,10 @@ def list_(store: State, output: str, status: str | None, limit: int | None, **fi
         rows = map(_summarised, rows)
     if status == "open":
         print_rows(output, rows, QUEUE, "There are no open conflicts. --status all lists the closed ones.", limit)
+        if output == "table" and (whole := incident(store)):
+            say()
+            say(f"{len(whole['parts']):,} conflicts come from a gap or a restore, and one answer can settle them.")
+            say(f"See: crdtsync hub conflicts show {whole['id']}")
     else:
         print_rows(output, rows, COLUMNS["conflict_log"], "There are no such conflicts.", limit)
 
@@ -97,11 +101,11 @@ def show(store: State, output: str, id: str, partition: int | None) -> None:
     from crdtsync.hub.operations.views import find_conflict
 
     row = find_conflict(_state_of(store, partition), id)
-    lines = _flow_conflict_lines(row) if row["flow"] else _field_conflict_lines(row)
+    lines = _flow_conflict_lines(row) if row["flow"] or "parts" in row else _field_conflict_lines(row)
     Printer(output).one(row, [*lines, *_result_lines(row)])
     if output == "table" and row["status"] == "open":
         choice = "--value COUNT" if row["kind"] == "negative" else "(--side SIDE | --value VALUE)"
-        choice = "--side SIDE" if row["flow"] or row["kind"] == "creation" else choice
+        choice = "--side SIDE" if row["flow"] or row["kind"] in ("creation", "incident") else choice
         choice = f"--side {row['sides'][0]['system']}" if row["flow"] and len(row["sides"]) == 1 else choice
         say()
         say(f"To settle it: crdtsync hub conflicts resolve {id} {choice} --reason TEXT")
@@ -240,6 +244,8 @@ def withdraw(store: State, output: str, flow: str, kind: str) -> None:
 def _outcome(row: Row) -> str:
     if row["status"] == "open":
         return "The resolution is queued, and no hub has applied it yet. See: crdtsync hub status"
+    if row["kind"] == "incident":
+        return safe(f"Resolved {row['id']} with the side {row['winner']}: {row['value']}")
     if row["kind"] == "counter":
         return safe(f"Resolved {row['id']} for {row['entity']}.{row['field']}: {row['value']}")
     if row["flow"]:

@@ -31,8 +31,11 @@ export const CAUSES = {
 
 const TITLES = { existing: "existing rows", changed: "another table or key", identity: "another system" };
 
+const isAboutMany = (row) => Boolean(row.flow || row.parts);
+
 /** A conflict is about one field of a record, or about many records of a flow. */
 export function subject(row) {
+  if (row.parts) return `${number(row.parts.length)} conflicts after a gap or a restore`;
   if (row.kind === "counter") return `${row.field} of ${row.entity}`;
   return row.flow ? `${flowTitle(row.flow)}: ${TITLES[row.kind] ?? row.kind}` : `${row.field} of ${row.entity}:${row.key}`;
 }
@@ -63,16 +66,16 @@ export async function conflict(id, bucket, { mayResolve, audited }) {
     heading(subject(row), CAUSES[row.kind], badge(row.status)),
     (row.cause || (open && row.reason)) && notice("warn", h("p", withFlowTitles(row.cause || row.reason)), row.why && h("p", `Why the hub asks: ${row.why}`)),
     row.effects.length > 0 && card(open ? "Rows that wait" : "Rows that waited", effectsTable(row.effects)),
-    open && mayResolve ? card(row.flow ? "Choose what to do" : "Choose the value to keep", form(row, bucket)) : sidesCard(row),
+    open && mayResolve ? card(isAboutMany(row) ? "Choose what to do" : "Choose the value to keep", form(row, bucket)) : sidesCard(row),
     card("Details", facts({
       Flow: row.flow && flowTitle(row.flow),
       Partition: row.partition != null && String(row.partition),
-      Record: !row.flow && [recordLink(`${row.entity}:${row.key}`, bucket), recordName(row)],
-      [open ? "Value until resolved" : "Result"]: !row.flow && fieldValue(row, row.value),
+      Record: !isAboutMany(row) && [recordLink(`${row.entity}:${row.key}`, bucket), recordName(row)],
+      [open ? "Value until resolved" : "Result"]: !isAboutMany(row) && fieldValue(row, row.value),
       "Resolved by": row.by && [row.by, audited && [" · ", h("a", { href: href("audit", "", { target: row.id }) }, "audit entry")]],
       Reason: !open && row.reason,
       "From then on": row.is_always && row.always,
-      Policy: !row.flow && row.policy && policy(row.policy),
+      Policy: !isAboutMany(row) && row.policy && policy(row.policy),
       Priority: String(row.priority),
       Opened: ago(row.time),
       [open ? "Deadline" : "Closed"]: open ? deadline(row) : ago(row.closed),
@@ -103,12 +106,12 @@ function sidesCard(row) {
   const open = row.status === "open";
   const isChosen = (side) => !open && JSON.stringify(side.value) === JSON.stringify(row.value);
   const sides = row.sides.map((side) => h("div.side-value", { class: isChosen(side) && "chosen" }, sideBody(row, side)));
-  return card(row.flow ? "Choices" : "Values", h("div.padded", h("div.sides", sides)),
+  return card(isAboutMany(row) ? "Choices" : "Values", h("div.padded", h("div.sides", sides)),
     open && h("span.muted", "Resolving it needs the permission hub.operate."));
 }
 
 function sideBody(row, side, control) {
-  if (row.flow) return [h("span.source", control, side.system), h("span", side.value), results(row, side)];
+  if (isAboutMany(row)) return [h("span.source", control, side.system), h("span", side.value), results(row, side)];
   if (row.kind === "unexplained") return [h("span.source", control, side.system), results(row, side) || fieldValue(row, side.value)];
   const edited = side.system === "hub" ? "in the hub before the change" : side.time ? ["edited ", ago(side.time)] : "found by a backfill";
   return [h("span.source", control, side.system === "hub" ? "Previous value" : side.system), fieldValue(row, side.value), h("span.muted", edited), results(row, side)];
@@ -142,9 +145,9 @@ function form(row, bucket) {
   });
   // The key changes with the values, which clears a choice that was made before one of them changed.
   return h("form.padded", { onsubmit },
-    h("div.sides", { role: "radiogroup", "aria-label": row.flow ? "What to do" : "Value to keep", "data-key": JSON.stringify(sides.map((side) => [side.system, side.value, side.time])), onchange },
+    h("div.sides", { role: "radiogroup", "aria-label": isAboutMany(row) ? "What to do" : "Value to keep", "data-key": JSON.stringify(sides.map((side) => [side.system, side.value, side.time])), onchange },
       sides.map((side) => h("label.side-value", sideBody(row, side, radio(side.system)))),
-      !row.flow && h("label.side-value", h("span.source", radio(""), isCount ? "Counted level" : "Another value"),
+      !isAboutMany(row) && h("label.side-value", h("span.source", radio(""), isCount ? "Counted level" : "Another value"),
         h("input", { name: "text", "aria-label": "Value", autocomplete: "off", oninput: chooseOwn }),
         isCount && h("span.muted", "A count made now. The level becomes exactly this."))),
     row.always && h("label.always", h("input", { type: "checkbox", name: "always", onchange: chooseFirst }),

@@ -6,7 +6,7 @@ import { count } from "../format.js";
 import { flowTitle, withFlowTitles } from "../names.js";
 import { href } from "../router.js";
 import { bulkButton, selectionColumn } from "../selection.js";
-import { ago, ask, badge, card, dropdown, empty, field, filters, heading, pager, select, table, tabs, toast } from "../ui.js";
+import { ago, ask, badge, card, dropdown, empty, field, filters, heading, notice, pager, select, table, tabs, toast } from "../ui.js";
 import { CAUSES, conflict, deadline, fieldValue, kindBadge, partitionNote, subject } from "./conflict.js";
 import { inPartitions, queueFilters, recordName } from "./queues.js";
 
@@ -14,9 +14,9 @@ export async function conflicts({ id, user, may, query, hub }) {
   const { status = "open", cursor, bucket } = query;
   if (id) return conflict(id, bucket, { mayResolve: may("hub.operate"), audited: user.access_control && may("audit.read") });
   const wanted = { search: query.search, entity: query.entity, system: query.system, field: query.field, kind: query.kind };
-  const [{ items, cursor: next }, fields, elsewhere] = await Promise.all([
+  const [{ items, cursor: next }, fields, elsewhere, incidents] = await Promise.all([
     get("hub/conflicts", { ...wanted, status: status === "all" ? "" : status, cursor, bucket }), queueFilters(bucket),
-    inPartitions("conflicts", hub, bucket),
+    inPartitions("conflicts", hub, bucket), get("hub/conflicts", { kind: "incident", bucket }),
   ]);
   const open = status === "open", filtered = Object.values(wanted).some(Boolean);
   const bulk = open && may("hub.operate") && items.length > 0;
@@ -38,6 +38,8 @@ export async function conflicts({ id, user, may, query, hub }) {
     heading("Conflicts", "What needs a decision, by priority and deadline.",
       tabs("status", { "": "Open", resolved: "Resolved", merged: "Merged by policy", all: "All" })),
     elsewhere,
+    open && incidents.items.map((row) => notice("warn", h("p", `There are ${subject(row)}. `,
+      h("a", { href: href("conflicts", row.id, { bucket }) }, "Answer them at once")))),
     filters(fields, field("field", "Field"), select("kind", "Kind", ["", ...Object.keys(CAUSES)])),
     card(bulk ? "Open conflicts" : "", items.length ? table(columns, items, (row) => row.id) : nothing,
       bulk && bulkButton("Resolve selected", items, (rows) => resolveMany(rows, bucket))),
