@@ -74,3 +74,17 @@ def test_its_own_level_supersedes_no_offline_sale(erp, hub, tmp_path, was_writte
         for conflict in rows(running, state.OPEN_CONFLICTS):  # unless the log has shown that the hub wrote it
             actions.resolve(store, conflict["id"], side="hub", by="anna", reason="Nobody has counted", wait=20)
         until_level(88)
+
+
+def test_a_new_cluster_does_not_wait_for_the_node_of_its_backup(virtual_cluster, hub, tmp_path):
+    erp, cluster = SQLite("erp", tmp_path), virtual_cluster(1)
+    erp("CREATE TABLE products (sku varchar(20) PRIMARY KEY, stock integer)")
+    first = ready(
+        hub(text := FILE.format(settings=erp.settings), node=cluster.restore("node0", cluster.backup("node0")))
+    )
+    first.stop()
+    store, own = first.pipeline.state, state.HEARTBEATS + first.node.name
+    store.rows.put(state.HEARTBEATS + "former", store.rows.get(own) | {"stopped": False, "time": 1000})
+    store.rows.delete(own)
+    until_healthy(running := hub(text, node=first.node))
+    assert (list(store.bucket.keys(state.HEARTBEATS)), running.context.witnesses.state_time) == ([own], 1000)

@@ -47,7 +47,8 @@ def adopt_former_cluster(store: State) -> None:
     The latest becomes this node's own, since it says when the state was last current.
     """
     beats, members = dict(store.rows.items(state.HEARTBEATS)), store.node.members()
-    if store.node.name in members and (former := beats.keys() - members.keys()):
+    is_member = members.get(store.node.name, {}).get("state") == "member"  # one that is joining knows no others yet
+    if is_member and (former := beats.keys() - members.keys()):
         if store.node.name not in beats:
             latest = max((beats[node] for node in former), key=lambda beat: beat["time"])
             store.rows.put(state.HEARTBEATS + store.node.name, latest | {"stopped": True, "roles": []})
