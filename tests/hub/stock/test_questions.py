@@ -6,11 +6,13 @@ import time
 import pytest
 
 from crdtsync.errors import DiskFull
+from crdtsync.hub.operations import views
 from crdtsync.hub.stages.core.restores import RESTORED
 from crdtsync.hub.store import state
 from tests.hub.stock.shop import Webshop
 from tests.hub.stock.test_locations import FIELDS, MIRROR, WAREHOUSE, levels
-from tests.hub.stock.test_unexplained import stocked  # noqa: F401
+from tests.hub.stock.test_unexplained import file, stocked  # noqa: F401
+from tests.hub.stock.world import shop_flows
 
 
 @pytest.fixture
@@ -191,3 +193,61 @@ def test_an_order_from_before_the_hub_that_is_moved_to_another_location(start, o
     for conflict in conflicts:
         world.resolve(conflict["id"], side="other")
     assert (levels(world), other.products["A"].data["levels"]) == ([12, 0, 5, 17], {"1": 12, "3": 5})
+
+
+def test_a_restock_after_a_failed_request_is_not_taken_for_that_request(world, shop):
+    shop.lost_requests = 1
+    world.erp("receipts", sku="A", amount=10)
+    world.channels["shop"].deliver(["A"])
+    shop.move("A", 4)
+    settle(world)
+    (conflict,) = world.conflicts()
+    assert (shop.written, world.level()) == ([], 60)
+    world.resolve(conflict["id"], value=64)
+    settle(world)
+    assert (shop.level("A"), world.level(), world.conflicts()) == (64, 64, [])
+
+
+def test_a_given_level_is_a_count_although_a_side_has_it_and_an_order_is_unread(request, shop):
+    world = request.getfixturevalue("stocked")("conflict")
+    shop.move("A", 30)
+    settle(world)
+    shop.sell("A", 2)
+    world.sleep(2)
+    world.resolve(world.conflicts()[0]["id"], value=80)
+    settle(world)
+    assert (shop.level("A"), world.level(), world.conflicts()) == (80, 80, [])
+
+
+@pytest.mark.parametrize(("side", "level"), [("shop", 47), ("hub", 50)])
+def test_two_shops_share_the_question_of_a_restored_hub(start, shop, other, side, level):
+    world = start(file() + shop_flows("other", "sells = { margin = 1 }"))
+    world.erp("items", sku="A", stock=50)
+    settle(world)
+    for each in shop, other:
+        each.move("A", -3)  # by the hub, for a till's sale that the restore has lost
+    world.sleep(5)
+    world.store.rows.put(RESTORED, time.time())
+    settle(world)
+    (conflict,) = world.conflicts()
+    (results,) = (
+        each["results"] for each in views.conflict(world.store, conflict["id"])["sides"] if each["system"] == side
+    )
+    assert [(each["now"], each["value"]) for each in results] == [
+        ({"hub": 50, "shop": 47}, level),
+        ({"other": 46}, level - 1),
+    ]
+    world.resolve(conflict["id"], side=side)
+    settle(world)
+    assert (world.level(), shop.level("A"), other.level("A"), world.conflicts()) == (level, level, level - 1, [])
+
+
+def test_a_count_between_movements_of_one_second_that_add_up_to_nothing(world):
+    second, ledger = time.time() // 1, world.node.map("item:A").ledger("stock")
+    world.sleep(10)
+    ledger.post("sale", -3, at=second + 0.2)
+    ledger.post("return", 3, at=second + 0.8)
+    world.erp("items", sku="A", stock=80, event={"time": second + 0.999})
+    (conflict,) = world.conflicts()
+    world.resolve(conflict["id"], side="later")
+    assert (world.level(), world.conflicts()) == (83, [])

@@ -331,7 +331,7 @@ class MovementReader(BulkReader):
         if (amount := goal.amount) == line.amount:
             return []
         record = work.record(self._flow.entity, line.key)
-        is_first_return = not line.revision and line.time < when and (not amount or bool(goal.returns))
+        is_first_return = not line.revision and line.time <= when and (not amount or bool(goal.returns))
         is_first_return = is_first_return and not self._contested.has_old_standby
         is_later_event = line.was_posted and not self._receipts  # as opposed to the correction of a mistake
         if is_later_event and (is_first_return or self._follows_count(work, record, line, when)):
@@ -349,7 +349,7 @@ class MovementReader(BulkReader):
         returns = [
             each
             for each in sorted(goal.returns)
-            if each.units and each.time > line.time and not self._may_be_folded(work, record, line.location, each.time)
+            if each.units and each.time >= line.time and not self._may_be_folded(work, record, line.location, each.time)
         ]
         if not returns or work.entity(self._flow.entity).layout.format < 2:  # release 0.2 books one net movement
             return self._revisions(work, line, goal, when)

@@ -42,7 +42,8 @@ def review(conflicts: Conflicts, record: Record, name: str, field: Field, ledger
         return
     count, *movements = ledger.entries
     times = ((each["at"].timestamp(), each["amount"]) for each in movements)
-    amount = sum(part for time, part in times if at // 1 <= time <= at and (time % 1 == 0 or _is_coarse(at)))
+    tied = [part for time, part in times if at // 1 <= time <= at and (time % 1 == 0 or _is_coarse(at))]
+    amount = sum(tied) or sum(part for part in tied if part > 0)  # the count may lie between a sale and its return
     id = state.digest(record.name, name, at, amount)[:12]
     if mark is not None and mark.id == id:
         return
