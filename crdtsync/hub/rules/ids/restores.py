@@ -1,6 +1,7 @@
 """A restore or a truncation sets a database's counters back, so a new row can get the id of a row that it has removed.
 
 Such a row is paired with a key of its own.  The lost record then has no id there, and gets another if it is kept.
+A table that is only read never gets it back, so there its id can be taken long after the gap has been closed.
 
 A table that was emptied or replaced may also be reloaded with the same records.  There a row is the old record if its
 `match` fields are unchanged, or without those, most of its values.  The load may be an older dump, so a value that the
@@ -64,12 +65,15 @@ def pair_newcomers(
     for event, row, before in _inserts(pairs, events):
         if event.own or event.version is None or (before and not is_load):
             continue
-        link = work.link(work.record(flow.entity, key := str(row.data.get(pairs.column))), prefix)
+        link = work.link(record := work.record(flow.entity, key := str(row.data.get(pairs.column))), prefix)
         columns = {name: column_of(path_of(config, flow, name) or "@") for name in fields_of(link.known | link.pending)}
         logged = {name: before[column] for name, column in columns.items() if column in before}
-        if not ((logged or link.known.get(EXISTS)) and link.version < event.version):
+        is_kept = not is_load and record.merged.exists and EXISTS in link.edits and EXISTS not in link.known
+        if not ((is_kept or (kinds and (logged or link.known.get(EXISTS)))) and link.version < event.version):
             continue
-        if is_load:
+        if is_kept:
+            is_new = not all(likeness(config, flow, [record.merged.values], row.data).values())
+        elif is_load:
             is_new = not is_reloaded([logged, link.known], row.data)
         else:
             is_new = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())

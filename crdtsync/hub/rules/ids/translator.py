@@ -26,7 +26,7 @@ from crdtsync.hub.rules.ids.reading import Reader
 from crdtsync.hub.rules.ids.tables import Tables
 from crdtsync.hub.rules.ids.writing import Writer
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import WENT_BACK, State
 
 PAGES_AT_ONCE = 100  # of a cascade, whose ids are looked up together
 # What the wrapper takes from the connector as it is.  A pair outlasts its row, so `put_back` restores the same record.
@@ -109,7 +109,8 @@ class Translator(Connector):
             if pairs.spelling.is_plain:
                 origins.note_highest_id(self._store, entity, highest)
             table = self._tables.local[entity]
-            if pairs.table is not None and (kinds := restores.setbacks(self._store, table, page.gaps)):
+            kinds = restores.setbacks(self._store, table, page.gaps)
+            if pairs.table is not None and (kinds or self._store.rows.get(WENT_BACK + table.reader)):
                 both = list(zip(page.events, events, strict=True))
                 if restores.pair_newcomers(self._config, self._store, pairs, kinds, both):
                     events = self._reader.logged(page.events).events

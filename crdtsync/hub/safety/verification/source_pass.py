@@ -321,7 +321,8 @@ class SourcePass(Pass):
         """Whether a write that got no answer may have created the missing row, and the gap hides its deletion."""
         gaps, route = self._job.source.gaps, self._side.route
         is_hidden = self._questions.has_lost_changes and route.exact and route.flow.deletes
-        return is_hidden and mismatch.link.has_unanswered_creation and gaps.holds_writes(route)
+        is_first_pass = not self._questions.answer
+        return is_hidden and is_first_pass and mismatch.link.has_unanswered_creation and gaps.holds_writes(route)
 
     def _judge_missing(self, vanished: dict[str, Vanished], doubt: str = "") -> Steps[None]:
         """With the rows that have left the filter, whose records the targets lose too."""

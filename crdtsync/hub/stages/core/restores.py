@@ -91,7 +91,7 @@ def verify_at_once(
     """A flow that is not verified is read again instead, if it can be.  `state_time` is that of a restored hub."""
     store = pipeline.state
     with pipeline.lock:
-        if flow.movements and kind == "restored":
+        if not flow.outbound and kind == "restored":
             store.rows.put(state.WENT_BACK + flow.name, store.clock.time())
         if _is_verified(pipeline, flow):
             is_hub_restore = state_time > 0

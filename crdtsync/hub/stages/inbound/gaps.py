@@ -58,7 +58,7 @@ class Gaps:
         if gap.kind == "restored" and read_until < self._moved_at:
             gap = Gap(gap.reason, "lost", gap.resource)
         for flow in self._flows_of(gap.resource):
-            if flow.movements and gap.kind in ("restored", "failover"):
+            if not flow.outbound and gap.kind in ("restored", "failover"):
                 self._store.rows.put(state.WENT_BACK + flow.name, self._clock.time())
             if flow.name in self.verified:
                 log.warning("%s is verified at once. %s", flow.name, reason)
@@ -118,7 +118,10 @@ class Gaps:
             return True
         if report.error and self._clock.time() > gap.since + FAILING_SECONDS_MAX:
             return False
-        return report.question is None or report.question.gap != gap.id
+        if report.question is None or report.question.gap != gap.id:
+            return True
+        # Each table's own pass carries an answer out.  Related flows wait for all, so an order returns with its lines.
+        return gap.hides_edits and bool(flow_conflicts.winner_of(self._store, report.question.conflict))
 
     def _flows_of(self, resource: str) -> list[Flow]:
         return [flow for flow in self._flows if not resource or flow.resource in ("", resource)]
