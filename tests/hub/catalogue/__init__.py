@@ -13,6 +13,7 @@ timing.  Sales and goods received need no such turn.  At each *agreement*, all o
 | module                   | job                                                                  |
 |--------------------------|----------------------------------------------------------------------|
 | `events`                 | what staff, buyers, the database and the hub's operator do           |
+| `incidents`              | lost logs and restores, for `test_recovery.py`                       |
 | `trial`                  | runs the events of a seed, and checks the agreements                 |
 | `oracle`                 | the catalogue that both sides have to show                           |
 | `claims`                 | keeps the two sides from editing the same thing                      |

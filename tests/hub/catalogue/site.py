@@ -12,12 +12,15 @@ import pytest
 from urllib3 import HTTPHeaderDict
 
 import crdtsync.hub
-from crdtsync.devtools.hub_sim.machine import SimulatedDisk
-from crdtsync.devtools.hub_sim.nodes import kill_node
+from crdtsync.backup.chain import Chain
+from crdtsync.backup.restorer import assign_cluster, load_chain
+from crdtsync.config import make_config
+from crdtsync.devtools.hub_sim.machine import SimulatedDisk, SimulatedMachine
+from crdtsync.devtools.hub_sim.nodes import SETTINGS, kill_node
 from crdtsync.devtools.hub_sim.virtual import EPOCH
 from crdtsync.hub.connectors.httpclient import HttpClient, Response
 from crdtsync.hub.connectors.sqlite import catalogue, database, file_watch, housekeeping
-from crdtsync.hub.operations import actions, status, verify
+from crdtsync.hub.operations import actions, status, verify, views
 from crdtsync.hub.store import state
 from crdtsync.testing.webhooks import Request
 from tests.cli.running import call
@@ -118,7 +121,7 @@ class Site:
             monkeypatch.delenv(name, raising=False)
         for name, value in shop.credentials.items():
             monkeypatch.setenv(name, value)
-        file = folder / "hub.toml"
+        file, self._backup = folder / "hub.toml", folder / "backup"
         done = call("hub", "init", str(file), "--from", shop.address, "--to", f"sqlite:///{tables.path}")
         assert done.code == 0, done.err
         self._config, self._disk = crdtsync.hub.load(file), SimulatedDisk()
@@ -141,6 +144,30 @@ class Site:
     def kill(self):
         kill_node(clock.virtual, self._node)
         self._hub = None
+
+    def back_up(self):
+        with self._node.backup_stream() as stream:
+            self._backup.write_bytes(b"".join(stream))
+
+    def restore(self):
+        self.stop()
+        self._disk, chain = SimulatedDisk(), Chain([self._backup])
+        store = SimulatedMachine(clock.virtual, self._disk, clock.skew).open_store(
+            None, make_config(SETTINGS | {"name": "a"})
+        )
+        load_chain(store, chain, None)
+        assign_cluster(store, chain.last.header.cluster, new_cluster=True)
+        store.close()
+
+    @property
+    def state(self):
+        return self._hub.pipeline.state
+
+    def questions(self):
+        return [views.conflict(self.state, each["id"]) for each in rows(self._hub, state.OPEN_CONFLICTS)]
+
+    def answer(self, question, **choice):
+        actions.resolve(self.state, question["id"], by="operator", reason="Checked", wait=0, **choice)
 
     def letters(self):
         return [f"{each['flow']} {each['key']}: {each['reason']}" for each in rows(self._hub, state.DEAD_LETTERS)]

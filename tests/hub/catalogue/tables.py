@@ -64,6 +64,18 @@ class Tables:
     def receive(self, key, quantity):
         self._insert("receipts", sku=key.sku, quantity=quantity)
 
+    def back_up(self):
+        self._db.backup(backup := sqlite3.connect(":memory:"))
+        return backup
+
+    def restore(self, backup):
+        backup.backup(self._db)
+        backup.close()
+
+    def lose_log(self):
+        (name,) = self._db.execute("SELECT name FROM sqlite_master WHERE name GLOB 'crdtsync_*_changes'").fetchone()
+        self._db.execute(f"DELETE FROM {name}")
+
     def _insert(self, table, **values):
         statement = f"INSERT INTO {table} ({', '.join(values)}) VALUES ({', '.join('?' * len(values))})"
         self._db.execute(statement, [_written(value) for value in values.values()])

@@ -3,9 +3,10 @@
 import itertools
 from random import Random
 
+from crdtsync.hub.operations import letters, views
 from tests.hub.catalogue import oracle
 from tests.hub.catalogue.claims import MOVEMENTS, Claim, Claims
-from tests.hub.catalogue.oracle import Oracle, family_of, kind_of
+from tests.hub.catalogue.oracle import PARENTS, PRODUCTS, Key, Oracle, family_of, kind_of
 from tests.hub.catalogue.site import wait
 from tests.hub.clock import clock
 
@@ -120,6 +121,33 @@ class Trial:
         assert not faults, "\n".join(["The sides do not agree.", *faults])
         self.claims.clear()
         self.oracle.note_agreement()
+
+    def recover(self):
+        """Like `agree`, with an operator who answers each question by looking at the oracle."""
+        if not self.site.is_running:
+            self.site.start()
+        wait(POLL_SECONDS)
+        wait(2 * PATIENCE, until=lambda: self._operate() or not (self.differences() or self.site.complaints()))
+        self.agree()
+
+    def _operate(self):
+        for question in self.site.questions():
+            choice = {"side": "hub"} if question["flow"] else self._true_answer(question)
+            self.note(
+                f"operator: {choice} for {question['kind']} {question['flow'] or question['key']} {question['field']}"
+            )
+            self.site.answer(question, **choice)
+        for letter in views.dead_letters(self.site.state):
+            if "enter it again" in letter["reason"]:
+                self.act(self.tables, "receive", Key(PRODUCTS, letter["payload"]["sku"]), letter["payload"]["quantity"])
+                letters.drop(self.site.state, [letter["id"]])
+
+    def _true_answer(self, question):
+        catalogue, name = self.oracle.catalogue, question["field"]
+        values = catalogue[Key(PRODUCTS if question["entity"] == "product" else PARENTS, question["key"])]
+        truth = values[name] if name in values else catalogue[Key(PARENTS, values["parent"])][name]
+        right = [side for side in question["sides"] if [each["value"] for each in side.get("results", ())] == [truth]]
+        return {"side": right[0]["system"]} if right and self.random.random() < 0.7 else {"value": truth}
 
     def differences(self):
         sides = {"In the shop": self.shop, "In the tables": self.tables}

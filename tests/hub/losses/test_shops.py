@@ -9,7 +9,9 @@ from crdtsync.devtools.hub_sim.systems import Database, Network
 from crdtsync.devtools.hub_sim.systems.shop import Shop
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub import parse, run
+from crdtsync.hub.operations import actions, views
 from crdtsync.hub.store import state
+from tests.devtools.hub_sim.test_stored_plans import assert_passes, load
 from tests.hub.losses.site import execute
 
 pytestmark = pytest.mark.long
@@ -153,3 +155,28 @@ def test_an_order_counts_as_the_successor_has_read_it(business, known, seen_by_f
     business.time.sleep(5)
     assert level("a") == level("b") == 50 - [*seen_by_failing_node, *seen_by_successor][-1]
     assert not list(hubs["a"].pipeline.state.rows.items(state.CONTESTED))
+
+
+def test_a_shipment_with_the_id_of_one_that_the_erp_has_lost_is_another_shipment(business):
+    def ship(carrier, line):
+        with business.erp.transaction() as transaction:
+            row = transaction.insert("shipments", {"order_id": line["order_id"], "carrier": carrier})
+            transaction.insert("shipment_lines", {"shipment_id": row["id"], "line_id": line["id"], "quantity": 1})
+        business.time.sleep(5)
+        return row["id"]
+
+    business.start(orders_file.SCHEMA, ORDERS)
+    business.site.sell({"A": 1, "B": 1})
+    business.time.sleep(5)
+    backup, lines, store = business.erp.back_up(), business.erp.rows("order_lines"), business.hubs["a"].pipeline.state
+    id = ship("Lost", lines[0])
+    business.erp.restore(backup)
+    business.time.sleep(10)
+    actions.resolve(store, views.incident(store)["id"], side="hub", by="ada", reason="It has shipped", wait=0)
+    business.time.sleep(10)
+    assert ship("New", lines[1]) == id
+    assert {each["carrier"]: each["lines"] for each in business.site.shipments()} == {"Lost": {"A": 1}, "New": {"B": 1}}
+
+
+def test_an_order_that_the_erp_has_lost_returns_together_with_its_lines():
+    assert_passes(load("order-returns-without-its-lines"))

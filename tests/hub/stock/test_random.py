@@ -30,8 +30,8 @@ class Day:
     def __init__(self, world, shops, policy, margin, rng):
         self.world, self.shops, self.policy, self.margin, self.rng = world, shops, policy, margin, rng
         self.lost_answers = rng.choice([0, 1])
-        # What is typed within the size of an unanswered write is corrected, so `adjust` gets only one of the two.
-        self.typing = int(policy != "adjust" or not self.lost_answers)
+        # Nothing tells an unanswered write from the same amount that staff have typed, which matters under `adjust`.
+        self.typed_amounts = [300] if policy == "adjust" and self.lost_answers else [1, -1, -4, 30]
         self.stock = OPENING  # without what staff have typed into a shop
         self.typed = []  # (time, shop, amount)
         self.orders = []  # (shop, id, units) of those that can be cancelled
@@ -45,7 +45,7 @@ class Day:
             self.sell: 8,
             self.cancel: 2,
             self.receive: 3,
-            self.type_in: self.typing,
+            self.type_in: 1,
             self.webhooks: 8,
             self.deliver: 8,
         }
@@ -68,7 +68,7 @@ class Day:
         self.stock, self.received = self.stock + amount, self.received + amount
 
     def type_in(self, name):
-        self.shops[name].move("A", amount := self.rng.choice([1, -1, -4, 30]))
+        self.shops[name].move("A", amount := self.rng.choice(self.typed_amounts))
         self.typed.append((time.time(), name, amount))
 
     def webhooks(self, name):
@@ -144,10 +144,12 @@ def test_no_shop_is_raised_without_a_cause_and_all_ends_equal(start, shop, other
         day.act()
     for _ in range(5):
         world.wait()
-    for conflict in world.conflicts():
-        world.resolve(conflict["id"], side="hub")
-    world.wait()
     stock = day.stock + sum(amount for *_, amount in day.typed if policy == "adjust")
+    for _ in day.shops:
+        for conflict in world.conflicts()[:1]:
+            level = stock - margin * (conflict["sides"][0]["system"] == "shop")
+            world.resolve(conflict["id"], **({"value": level} if policy == "adjust" else {"side": "hub"}))
+        world.wait()
     assert (shop.level("A") + margin, other.level("A"), world.level(), world.conflicts()) == (stock, stock, stock, [])
 
 

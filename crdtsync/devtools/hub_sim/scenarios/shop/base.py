@@ -15,13 +15,17 @@ from crdtsync.devtools.hub_sim.systems import Database
 from crdtsync.devtools.hub_sim.systems.shop import Shop, WebhookFaults
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.operations import status, views
+from crdtsync.hub.store.state import GAPS
+from crdtsync.hub.tasks.steps import Steps, Task
 
 ERP = "erp"
 FIRST_WRITE = 2.0  # seconds after the start, by which the first copies are done
 WRITES = 115  # a few find nothing to do
 PAUSES = (0.002, 0.02, 0.02, 0.1, 0.1, 0.3, 0.7)  # between two writes, up to one of these
 LOCK_SECONDS = 0.002  # between two tries of a write that waits for the hub's transaction
+REST_SECONDS = 0.5  # between two looks at the hub around a restore of the ERP
 FAULTS = ("outage", "lost response", "failed commit", "lost answer to a request", "silence")
+INCIDENTS = ("lost log", "restore")
 FAULT_SECONDS = (0.3, 1.5, 4.0)
 QUICK_RETRIES = "[[flows]]\nbackoff_max = 1\nbreaker_pause = 1\n"
 
@@ -67,11 +71,19 @@ def draw_faults(random: Random, writes: Sequence[Action], shops: Sequence[str]) 
     return faults
 
 
+def draw_incidents(random: Random, writes: Sequence[Action]) -> list[Action]:
+    """Half of the plans get an incident after which the ERP's log cannot tell what has happened."""
+    arguments = {"system": ERP, "seconds": random.choice(FAULT_SECONDS)}
+    incident = Action(random.choice(writes[:-10]).at, random.choice(INCIDENTS), arguments, is_fault=True)
+    return [incident] if random.random() < 0.5 else []
+
+
 class ShopScenario(Scenario):
     """A subclass has a method for each kind of write, which takes the arguments of its action."""
 
     patience = 40
     calm = 4  # longer than a late webhook takes
+    rests_for_restore = True  # nobody writes from before the ERP's restore until the hub has brought it in line
 
     def __init__(self, world: World, plan: Plan, schema: str) -> None:
         super().__init__(world, plan)
@@ -81,6 +93,8 @@ class ShopScenario(Scenario):
         self.writers: dict[str, Callable[..., object]] = {}  # by the kind of action
         self.lost_answers: list[float] = []  # from each of these times, the next answer of a shop was lost
         self.has_ended = False  # whether the applications have made their last write
+        self._is_resting = False
+        self._incidents = 0  # that have yet to end
         self._waiting: deque[Action] = deque()
 
     def _open_shop(
@@ -102,12 +116,12 @@ class ShopScenario(Scenario):
 
     def _write_waiting(self) -> None:
         """The database has one writer at a time."""
-        while self._waiting and not (self.erp.is_locked and self.writes_to_erp(self._waiting[0])):
+        while self._waiting and not (self._is_resting or (self.erp.is_locked and self.writes_to_erp(self._waiting[0]))):
             action = self._waiting.popleft()
             self.world.trace(f"{action.kind} {action.arguments}")
             self.writers[action.kind](**action.arguments)
         if self._waiting:
-            self.world.later(LOCK_SECONDS, self._write_waiting)
+            self.world.later(REST_SECONDS if self._is_resting else LOCK_SECONDS, self._write_waiting)
 
     @staticmethod
     def writes_to_erp(action: Action) -> bool:
@@ -122,6 +136,8 @@ class ShopScenario(Scenario):
         if kind == "outage":
             server.go_down()
             world.later(seconds, server.come_up)
+        elif kind in INCIDENTS:
+            Task(kind, self._incident(kind, seconds), world.clock).start(world.time)
         elif kind == "lost response":
             server.lose_next_response()
         elif kind == "failed commit":
@@ -133,8 +149,41 @@ class ShopScenario(Scenario):
             shop.receiver = None
             world.later(seconds, lambda: setattr(shop, "receiver", partial(self._receiver.post, system)))
 
+    def _incident(self, kind: str, seconds: float) -> Steps[None]:
+        """The ERP loses the log of so many seconds in which the hub cannot reach it, or goes back by that time."""
+        erp, backup = self.erp, self.erp.back_up()
+        self._incidents += 1
+        if kind == "lost log":
+            erp.go_down()
+        yield seconds
+        self._is_resting = kind == "restore" and self.rests_for_restore
+        yield from self._await_hub()
+        while erp.is_locked:
+            yield LOCK_SECONDS
+        self.world.trace(f"FAULT the {kind} of {ERP} takes effect")
+        if kind == "restore":
+            erp.restore(backup)
+            self.note_restore()
+        else:
+            erp.lose_log()
+            erp.come_up()
+        yield from self._await_hub()
+        self._is_resting = False
+        self._incidents -= 1
+
+    def _await_hub(self) -> Steps[None]:
+        """While nobody writes, wait until a hub has run without a gap or a problem for a while."""
+        calm = 0.0
+        while self._is_resting and calm <= self.calm:
+            yield REST_SECONDS
+            state = self.world.state()
+            calm = calm + REST_SECONDS if state and not (any(state.bucket.keys(GAPS)) or self.problems()) else 0
+
+    def note_restore(self) -> None:
+        """Tell the oracle that the ERP has just gone back to its backup."""
+
     def heal(self) -> None:
-        self.world.wait(lambda: not self._waiting, self.patience)
+        self.world.wait(lambda: not (self._waiting or self._incidents), self.patience)
         self.has_ended = True
         for server in self.network.servers.values():
             server.clear_faults()

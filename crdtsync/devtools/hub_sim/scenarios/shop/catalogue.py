@@ -69,7 +69,7 @@ class Catalogue(ShopScenario):
         origins, actions = [random.choice((ERP, SHOP)) for _ in range(random.randint(3, 8))], []
         setup = {"shops": base.draw_shops(random, [SHOP]), "origins": origins}
         ends = [math.inf] * len(origins)  # by product, until when people edit it
-        # A restored hub has missed the renames since its backup, and takes each for a deletion and a creation.
+        # Without the log, as after its restore, the hub takes a rename for a deletion and a creation.
         weights, node_faults = random.choice(((WEIGHTS, NODE_FAULTS), (WEIGHTS | {"rename": 1}, WITHOUT_RESTORE)))
         for serial, (at, kind) in enumerate(base.draw_writes(random, weights), 100):
             numbers = [number for number, end in enumerate(ends) if at < end]
@@ -87,6 +87,7 @@ class Catalogue(ShopScenario):
                 arguments["sku"] = f"{number}-{serial}"
             actions.append(Action(at, kind, arguments))
         actions += base.draw_faults(random, actions, [SHOP])
+        actions += [] if "rename" in weights else base.draw_incidents(random, actions)
         return Draft(base.hub_file(FLOWS, nodes, [SHOP]), setup, actions, node_faults)
 
     def __init__(self, world: World, plan: Plan) -> None:
@@ -156,7 +157,9 @@ class Catalogue(ShopScenario):
         return next((each for each in self._products(system) if each["sku"].startswith(f"{number}-")), None)
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
-        """A restored hub asks which of two values is the later one.  The operator knows."""
+        """After a gap or a restore, the hub asks which of two values is the later one.  The operator knows."""
+        if conflict["kind"] in ("restore", "deletions"):
+            return {"side": "hub" if conflict["kind"] == "restore" else conflict["sides"][0]["system"]}
         if conflict["kind"] != "manual":
             return None
         edits = self._edits[int(conflict["key"].partition("-")[0])]

@@ -1,9 +1,7 @@
 """The oracle for stock: a level is the last count plus all later movements.
 
-docs/limits.md has two exceptions, both because of what WooCommerce does not tell:
-
-- An order that the hub first reads when it is cancelled shows no movements, although a count may lie between them.
-- The hub does not ask about the shop's movements in the second of a count if they add up to 0.
+docs/limits.md has one exception, because of what WooCommerce does not tell.  An order that the hub first reads when it
+is cancelled shows no movements, although a count may lie between them.
 """
 
 from __future__ import annotations
@@ -33,11 +31,6 @@ class Level:
     def true_level(self) -> int:
         return self.count + sum(each.amount for each in self._later(self.movements))
 
-    def tied_amount(self) -> int | None:
-        """What the shop has moved after the count and in its second.  None if the hub may not know all of that."""
-        tied = self._later(self._tied(self.movements))
-        return None if any(each.order in self.unread for each in tied) else sum(each.amount for each in tied)
-
     def allowed(self) -> set[int]:
         """Mostly there is just one."""
         earlier = {each.order for each in self.movements if each.time // 1 <= self.counted_at}
@@ -45,16 +38,11 @@ class Level:
         doubtful, levels = sorted(self.unread & earlier & recent), set()
         for hidden in (some for size in range(len(doubtful) + 1) for some in combinations(doubtful, size)):
             known = [each for each in self.movements if each.order not in hidden]
-            levels.add(level := self.count + sum(each.amount for each in self._later(known)))
-            if sum(each.amount for each in self._tied(known)) == 0:
-                levels.add(level - sum(each.amount for each in self._later(self._tied(known))))
+            levels.add(self.count + sum(each.amount for each in self._later(known)))
         return levels
 
     def _later(self, movements: list[Movement]) -> list[Movement]:
         return [each for each in movements if each.time > self.counted_at]
-
-    def _tied(self, movements: list[Movement]) -> list[Movement]:
-        return [each for each in movements if each.order and each.time // 1 == self.counted_at // 1]
 
     def __str__(self) -> str:
         movements = ", ".join(f"{each.kind} {each.amount:+}" for each in self._later(self.movements))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 from random import Random
@@ -16,7 +16,7 @@ from crdtsync.devtools.hub_sim.scenarios.shop.books import Books, OrderKey, orde
 from crdtsync.devtools.hub_sim.scenarios.shop.orders_file import FLOWS, SCHEMA
 from crdtsync.devtools.hub_sim.systems.journal import Row
 from crdtsync.devtools.hub_sim.world import World
-from crdtsync.hub.operations import letters
+from crdtsync.hub.operations import letters, status
 from crdtsync.hub.operations.errors import NotFound
 
 IN_SHOPS = {"order": 8, "account": 1, "shop cancellation": 1, "refund": 1, "order edit": 1}
@@ -47,13 +47,14 @@ class Orders(ShopScenario):
             if kind == "shipment":
                 arguments["is_partial"] = random.random() < 0.5
             actions.append(Action(at, kind, arguments))
-        actions += base.draw_faults(random, actions, shops)
+        actions += base.draw_faults(random, actions, shops) + base.draw_incidents(random, actions)
         hub_file = base.hub_file(FLOWS % {"shops": shops}, nodes, shops)
         return Draft(hub_file, {"shops": base.draw_shops(random, shops)}, actions)
 
     def __init__(self, world: World, plan: Plan) -> None:
         super().__init__(world, plan, SCHEMA)
         self._books = Books(self.erp, self.shops)
+        self._shipped = defaultdict[OrderKey, Counter[str]](Counter)  # the warehouse knows that after a restore too
         self.writers = {
             "order": self._order,
             "account": self._open_account,
@@ -116,14 +117,14 @@ class Orders(ShopScenario):
 
     def _open_in_erp(self, age: int, *, is_unshipped: bool = False) -> tuple[Row, list[Row]] | None:
         """An open order with its lines.  Each has as `quantity` what is left to ship."""
-        shipped, lines = Counter[int](), self.erp.rows("order_lines")
-        for line in self.erp.rows("shipment_lines"):
-            shipped[line["line_id"]] += line["quantity"]
-        found = []
+        lines, found = self.erp.rows("order_lines"), []
         for order in self.erp.rows("orders"):
             own = [line for line in lines if line["order_id"] == order["id"]]
-            left = [line | {"quantity": units} for line in own if (units := line["quantity"] - shipped[line["id"]]) > 0]
-            if order["status"] == "open" and left and not (is_unshipped and any(shipped[line["id"]] for line in own)):
+            shipped = self._shipped[order_key(order, own)]
+            left = [
+                line | {"quantity": units} for line in own if (units := line["quantity"] - shipped[line["sku"]]) > 0
+            ]
+            if order["status"] == "open" and left and not (is_unshipped and any(shipped[line["sku"]] for line in own)):
                 found.append((order, left))
         return _pick(found, age) if found else None
 
@@ -139,6 +140,7 @@ class Orders(ShopScenario):
             for line in lines:
                 row = {"shipment_id": shipment["id"], "line_id": line["id"], "quantity": line["quantity"]}
                 transaction.insert("shipment_lines", row)
+        self._shipped[_key(found)].update({line["sku"]: line["quantity"] for line in lines})
         self._books.note_shipment(_key(found), text, {line["sku"]: line["quantity"] for line in lines})
 
     def _change_tracking(self, age: int, text: str) -> None:
@@ -160,9 +162,10 @@ class Orders(ShopScenario):
             self._books.notes[_key(found)].append(text)
 
     def _replay_letters(self) -> None:
-        """A restored hub finds rows that it may have sent already, and leaves the decision to the operator."""
+        """After a gap, the hub finds rows that it may have sent already, and leaves the decision to the operator."""
         self.world.later(REPLAY_SECONDS, self._replay_letters)
-        if (state := self.world.state()) is None or all(f.kind != "hub restore" for f in self.world.node_faults):
+        has_gap = any(each.kind in ("hub restore", "lost log") for each in self.plan.actions)
+        if (state := self.world.state()) is None or not has_gap:
             return
         if ids := [letter["id"] for letter in self.dead_letters() if "dlq replay" in letter["reason"]]:
             self.world.trace(f"the operator replays {ids}")
@@ -172,6 +175,10 @@ class Orders(ShopScenario):
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """A restored hub asks which of two values is the later one.  The ERP edits nothing but to cancel."""
+        if conflict["kind"] in ("deletions", "restore") and (state := self.world.state()):
+            found = (flow["verification"] for flow in status.status(state)["flows"] if flow["verification"])
+            is_compared = all(each["state"] not in ("gap", "failed") for each in found)
+            return {"side": "hub"} if is_compared else None  # for all tables at once
         if conflict["kind"] != "manual":
             return None
         sides = {side["system"]: side["value"] for side in conflict["sides"]}

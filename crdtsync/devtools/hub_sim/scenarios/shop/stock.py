@@ -9,12 +9,13 @@ from random import Random
 from typing import Any, NamedTuple
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft
+from crdtsync.devtools.hub_sim.scenario import Draft
 from crdtsync.devtools.hub_sim.scenarios.shop import base
 from crdtsync.devtools.hub_sim.scenarios.shop.base import ShopScenario
 from crdtsync.devtools.hub_sim.scenarios.shop.levels import Level, Movement
-from crdtsync.devtools.hub_sim.scenarios.tables.base import WITHOUT_RESTORE
 from crdtsync.devtools.hub_sim.world import World
+from crdtsync.hub.operations import letters, views
+from crdtsync.hub.store.state import State
 
 SHOP = "woo"
 SCHEMA = """
@@ -56,9 +57,9 @@ resource = "orders"
 movements = "stock"
 """
 WEIGHTS = {"sale": 10, "cancellation": 2, "refund": 2, "receipt": 3, "till": 4, "count": 1}
-OPENING_LEVEL = 500
+OPENING_LEVEL, COUNT_MAX = 500, 20_000
 COUNT_STEP = 100  # between the levels that can be counted, each of which is counted at most once
-CLOCK_TOLERANCE = 0.001  # seconds
+UPLOAD_SECONDS = 4  # after the last fault, by which the hub has all sales
 TILL_SECONDS = 0.3  # after which a till tries again if its node is down
 
 
@@ -81,6 +82,7 @@ class Order(NamedTuple):
 class Stock(ShopScenario):
     name = "stock"
     calm = 6  # longer than the hub waits before it judges a level
+    rests_for_restore = False
 
     @classmethod
     def draw(cls, random: Random, nodes: list[str]) -> Draft:
@@ -96,7 +98,7 @@ class Stock(ShopScenario):
             "has_products": random.random() < 0.5,
         }
         weights = WEIGHTS | ({} if choices["unexplained"] == "adjust" else {"typed level": 0.5})
-        counts, actions = random.sample(range(1000, 20_000, COUNT_STEP), base.WRITES), []
+        counts, actions = random.sample(range(1000, COUNT_MAX, COUNT_STEP), base.WRITES), []
         for serial, (at, kind) in enumerate(base.draw_writes(random, weights)):
             sku, units = random.choice(skus), random.randint(1, 9)
             arguments: dict[str, Any] = {"sku": sku, "units": counts[serial] if kind == "count" else units}
@@ -110,10 +112,8 @@ class Stock(ShopScenario):
             elif kind == "typed level":
                 arguments |= {"system": SHOP}
             actions.append(Action(at, kind, arguments))
-        actions += base.draw_faults(random, actions, [SHOP])
-        # A receipt without a date counts as made when a restored hub finds it, which may be after a later count.
-        node_faults = NODE_FAULTS if choices["dates"] else WITHOUT_RESTORE
-        return Draft(base.hub_file(FLOWS % choices, nodes, [SHOP]), setup, actions, node_faults)
+        actions += base.draw_faults(random, actions, [SHOP]) + base.draw_incidents(random, actions)
+        return Draft(base.hub_file(FLOWS % choices, nodes, [SHOP]), setup, actions)
 
     def __init__(self, world: World, plan: Plan) -> None:
         super().__init__(world, plan, SCHEMA)
@@ -121,6 +121,7 @@ class Stock(ShopScenario):
         self._levels = {sku: Level(OPENING_LEVEL) for sku in plan.setup["skus"]}
         self._orders: list[Order] = []  # those of which nothing has been returned
         self._postings: list[Posting] = []
+        self._ended_at, self._uncounted = 0.0, set[str]()
         self.writers = {
             "count": self._count,
             "receipt": self._receive,
@@ -204,70 +205,52 @@ class Stock(ShopScenario):
     def heal(self) -> None:
         """After a restore, the tills upload again."""
         super().heal()
-        if self._restored_at():
+        self._ended_at = self.world.clock.time()
+        if any(fault.kind == "hub restore" for fault in self.world.node_faults):
             for posting in self._postings:
                 self._upload(posting)
-            self._repeat_misdated_counts()
+        self._count_what_was_lost()
 
-    def _restored_at(self) -> float:
-        """The time of the hub's last restore, or 0."""
-        return max((fault.end for fault in self.world.node_faults if fault.kind == "hub restore"), default=0)
+    def note_restore(self) -> None:
+        """The ERP's writes that the hub had yet to read are gone without a trace."""
+        lost = self.erp.undone & self.erp.missed.keys()
+        changes = (each for each in self.erp.journal if each.by == "application" and each.transaction in lost)
+        self._uncounted.update(each.after["sku"] for each in changes if each.after)
 
-    def _repeat_misdated_counts(self) -> None:
-        """A restored hub finds a count that it has forgotten in the row, which does not say when it was made."""
-        self.world.later(1, self._repeat_misdated_counts)
-        for hub in self.world.hubs():
-            for sku, level in self._levels.items():
-                count = hub.node.map(f"product:{sku}").ledger("stock").entries[0]
-                is_misdated = abs(count["at"].timestamp() - level.counted_at) > CLOCK_TOLERANCE
-                if 0 < level.counted_at < self._restored_at() and count.get("level") == level.count and is_misdated:
-                    self._count_again(sku)
+    def _count_what_was_lost(self) -> None:
+        while self._uncounted:
+            self.world.wait(lambda: not self.erp.is_locked, self.patience)
+            self.world.count("count after the ERP has lost unread writes")
+            self._uncounted.remove(sku := min(self._uncounted))
+            self._count_anew(sku)
 
-    def _count_again(self, sku: str) -> None:
-        """The caller tries again later if the ERP is locked."""
-        if not self.erp.is_locked:
-            units = COUNT_STEP + max(row["counted"] for row in self.erp.rows("products"))
-            self.world.trace(f"the operator counts {units} of {sku}")
-            self.world.count("count repeated")
-            self._count(sku, units)
+    def _count_anew(self, sku: str) -> None:
+        self._count(sku, max(COUNT_MAX, self._levels[sku].count) + 10 * COUNT_STEP)
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
-        """No difference in the shop is real.  One in the ERP is if it has been counted."""
-        if conflict["kind"] != "unexplained":
-            return None
-        found = next(side for side in conflict["sides"] if side["system"] != "hub")
-        level = self._levels[conflict["key"]]
-        if found["system"] == "later":
-            return self._order_within_second(
-                conflict["key"], counted=conflict["sides"][1]["value"], moved=found["value"]
-            )
-        if found["system"] == base.ERP and found["value"] == level.count:
-            return {"side": base.ERP}
-        if found["system"] == base.ERP and self._has_forgotten_count(conflict["key"]):
-            self._count_again(conflict["key"])  # the hub had written on top of it, so neither side is right
-            return None
-        return {"side": "hub"}
-
-    def _has_forgotten_count(self, sku: str) -> bool:
-        counts = (hub.node.map(f"product:{sku}").ledger("stock").entries[0] for hub in self.world.hubs())
-        level = self._levels[sku]
-        return level.counted_at < self._restored_at() and all(count.get("level") != level.count for count in counts)
-
-    def _order_within_second(self, sku: str, counted: int, moved: int) -> dict[str, Any] | None:
-        """The hub asks whether the shop's movements in the second of a count came after it."""
-        level = self._levels[sku]
-        if self.has_ended and counted == level.true_level != level.count:  # about the operator's own count
+        """The operator looks at the shelf, and chooses the side that shows that level, or else gives it."""
+        if conflict["kind"] == "restore":
             return {"side": "hub"}
-        if counted != level.count or self.world.clock.time() < level.counted_at + 1:
+        if conflict["kind"] != "unexplained" or (state := self.world.state()) is None:
             return None
-        later = level.tied_amount()
-        if later in (0, moved - counted):
-            return {"side": "later" if later else "hub"}
-        if self.has_ended and level.true_level not in (counted, moved):  # only some did, so the stock is counted
-            return {"value": level.true_level}
-        if self.has_ended:  # that value would choose a side
-            self._count_again(sku)
-        return None
+        level, now = self._levels[conflict["key"]], self.world.clock.time()
+        if conflict["sides"][0]["system"] == SHOP and not conflict.get("incident"):
+            return {"side": "hub"}  # no level that staff type is real
+        if not self.has_ended and (conflict["sides"][0]["system"] == "later" or self.world.random.random() < 0.5):
+            return None
+        if self.has_ended and now < self._ended_at + UPLOAD_SECONDS:
+            return None
+        for side in views.conflict(state, conflict["id"])["sides"] if self.has_ended else ():
+            if {each["value"] for each in side["results"]} == {level.true_level}:
+                return {"side": side["system"]}
+        level.count, level.counted_at = level.true_level, now
+        return {"value": level.true_level}
+
+    def correct(self, letter: Mapping[str, Any], state: State) -> None:
+        """A new receipt has got the id of one that the ERP has lost.  The operator counts its product instead."""
+        if "was restored" in letter["reason"] and self.has_ended and not self.erp.is_locked:
+            self._count_anew(views.dead_letter(state, letter["id"])["payload"]["sku"])
+            letters.drop(state, [letter["id"]])
 
     # -- the oracle
 
