@@ -95,3 +95,13 @@ def test_a_restored_hub_takes_the_status_of_an_order_that_verification_finds_aft
 @pytest.mark.long
 def test_a_cascade_through_two_tables_is_not_blamed_on_an_unread_deletion_of_the_row_between():
     assert_passes(load("cascade-takes-a-parent-that-was-deleted-elsewhere"))
+
+
+@pytest.mark.long
+def test_a_product_whose_deletion_is_reported_before_its_creation_stays_deleted():
+    assert_passes(load("deletion-overtakes-its-creation"))
+
+
+@pytest.mark.long
+def test_a_restored_hub_loses_no_cancellation_that_only_a_row_shows():
+    assert_passes(load("cancellation-is-only-in-the-row"))

@@ -7,10 +7,12 @@ from typing import Any
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.kit.alias_scopes import ITSELF, split_scope
+from crdtsync.hub.mapping.pages import Arrival
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 
+DELETED = "/deleted"  # after the key of an alias: the version of its early deletion
 KEYS_MAX = 4000  # under one alias; a Shopify product has up to 2,048 variants
 
 
@@ -23,6 +25,21 @@ def note_aliases(work: Work, route: Route, key: str, event: Event) -> None:
         refs = work.get(row := _row(route, alias)) or {}
         if key not in refs or (event.ref is not None and refs[key] != event.ref):
             work.early[row] = dict([*list(refs.items())[-KEYS_MAX:], (key, event.ref)])
+
+
+def note_early_deletion(work: Work, route: Route, arrival: Arrival) -> None:
+    """A deletion that has only the id of an unknown row may have overtaken the webhook of its creation."""
+    event, row = arrival.event, _row(route, arrival.event.aliases[0])
+    if route.rules.history and event.deleted and not (split_scope(event.aliases[0])[1] or work.get(row)):
+        work.early[row + DELETED] = arrival.version
+
+
+def precedes_deletion(work: Work, route: Route, arrival: Arrival) -> bool:
+    """Return whether a webhook is from before such a deletion."""
+    if not route.rules.history or arrival.origin.kind != "inbox" or arrival.event.deleted or arrival.event.erase:
+        return False
+    deleted = work.get(_row(route, arrival.event.aliases[0]) + DELETED)
+    return deleted is not None and bool(arrival.version <= deleted)
 
 
 def has_had(work: Work, route: Route, event: Event, key: str) -> bool:

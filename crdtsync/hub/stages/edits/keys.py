@@ -43,13 +43,18 @@ class KeyReader:
         """It may commit the unit of work.  Raises Invalid."""
         event = reading.arrival.event
         if reading.key is None:
-            return self._placed(work, aliases.keys_under(work, self._route, event) if event.aliases else [])
+            keys = aliases.keys_under(work, self._route, event) if event.aliases else []
+            if event.aliases and not keys:
+                aliases.note_early_deletion(work, self._route, reading.arrival)
+            return self._placed(work, keys)
         if self._is_about_an_earlier_row(work, reading.key, reading.arrival):
             return Located([])
         if self.is_ordinary(work, reading):
             return Located([reading.key])
         old_key = reading.old_key and Spellings(work, self._route).key_of(reading.old_key)
         known = aliases.keys_under(work, self._route, event) if event.aliases else []
+        if event.aliases and not known and aliases.precedes_deletion(work, self._route, reading.arrival):
+            return Located([])
         is_left_out = reading.values is None and not (event.deleted or event.erase or reading.values_error)
         if known and not old_key:
             old_key = Places(work, self._route).system_key(known[-1])
