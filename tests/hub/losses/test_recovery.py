@@ -126,7 +126,25 @@ def test_a_sale_in_a_restored_database_does_not_spread_its_older_total(site, pai
 
 
 @pytest.mark.long
-def test_an_increment_of_a_reverted_counter_does_not_hide_the_restore(site, pair):
+def test_sales_that_repeat_the_totals_of_a_restored_database_are_asked_about(site, pair):
+    erp, _ = pair
+    backup = erp.back_up()
+    for _ in range(2):
+        sell(erp, 1)
+        site.wait(3)
+    erp.restore(backup)
+    site.question()
+    for _ in range(2):
+        sell(erp, 1)
+    site.until(lambda: "quantity" in [each["field"] for each in site.conflicts()])
+    site.wait(1)
+    (conflict,) = (each for each in site.conflicts() if each["field"])
+    assert {side["system"]: side["value"] for side in conflict["sides"]} == {"erp": 98, "branch": 96}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("side", "quantity"), [("hub", 69), ("erp", 99)])
+def test_an_increment_of_a_reverted_counter_does_not_hide_the_restore(site, pair, side, quantity):
     erp, branch = pair
     backup = erp.back_up()
     sell(erp, 30)
@@ -136,8 +154,8 @@ def test_an_increment_of_a_reverted_counter_does_not_hide_the_restore(site, pair
     sell(branch, 1)
     site.until(lambda: rows(erp)[0][2] == 99)
     site.wait(2)
-    site.answer("hub")
-    until_quantity(site, pair, 69)
+    site.answer(side)
+    until_quantity(site, pair, quantity)
 
 
 @pytest.mark.parametrize(("side", "name"), [("erp", "Light"), ("branch", "Torch")])

@@ -99,6 +99,18 @@ class Repairs:
                         link.doubted[EXISTS] = work.clock.time()
                         record.dirty[route.link_prefix] = route.rules
 
+    def note_reverted_counters(self, mismatches: list[Mismatch]) -> None:
+        """A log without old values could not tell the next change of such a counter from the restore's."""
+        route = self._side.route
+        counters = self._pipeline.layouts[route.flow.entity].counters
+        for some in chunks(mismatches if counters and route.two_way and route.exact else (), RECORDS_AT_ONCE):
+            with self._pipeline.work() as work:
+                for record, row in zip(work.records(route.flow.entity, [each.key for each in some]), some, strict=True):
+                    found = {each.field: each.found for each in row.differences if each.field in counters}
+                    link = work.link(record, route.link_prefix)
+                    if link.version == row.link.version and link.reverted != found:
+                        link.reverted, record.dirty[route.link_prefix] = found, route.rules
+
     def finish_moves(self, answered_before: float, lacks_row: Callable[[str], bool]) -> None:
         """Note that rows have the keys which the hub has given them, although no echo has said so.
 

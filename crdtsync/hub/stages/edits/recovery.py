@@ -28,6 +28,7 @@ from crdtsync.hub.store.links.edit import (
     Snapshot,
     is_dated,
     moved,
+    next_edit,
     time_of,
 )
 from crdtsync.hub.store.links.link import Written
@@ -81,14 +82,23 @@ class Recovery:
             for name in (snapshot.keys() - certain.keys()) & link.written.keys():
                 if self._policy(name) == "sum":  # the gap, and no rounding, explains the total in the answer
                     link.written[name].stored = link.written[name].value
+                    link.reverted |= {name: snapshot[name]} if self._may_be_reverted else {}
             return certain
-        before = snapshot | counters_before(self._route, self._event)
+        before = snapshot | self._take_compared_counters(names) | counters_before(self._route, self._event)
         for name in (name for name in names if name != EXISTS):
             if self._policy(name) == "sum":
-                self._prepare_counter(name, before[name])
+                self._prepare_counter(name, before[name], snapshot[name])
             elif self._gap.has_unknown_writes or name in self._hidden:
                 self._prepare_value(name, snapshot[name])
         return snapshot
+
+    def _take_compared_counters(self, names: list[str]) -> Snapshot:
+        """Return what the counters of a restored row have had since verification read it."""
+        link, gap = self._link, self._gap
+        is_complete = self._is_compared and "restored" in gap.kinds and gap.lost_at > 0
+        equal = {name: link.present(name) if self._is_delivered(name) else value for name, value in link.known.items()}
+        reverted = {name: link.reverted.pop(name) for name in names if name in link.reverted}
+        return (equal if is_complete else {}) | reverted if self._may_be_reverted else {}
 
     def _policy(self, name: str) -> str:
         return self._route.rules.policies.get(name, "lww")
@@ -156,11 +166,18 @@ class Recovery:
             link.assume_form(name, value, value, merged.time_of(name))
             self._take({name: value})
 
-    def _prepare_counter(self, name: str, value: object) -> None:
-        """What the answered deliveries do not explain is the system's own change, unless there may be others."""
+    def _prepare_counter(self, name: str, value: object, new: object) -> None:
+        """What the answered deliveries do not explain is the system's own change, unless there may be others.
+
+        `value` is from before the event if the log has that, and `new` is from after it.
+        """
         link, gap = self._link, self._gap
-        may_be_lost = gap.may_lack_deliveries and name in link.pending
-        if self._is_delivered(name) and gap.has_unknown_writes and (value == link.pending[name] or not may_be_lost):
+        may_be_lost = gap.may_lack_deliveries and name in link.pending and not self._is_answer
+        if (
+            self._is_delivered(name)
+            and (gap.has_unknown_writes or self._is_answer)
+            and (value == link.pending[name] or not may_be_lost)
+        ):
             self._take({name: link.pending[name]})
         if self._writer is None or name not in self._hidden or not self._is_written(name):
             return
@@ -174,6 +191,9 @@ class Recovery:
         is_in_doubt = self._may_be_copy or may_be_lost or is_unanswered or self._may_be_reverted
         if is_in_doubt and value != link.known.get(name):
             self._unexplained[name] = value
+            if new == link.known.get(name):  # the event would cancel the hidden change, and leave no edit to mark
+                link.edits[name] = next_edit("sum", link.edits.get(name), new, value, self._arrival.time, NEVER)
+                link.known[name] = value
 
     def mark(self, edited: Sequence[str]) -> None:
         """Mark those of the edits that the link has just found which were hidden."""

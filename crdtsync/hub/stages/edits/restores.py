@@ -119,6 +119,8 @@ class Restores:
         """Once an event since the restore has shown the field, its changes are edits."""
         if link.known.get(name, UNKNOWN) in (value, UNKNOWN):
             return False
+        if self._route.two_way and self._route.rules.policies.get(name) == "sum":
+            return False  # a sale can lead to an earlier total too, so `recovery.py` marks the change instead
         is_unseen = link.synced <= self._since or name in link.versions or name in link.pending
         hashed = _hash(record.key, name, value)
         return is_unseen and (hashed in self._loaded or hashed in (self._earlier or ()))

@@ -29,7 +29,7 @@ from crdtsync.hub.store.logs.verifications import OpenGap
 UNDATED = "The hub has missed an edit or was restored, and cannot tell which of these values is the later one."
 UNCOUNTED = (
     "This counter has moved in a gap, and the hub cannot tell which changes each system has got from the others. "
-    "Choose a system that had them all, or `sum` if each has only its own, or give the true total."
+    "Choose a system that had them all, or give the true total. A side `sum` is right if each has only its own."
 )
 UNDELETED = (
     "The record was deleted, and a gap hides whether this row is the hub's copy of it or a new one with the same key."
@@ -152,7 +152,7 @@ class UndatedEdits:
                 )
         has_gone_back = any(mark.has_gone_back for mark in marks.values())
         if any(side.value != added.value for side in sides if has_gone_back or side.link in marks):
-            return [*sides, added]
+            return sides if has_gone_back and len(sides) > 1 else [*sides, added]
         if not record.merged.open_conflict(name):
             record.merged.conflicts[name], record.merged_changed = ConflictMark("", "", added.time), True
         return []

@@ -41,7 +41,7 @@ from crdtsync.hub.store.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
 TRY_AGAIN = None  # replaces a counter's total in `Link.refused`: the refusal stays reported, but any total is sent
-OPTIONAL_FIELDS = 8  # the last ones of a `Link`, which its row has only if they are used
+OPTIONAL_FIELDS = 9  # the last ones of a `Link`, which its row has only if they are used
 
 
 class Written(Struct, array_like=True, gc=False):
@@ -91,6 +91,7 @@ class Link(Struct, array_like=True):
     skipped: Snapshot = {}  # the counters as of the row's last event, if that was quarantined or filtered
     # RULE: a mark is about the field's edit with its time, which a later one may have replaced.
     marks: dict[str, Mark] = {}
+    reverted: Snapshot = {}  # what the row has in place of the `known` counters, while a person decides about a restore
 
     # -- what the system has
 
@@ -347,7 +348,7 @@ class Link(Struct, array_like=True):
         totals = {name: value for name, value in self.known.items() if rules.policies.get(name) in ACCUMULATING}
         self.known, self.pending, self.versions, self.intent = totals | snapshot, {}, {}, None
         self.doubted.pop(EXISTS, None)
-        self.stamped_write, self.pending_versions, self.skipped = None, {}, {}
+        self.stamped_write, self.pending_versions, self.skipped, self.reverted = None, {}, {}, {}
         if rules.history:
             values = {name: [value] for name, value in self.known.items()}
             self.history = History(Summary(self.version, values, dict(self.edits)))
@@ -539,6 +540,7 @@ class Link(Struct, array_like=True):
         return replace(
             self,
             marks={},
+            reverted={},
             stamped_write=None,
             pending_versions={},
             skipped={},
