@@ -1,4 +1,4 @@
-"""Says what each system will have after each answer to an open conflict about a stock level."""
+"""Says what each system will have after each answer to an open conflict about a stock level or a restore."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ from typing import Any
 from crdtsync.hub.mapping.offers import Offer, offers_of, spread
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.records.flow_conflicts import is_about_flow, result
 from crdtsync.hub.records.ledger_reads import level_of, movements_after
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Sells
 from crdtsync.hub.stages.merge import level_conflicts
+from crdtsync.hub.store.links.edit import moved
 from crdtsync.hub.store.state import State
 
 
@@ -19,7 +21,12 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
     """Give the sides of a question about a level their `results`.  These are not stored, since sales go on.
 
     A result has the `record`, the `field`, what each system has `now`, and the `value` that those systems will have.
+    The stored results of a question about a restore are brought up to date.
     """
+    if is_about_flow(row) and row.get("incident") and row["status"] == "open":
+        work = Work(store)
+        results = [[_after_later_writes(work, hub, each) for each in side.get("results", ())] for side in row["sides"]]
+        return row | {"sides": [side | {"results": some} for side, some in zip(row["sides"], results, strict=True)]}
     if (row["kind"], row["status"]) != (level_conflicts.KIND, "open") or row["entity"] not in hub.entities:
         return row
     work, name = Work(store), row["field"]
@@ -41,6 +48,20 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
         results = [{"record": record.name, "field": key[0], "now": now[key], "value": key[1]} for key in now]
         sides.append(side | {"results": results})
     return row | {"sides": sides}
+
+
+def _after_later_writes(work: Work, hub: Description, found: Row) -> Row:
+    """Writes go on after the comparison, and either answer keeps them: a new value, or an addition to a counter."""
+    (entity, _, key), name, then = found["record"].partition(":"), found["field"], found["now"].get("hub")
+    field, values = hub.field(entity, name), work.record(entity, key).merged.values
+    if field.pii or name not in values or result(found["record"], name, {}, values[name])["value"] == then:
+        return found
+
+    def updated(value: Any) -> Any:
+        return moved(value, then, values[name]) if field.merge == "sum" else values[name]
+
+    now = {system: updated(value) for system, value in found["now"].items()}
+    return result(found["record"], name, now, updated(found["value"]))
 
 
 def _holders(work: Work, hub: Description, record: Record, name: str) -> dict[tuple[str, str], tuple[Offer, Any]]:

@@ -41,6 +41,7 @@ class Incidents:
         if before != incident.seen or "gap" in states:
             return
         truth = rows.read(self._trial.oracle, self._trial.schema)
+        parts = [json.loads(hub.command("conflicts", "show", each["id"]).out) for each in parts]
         for part, answer in [(part, self._answer(part, truth)) for part in parts]:
             self._trial.journal.note("", f"-- {json.dumps(part)}", f"-- the answer: {answer}")
             done = hub.command("conflicts", "resolve", part["id"], answer, "--reason", "test", "--wait", 60)
