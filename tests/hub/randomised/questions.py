@@ -24,7 +24,6 @@ WORDS = {  # by topic, those of its question
     "column": "has dropped a column",
     "table": "has dropped a table",
     "type": "that do not fit it",
-    "key": "another primary key",
 }
 
 
@@ -65,6 +64,7 @@ class Questions:
         self.answer, self._trial = "follow", trial
         self._expected, self._replaced, self._unexplained = [], [], []  # since the last agreement
         self._copied = set()  # (table, column) for all that the copies had at the last agreement
+        self._rekeyed = []  # the tables that have got another key since then
         self._always = set()  # (site, topic)
         self._numbers = dict(IS_COUNTER) if trial.setup.is_contended else {}  # that the hub may still ask about
 
@@ -88,9 +88,8 @@ class Questions:
         if any(each is table for each in self._replaced):
             self._expect("type", table, column)
 
-    def expect_about_key(self, table):
-        """The hub asks if the source deletes rows before it has followed, since the copy has more rows then."""
-        self._expect("key", table)
+    def note_new_key(self, table):
+        self._rekeyed.append(table)
 
     def note_replaced(self, table):
         """The hub cannot tell a rename in such a table from a drop and an addition."""
@@ -114,6 +113,7 @@ class Questions:
     # -- for an agreement
 
     def note_agreement(self):
+        self._rekeyed = []
         self._expected, self._replaced, self._unexplained = [], [], []
         self._copied = {(table.name, name) for table in self._trial.schema.values() for name in table.columns}
 
@@ -133,9 +133,9 @@ class Questions:
                 yield f"{each} has been answered, but the hub has not acted on that"
 
     def _is_saved_whole(self, question):
-        """After the answer about a key, the whole table is saved.  That covers its columns."""
-        keys = (each for each in self._expected if each.topic == "key" and each.answered)
-        return any(each.site is question.site and each.table is question.table for each in keys)
+        """A table that is copied again is saved without a question.  That covers its columns."""
+        is_copied_again = not question.table.rules or any(each is question.table for each in self._rekeyed)
+        return question.column is not None and is_copied_again
 
     def attend(self):
         """Answer the open questions, and clear away what earlier answers have left in the copies."""

@@ -108,7 +108,7 @@ def hold_after(hold: Hold | None, before: TableModel, now: TableModel, flow: Flo
     if is_chosen or any(set(each) <= key for each in now.table.keys):
         return None
     advice = (  # the records cannot move to other keys, so it takes a new entity
-        f"Unless the hub follows or asks within a minute, make {', '.join(sorted(key))} unique again. Or migrate the "
+        f"Unless the hub copies it again within a minute, make {', '.join(sorted(key))} unique again. Or migrate the "
         f"copies, give [entities.{flow.entity}] another name and the table's new `key`, and reload."
     )
     return Hold(conditions.KEY.name, now.name, advice)

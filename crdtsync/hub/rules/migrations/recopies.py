@@ -12,12 +12,13 @@ from msgspec.structs import replace
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import added
 from crdtsync.hub.config.ids import is_database, is_local
-from crdtsync.hub.config.renames import is_beside
+from crdtsync.hub.config.renames import is_beside, naming_of
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.rules.migrations import outcomes
 from crdtsync.hub.rules.migrations.changes import Change, Kind, changes_between
 from crdtsync.hub.rules.migrations.models import TableModel, load_model
-from crdtsync.hub.spec import Addition, Ending, Field, Flow, HubConfig
+from crdtsync.hub.spec import Addition, Ending, Field, Flow, HubConfig, Naming
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -38,12 +39,15 @@ def needs_new_copy(config: HubConfig, flow: Flow, changes: Sequence[Change], tab
 
 
 def may_get_hold(config: HubConfig, store: State, flow: Flow, table: TableDefinition) -> bool:
-    """Return whether a table that was just read has such changes, which the tracker of its system has yet to see."""
+    """Return whether a table that was just read may be held once the tracker of its system has seen it."""
     model = load_model(store, flow.system, table.name) if flow.system in config.followed else None
     if model is None or model.table == table:
         return False
     changes = changes_between(model, TableModel(table), {name: name for name in model.columns}, {})
-    return needs_new_copy(config, flow, list(changes), table)
+    has_lost_key = outcomes.hold_after(
+        None, model, TableModel(table), flow, naming_of(flow, config.namings) or Naming.of(flow)
+    )
+    return bool(has_lost_key) or needs_new_copy(config, flow, list(changes), table)
 
 
 def _changes_rows(change: Change, table: TableDefinition) -> bool:

@@ -53,11 +53,15 @@ class ExactCopies:
     def _copy_from(self, look: Look, model: str, scope: Scope) -> None:
         """Takes the tables that cannot be exact out of the scope."""
         copier, catalogue, tables = self.copiers[model], look.catalogue, look.tables
+        earlier = copier.listings()[0]
         if copier.refresh(catalogue, look.models.connectors[model].catalogue()):
             # A row that was refused may have come before its partition, or before its value of an enum.
             flows = [scope.likenesses[name].flow for name in sorted(scope.exact)]
             look.redeliveries.retry(flows)
             look.redeliveries.retry_later(model, flows)
+        if earlier and earlier != copier.listings()[0] and _has_migrated_since(look, scope):
+            look.is_outdated = look.is_unfinished = True
+            return
         scope.exact = {name for name in scope.exact if copier.can_copy(name)}
         scope.withheld |= copier.columns_beyond({name: each.model for name, each in scope.likenesses.items()})
         new = [name for name in scope.exact if scope.likenesses[name].flow.resource not in tables]
@@ -91,3 +95,10 @@ class ExactCopies:
             late = copier.tables_lacking_keys
             ours = (each for each in look.followed if each.flow.table_like == model and each.model.name in late)
             look.lacking_keys |= {each.flow.name: [late[each.model.name]] for each in ours}
+
+
+def _has_migrated_since(look: Look, scope: Scope) -> bool:
+    """The copier has read the model after the look did.  It must not follow a change for which a table is held."""
+    earlier = list(scope.likenesses.values())
+    pairs = zip(earlier, look.models.likenesses([each.flow for each in earlier]), strict=True)
+    return any(now is None or now.model != before.model for before, now in pairs)

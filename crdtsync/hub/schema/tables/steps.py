@@ -127,6 +127,8 @@ class LookSteps:
         look.likenesses = [each for each in look.likenesses if each.flow.name not in early]
         absent = [each.flow for each in look.absent()]
         self.exact.copy(look)
+        if look.is_outdated:
+            return
         look.followed = look.present()
         if missing := [each for each in look.absent() if each.flow.name not in look.exact]:
             create_closest(look, missing)

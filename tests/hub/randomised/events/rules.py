@@ -150,7 +150,7 @@ def change_primary_key(trial, dice, table, way):
         table.key = ("tag",)
     key = f"PRIMARY KEY ({quoted(*table.key)})"
     clause = f"{added and 'ADD ' + added}{clause}, ADD {key}"
-    trial.questions.expect_about_key(table)
+    trial.questions.note_new_key(table)
     alter(
         trial,
         table,
