@@ -98,7 +98,7 @@ def test_edits_reach_the_rows_under_a_new_key_and_one_that_is_contested_is_saved
 
 
 @long
-@pytest.mark.parametrize("kinds", [POSTGRES, MARIADB], ids=["postgres", "mariadb"])
+@pytest.mark.parametrize("kinds", [POSTGRES, MARIADB, ("mysql", "mysql")], ids=["postgres", "mariadb", "mysql"])
 def test_an_application_writes_to_the_copy_throughout(site, kinds):
     source, target = start_with(site, kinds, WORDS, TWO_WORDS)
     is_over, numbers, failures = threading.Event(), itertools.count(2), []
@@ -258,3 +258,13 @@ def test_a_parent_and_its_child_get_new_keys_together(site):
     rebuild(source, "child", child.format("space int, ", key="space, name"), "*, 1")
     ends_with(site, "SELECT n FROM child JOIN parent USING (space, name)", [(1,)])
     assert target.run("SELECT \"table\" FROM pragma_foreign_key_list('child')") == [("parent",)] * 2
+
+
+@long
+def test_rows_do_not_double_if_the_copy_has_had_the_migration_too(site):
+    source, target = start_with(site, SQLITE, WORDS, TWO_WORDS)
+    site.stop()
+    for each, value in ((source, 1), (target, 2)):
+        each.run(f"ALTER TABLE item ADD n int NOT NULL DEFAULT {value}")
+    site.start()
+    ends_with(site, "SELECT word, n FROM item ORDER BY 1", [("kettle", 1), ("teapot", 1)])

@@ -76,7 +76,7 @@ class PostgresSwitch(Switch):
             self._run(f"ALTER TABLE {rules.beside(old, REPLACED)} RENAME TO {quoted([old.rpartition('.')[2]])}")
 
     def exchange(self, tables: Exchange) -> None:
-        """The old table can be read until its edits have been repeated.  The new one gets exactly its grants."""
+        """The new table gets exactly the old one's grants."""
         old, new = table_name(tables.old), table_name(tables.new)
         with unavailable_on_error():
             objects = reading.read_objects(self._db)
@@ -86,10 +86,11 @@ class PostgresSwitch(Switch):
             heirs = {old: table_name(tables.final)} | {e.id.name: e.id.name for e in bound if e.id.kind in VIEWS}
             grants = [text for name, heir in heirs.items() for (text,) in self._db.query(GRANTS, heir, name)]
         with self._writer.one_change():
-            self._run(f"LOCK TABLE {new}", f"LOCK TABLE {old} IN EXCLUSIVE MODE")
+            # The views are locked before their table, as in a query.  A weaker lock at first could deadlock later.
+            views = (each.drop for each in reversed(bound) if each.drop)
+            self._run(f"LOCK TABLE {new}", *views, f"LOCK TABLE {old}", *indexes)
             self._continue_sequences(old, new)
             tables.before()
-            self._run(f"LOCK TABLE {old}", *(each.drop for each in reversed(bound) if each.drop), *indexes)
             self._alterations.rename_table(tables.old, tables.replaced)
             self._alterations.rename_table(tables.new, tables.final)
             for each in bound:

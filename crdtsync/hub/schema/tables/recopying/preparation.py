@@ -107,10 +107,11 @@ def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
 
 
 def _continued_columns(copies: Copies, likeness: Likeness, table: TableDefinition) -> dict[str, str]:
-    """A kept column is not continued by one that the model has added under its name."""
+    """A kept column, or one of the copy's own, is not continued by one that the model has added under its name."""
     flow = likeness.flow
     kept = {flow.column_for(case.field) for case in copies.cases.about("column") if case.entity == flow.entity}
-    return {theirs: ours for theirs, ours in likeness.names().items() if table.column(ours) and ours not in kept}
+    copied = set(map(flow.column_for, Known.load(copies.pipeline.state, flow).copied)) - kept
+    return {theirs: ours for theirs, ours in likeness.names().items() if table.column(ours) and ours in copied}
 
 
 def _losses(look: Look, recopy: Recopy, likeness: Likeness, table: TableDefinition) -> Iterator[str]:
