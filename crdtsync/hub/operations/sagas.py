@@ -143,7 +143,7 @@ def _obstacle(run: Run, action: Action) -> str:
         return "It has no call left to decide about."
     if not run.matches:
         return "Its record does not match `where`, or matches `cancel_when`."
-    return "" if action in ("retry", "skip") else "It has not started. Start it with a plain `retry`, or `skip` it."
+    return "It has not started. Start it with `retry`, or `skip` it." if action == "compensate" else ""
 
 
 def _outcome(rows: SagaRows, key: str, before: Run) -> Row:

@@ -1,12 +1,17 @@
 """The node that runs the sagas is cut off while it still reaches the services, or is restored from a backup."""
 
+from contextlib import closing, contextmanager
+
 import pytest
 
+from tests.hub.alerts.receivers import Webhook
 from tests.hub.clock import clock
 from tests.hub.conftest import Cluster
 from tests.hub.helpers import until
 from tests.hub.sagas.services import LOSE
 from tests.hub.sagas.site import CHECKOUT, COMPENSATED, COMPLETED
+from tests.hub.sagas.test_decisions import CANCELLABLE
+from tests.hub.sagas.test_staff import recover
 
 pytestmark = pytest.mark.long
 
@@ -71,20 +76,29 @@ def test_a_service_may_run_on_another_node_than_the_one_that_merges(site, servic
     assert (second.roles, services.effects(1), services.effects(2)) == (["payments"], COMPLETED, COMPENSATED)
 
 
-def test_a_restored_hub_holds_the_orders_whose_sagas_it_has_forgotten(site, services):
+@contextmanager
+def lost_in_a_restore(site, sagas=CHECKOUT, earlier_orders=()):
+    """The hub is backed up before the block, and restored after it."""
     site.cleanup.enter_context(clock.made_virtual())
     cluster = site.cleanup.enter_context(Cluster(clock.virtual, ["a"], skews={"a": clock.skew}))
     site.node = cluster.node("a")
-    site.start()
+    site.start(sagas)
+    for id in earlier_orders:
+        site.place(id)
     clock.sleep(10)
     backup = cluster.backup("a")
-    site.place(1)
-    site.reaches(1, "completed")
+    yield
     clock.sleep(120)
     site.hub.stop()
     cluster.stop("a")
     site.node = cluster.restore("a", backup)
-    site.start()
+    site.start(sagas)
+
+
+def test_a_restored_hub_holds_the_orders_whose_sagas_it_has_forgotten(site, services):
+    with lost_in_a_restore(site):
+        site.place(1)
+        site.reaches(1, "completed")
     site.reaches(1, "held", seconds=90)
     clock.sleep(10)
     site.place(2)
@@ -92,24 +106,65 @@ def test_a_restored_hub_holds_the_orders_whose_sagas_it_has_forgotten(site, serv
     assert len(services.payments.bodies(1)) == 1
 
 
-def test_a_restored_hub_does_not_repeat_a_later_step_whose_key_may_be_forgotten(site, services):
-    sagas = CHECKOUT.replace("timeout =", 'key_lifetime = "100s"\ntimeout =')
-    site.cleanup.enter_context(clock.made_virtual())
-    cluster = site.cleanup.enter_context(Cluster(clock.virtual, ["a"], skews={"a": clock.skew}))
-    site.node, services.payments.behave = cluster.node("a"), lambda body: 429
-    site.start(sagas)
-    site.place(1)
+def test_a_receiver_hears_of_a_restore_and_of_the_saga_that_it_holds(site, services):
+    chat, services.payments.behave = site.cleanup.enter_context(closing(Webhook())), lambda body: 429
+    with lost_in_a_restore(site, f'{CHECKOUT}[[hub.notify]]\nurl = "{chat.url}"', [1]):
+        recover(services.payments)
+        site.place(2)
+    until(lambda: "[warning] hub: the hub's state is from an earlier copy" in chat.titles, 90)
+    until(lambda: any("checkout:1 is held" in each["message"] for each in chat.received), 90)
+
+
+def test_an_order_whose_compensated_saga_is_lost_can_start_under_new_keys(site, services):
+    services.shipping.refuses = lambda body: body["record"]["cents"] == 500
+    with lost_in_a_restore(site):
+        site.place(1)
+        site.reaches(1, "compensated")
+        site.edit(1, "cents = 600")
+    assert "--new-key" in site.reaches(1, "held", seconds=90)["reason"]
     clock.sleep(10)
-    backup = cluster.backup("a")
-    services.payments.behave = lambda body: None
-    site.place(2)
-    site.reaches(1, "completed", seconds=50)
-    clock.sleep(120)
-    site.hub.stop()
-    cluster.stop("a")
-    site.node = cluster.restore("a", backup)
-    site.start(sagas)
+    site.decide("retry_with_new_key", 1)
+    site.reaches(1, "completed")
+    assert services.effects(1) == COMPLETED
+
+
+def test_a_restored_hub_does_not_repeat_a_later_step_whose_key_may_be_forgotten(site, services):
+    services.payments.behave = lambda body: 429
+    with lost_in_a_restore(site, CHECKOUT.replace("timeout =", 'key_lifetime = "100s"\ntimeout ='), [1]):
+        recover(services.payments)
+        site.place(2)
+        site.reaches(1, "completed", seconds=50)
     site.reaches(1, "held", "pay", seconds=90)
     site.decide("skip", 1)
     site.reaches(1, "held", "ship")
+    site.decide("retry", 1)
+    until(lambda: "forgotten its key" in site.saga(1)["reason"])
     assert len(services.shipping.bodies(1)) == 1
+
+
+def test_a_restored_hub_ships_no_order_that_was_refunded_after_the_backup(site, services):
+    services.payments.behave = lambda body: None if "compensates" in body else LOSE
+    with lost_in_a_restore(site, CHECKOUT, [1, 2]):
+        services.payments.behave = lambda body: None if "compensates" in body or body["key"] == "2" else LOSE
+        site.place(3, status="draft")
+        site.reaches(1, "compensated", seconds=120)
+        recover(services.payments)
+    clock.sleep(90)
+    assert (services.effects(1), site.saga(1)["state"]) == (COMPENSATED, "held")
+    for id, action, state in ((1, "compensate", "compensated"), (2, "retry", "completed")):
+        site.decide(action, id)
+        site.reaches(id, state)
+    assert (services.effects(1), services.effects(2)) == (COMPENSATED, COMPLETED)
+
+
+@pytest.mark.parametrize("change", ["UPDATE orders SET status = 'cancelled'", "DELETE FROM orders"])
+def test_a_restored_hub_refunds_no_order_that_was_shipped_after_the_backup(site, services, change):
+    services.payments.behave = lambda body: 429
+    with lost_in_a_restore(site, CANCELLABLE, [1]):
+        recover(services.payments)
+        site.reaches(1, "completed", seconds=50)
+        site.erp.run(change)
+        site.place(2, status="draft")
+    clock.sleep(90)
+    assert (services.effects(1), site.saga(1)["state"]) == (COMPLETED, "held")
+    assert ("was deleted" in site.saga(1)["reason"]) == change.startswith("DELETE")

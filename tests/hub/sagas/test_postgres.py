@@ -12,8 +12,8 @@ OLD = 2000
 ORDERS = "CREATE TABLE orders (id serial PRIMARY KEY, status text, total numeric(8, 2), due date, lines jsonb)"
 NEW = """INSERT INTO orders (status, total, due, lines) VALUES ('placed', 0, '2030-01-31', '[{"sku": "A"}]')"""
 RELATED = (
-    "CREATE TABLE buyers (id int PRIMARY KEY, tier text)",
-    "INSERT INTO buyers VALUES (7, 'gold')",
+    "CREATE TABLE buyers (id int PRIMARY KEY, tier text, points numeric(9))",
+    "INSERT INTO buyers VALUES (7, 'gold', 500)",
     "ALTER TABLE orders ADD buyer int DEFAULT 7 REFERENCES buyers",
     "CREATE TABLE items (order_id int REFERENCES orders, n int, sku text, PRIMARY KEY (order_id, n))",
     "INSERT INTO items SELECT id, 1, 'OLD' FROM orders",
@@ -48,5 +48,5 @@ def test_a_step_gets_the_order_as_its_transaction_has_left_it(hub, tmp_path, ser
     assert [(body["key"], body["record"]) for *_, body in services.payments.requests] == [(str(OLD + 1), record)]
     assert services.payments.bodies(OLD + 1)[0]["related"] == {
         "items": [{"key": f"{OLD + 1}/{n}", "record": {"sku": f"S{n}"}} for n in (9, 10)],
-        "buyers": [{"key": "7", "record": {"tier": "gold"}}],
+        "buyers": [{"key": "7", "record": {"tier": "gold", "points": "500"}}],
     }

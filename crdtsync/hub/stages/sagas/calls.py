@@ -147,6 +147,8 @@ class CallPlanner:
 
     def _objection(self, key: str, run: Run, call: Call) -> Doubt | Literal["withdrawn"] | None:
         """Return why a call must not be sent.  The record is read here, since the coordinator may be behind."""
+        if not call.is_compensation and is_before_recovery(self._pipeline.state.rows, run.known_since):
+            return "restored"  # a service repeats its first answer, even for a charge that it has refunded since
         sent_at = self._first_sent(run, call)
         if not (call.is_compensation or run.ignores_cancellation):
             try:

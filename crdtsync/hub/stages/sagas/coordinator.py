@@ -7,6 +7,7 @@ import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
 from datetime import UTC, datetime
+from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any
 
@@ -20,12 +21,12 @@ from crdtsync.hub.records.merged import Merged, is_parking_key
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.spec import Step
 from crdtsync.hub.stages.core.pipeline import Pipeline
-from crdtsync.hub.stages.core.restores import why_writes_wait
+from crdtsync.hub.stages.core.restores import is_before_recovery, why_writes_wait
 from crdtsync.hub.stages.core.worker import WAKE, Worker
 from crdtsync.hub.stages.derived import records
 from crdtsync.hub.stages.derived.waiting import completeness
 from crdtsync.hub.stages.sagas import letters
-from crdtsync.hub.stages.sagas.bodies import canonical
+from crdtsync.hub.stages.sagas.bodies import canonical, has_stable_decimals
 from crdtsync.hub.stages.sagas.cancellations import Cancellations
 from crdtsync.hub.stages.sagas.census import Census
 from crdtsync.hub.stages.sagas.known_fields import KnownFields
@@ -74,6 +75,8 @@ class Coordinator:
         self._lookalikes = Lookalikes(pipeline, self._saga.entity)
         self._pruner = Pruner(self._rows, pipeline.clock)
         self._related, self._cancellations = RelatedRecords(pipeline, saga), Cancellations(pipeline, saga)
+        keeps_decimals = has_stable_decimals(pipeline.config, [self._saga.entity, *self._related.entities])
+        self._canonical = partial(canonical, keeps_decimals=keeps_decimals)
         awaited = self._related.entities + ([] if self._trigger.stored.is_surveyed else [self._saga.entity])
         self._checks = chain(*(completeness(pipeline, worker.context.progress, entity, []) for entity in awaited))
         self._check = next(self._checks, None)  # the next condition that must hold before a run starts
@@ -204,9 +207,16 @@ class Coordinator:
         if call.is_compensation:
             self._fail(key, run, reason)
         elif call.step.compensation:
-            run.cancel(reason)
+            self._cancel(run, reason)
         else:
             run.timeouts += 1  # which also makes the call due again
+
+    def _cancel(self, run: Run, reason: str) -> None:
+        """Compensate a run, unless it may have completed in the time that a restore has lost."""
+        if is_before_recovery(self._store.rows, run.known_since):
+            run.doubt = "restored"
+        else:
+            run.cancel(reason)
 
     def _fail(self, key: str, run: Run, reason: str) -> None:
         if (call := run.call) is not None and call.is_compensation:
@@ -234,7 +244,7 @@ class Coordinator:
         match request.what:
             case "withdrawn":
                 run.withdraw(run.reason or CANCELLED)
-            case "expired" | "cancelled" | "unclear" as doubt:
+            case "expired" | "cancelled" | "unclear" | "restored" as doubt:
                 run.doubt = doubt
                 log.warning("%s:%s is held: %s", self._name, request.key, run.shown_reason)
             case action:
@@ -248,8 +258,10 @@ class Coordinator:
         key, action = request.key, request.what
         if run.shown_state == "failed":
             self._decide_about_failed(request, run)
+        elif run.call is None and action == "skip":
+            self._end_hold(key, run)
         elif (call := run.call) is None:
-            (self._end_hold if action == "skip" else self._start_held)(key, run)
+            self._start_held(key, run, salt=self._clock.unique_id() if action == "retry_with_new_key" else "")
         elif action == "skip":
             run.succeed()
         elif action == "compensate":
@@ -348,13 +360,10 @@ class Coordinator:
             if matches and not run.matches and run.reason.startswith(CANCELLED) and not run.is_gone:
                 return  # it has come back while its run is taken back, so it is judged when that has ended
             run.matches = matches and not run.is_gone
+            is_advancing = run.state == "running" and not (run.reason or run.doubt)
             with suppress(Invalid):  # the flow reports that before the next call
-                if (
-                    run.state == "running"
-                    and not (run.reason or run.doubt)
-                    and self._cancellations.is_cancelled(key, run)
-                ):
-                    run.cancel(CANCELLED)
+                if is_advancing and self._cancellations.is_cancelled(key, run):
+                    self._cancel(run, CANCELLED)
         elif matches and (run is None or not run.matches):
             self._note_match(key, record, run, error, hold)
         elif run is not None and not matches:
@@ -379,8 +388,10 @@ class Coordinator:
         if call is not None and not call.is_compensation:
             if record.erased and not call.step.compensation:
                 self._abandon(key, run, call)
-            elif record.erased or (record.moved is None and not run.is_gone):
+            elif record.erased:
                 run.cancel(DELETED)
+            elif record.moved is None and not run.is_gone:
+                self._cancel(run, DELETED)
         if run.fingerprint and record.moved is None and not run.is_taken_back:
             self._lookalikes.note_deleted(key, run.fingerprint, record.deleted_at)
         run.is_gone, run.matches, run.deleted_at = True, False, record.deleted_at
@@ -397,7 +408,7 @@ class Coordinator:
         hold = verdict.hold
         if verdict.starts:
             try:
-                self._start(key, record)
+                self._start(key, record, verdict.salt)
                 return
             except Invalid as error:
                 hold = str(error)
@@ -412,26 +423,26 @@ class Coordinator:
             run.hold = ""
             self._note_letter(key, None, None)
 
-    def _start_held(self, key: str, run: Run) -> None:
+    def _start_held(self, key: str, run: Run, salt: str) -> None:
         record = self._record(key)
         if run.matches and record.exists:
             self._known_fields.accept_missing()
-            self._carry_out(key, record, Verdict(starts=True))
+            self._carry_out(key, record, Verdict(starts=True, salt=salt))
 
     def _record(self, key: str) -> Merged:
         return read_merged(self._store.rows.packed(state.merged_prefix(self._saga.entity), [key])[0])
 
-    def _start(self, key: str, record: Merged) -> None:
+    def _start(self, key: str, record: Merged, salt: str) -> None:
         """Start a run.  Raises Invalid if the record's values are too large or cannot be decrypted."""
         saga, cipher, fields = self._saga, self._pipeline.cipher, self._pipeline.mergers[self._saga.entity].fields
         names = [name for name in saga.fields or record.values if name in record.values]
         if not any(step.pii for step in saga.steps):
             names = [name for name in names if name not in fields.personal]
         try:
-            values = canonical(as_none(fields.unseal({name: record.values[name] for name in names})))
+            values = self._canonical(as_none(fields.unseal({name: record.values[name] for name in names})))
         except ValueError as error:
             raise Invalid(str(error)) from None
-        related = codec.pack(canonical(self._related.of(key, record)))
+        related = codec.pack(self._canonical(self._related.of(key, record)))
         if (size := len(codec.pack(values)) + len(related)) > VALUES_BYTES_MAX:
             limit = (
                 f"the limit is {VALUES_BYTES_MAX:,}. Choose fewer with `fields` or `related` in [sagas.{self._name}]."
@@ -442,7 +453,7 @@ class Coordinator:
         self._end_hold(key, before)
         number = before.number + 1
         # The numbers begin again once a key's run is pruned, so the time of its deletion is a part of the id.
-        digest = state.digest(self._trigger.stored.salt, self._name, key, number, record.deleted_at)
+        digest = state.digest(self._trigger.stored.salt + salt, self._name, key, number, record.deleted_at)
         id = str(uuid.uuid5(uuid.NAMESPACE_OID, digest))
         run = self._runs[key] = Run("running", id, number, saga.steps, deleted_at=record.deleted_at)
         run.fingerprint, run.decisions = before.fingerprint, before.decisions

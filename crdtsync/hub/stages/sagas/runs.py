@@ -24,11 +24,13 @@ DELETED = "The record was deleted."
 CANCELLED = "The record matches `cancel_when`."
 
 Action = Literal["retry", "retry_with_new_key", "skip", "compensate"]  # what a person can decide
-Doubt = Literal["expired", "cancelled", "unclear"]
+Doubt = Literal["expired", "cancelled", "unclear", "restored"]
 DOUBTS: dict[Doubt, str] = {
     "expired": "{call} may have been done, and {system} may have forgotten its key, so a repeat could do it twice.",
     "cancelled": "{call} has no answer from {system} and no compensation, and the record matches `cancel_when`.",
     "unclear": "{call} waits, since `cancel_when` fails for the record.",
+    "restored": "{call} was under way in the backup from which the hub was restored. The saga may have gone on, or "
+    "been compensated, since then.",
 }
 
 
@@ -75,6 +77,7 @@ class Run(Struct, omit_defaults=True):
     updated: float = 0
     new_keys: dict[str, int] = {}  # by a call's name, how often a person has given it another idempotency key
     decisions: int = 0  # that people have made about it
+    retried_at: float = 0  # when a person last had it go on
     notes_sending: bool = False  # its calls have rows under `SENT`, which those of release 0.5 lack
     # About its present call:
     timeouts: int = 0  # of a step that cannot be taken back
@@ -96,13 +99,19 @@ class Run(Struct, omit_defaults=True):
     @property
     def shown_reason(self) -> str:
         if self.doubt and (call := self.call):
-            return DOUBTS[self.doubt].format(call=call.title, system=call.step.system)
+            text = DOUBTS[self.doubt].format(call=call.title, system=call.step.system)
+            return f"{text} The record was deleted or renamed." if self.is_gone else text
         return self.hold or self.reason
 
     @property
     def stage(self) -> str:
         """Identifies what the run is waiting for, so that a request about an earlier stage can be ignored."""
         return f"{self.call.id if self.call else self.id}/{self.state}/{self.decisions}"
+
+    @property
+    def known_since(self) -> float:
+        """A restore after this time may have lost some of the run's calls."""
+        return max(self.started, self.retried_at)
 
     @property
     def is_taken_back(self) -> bool:
@@ -151,9 +160,9 @@ class Run(Struct, omit_defaults=True):
         """Have the present call sent again, despite its doubt."""
         if self.doubt == "expired":
             self.allowed_at = now
-        elif self.doubt:
+        elif self.doubt in ("cancelled", "unclear"):
             self.ignores_cancellation = True
-        self.doubt, self.timeouts = None, 0
+        self.doubt, self.timeouts, self.retried_at = None, 0, now
 
     def renew_key(self, call: Call) -> None:
         self.new_keys = self.new_keys | {call.name: self.new_keys.get(call.name, 0) + 1}

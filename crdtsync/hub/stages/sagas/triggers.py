@@ -45,8 +45,11 @@ from crdtsync.hub.store.state import State
 
 DURING_SURVEY = "This record was created or edited while the hub was finding out which ones are old, so it may be old."
 MAY_BE_OLD = (
-    "This record may have been dealt with: it is older than the saga or than a restore of the hub, or a backfill or a "
-    "verification has found it."
+    "This record may have been dealt with: it is older than the saga, or a backfill or a verification has found it."
+)
+MAY_BE_LOST = (
+    "This record is older than a restore of the hub, which may have lost its saga. A start would use the idempotency "
+    "keys of that saga, so ask the services first. If it was compensated, use `crdtsync hub saga retry --new-key`."
 )
 WAS_SKIPPED = (
     "This record matches `where`, but it is older than the saga or was skipped, so it may have been dealt with."
@@ -84,6 +87,7 @@ class StoredTrigger(Struct, array_like=True):
 class Verdict(NamedTuple):
     starts: bool = False
     hold: str = ""
+    salt: str = ""  # gives the run other idempotency keys than one that a restore has lost
 
 
 _decode = codec.decoder(StoredTrigger)
@@ -160,7 +164,9 @@ class Trigger:
             return Verdict(hold="" if is_old else DURING_SURVEY)
         if hold := self._doubt_about_earlier_run(record, run):
             return Verdict(hold=hold)
-        if _is_before(created, since) or is_before_recovery(self._rows, created):
+        if is_before_recovery(self._rows, created):
+            return Verdict(hold=MAY_BE_LOST)
+        if _is_before(created, since):
             return Verdict(hold=MAY_BE_OLD)
         return Verdict(hold=FROM_UNDO) if cause.system == RESOLUTION else Verdict(starts=True)
 
