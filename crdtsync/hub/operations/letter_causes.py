@@ -6,22 +6,26 @@ Two letters have the same cause if they are of one flow, and their reasons diffe
 from __future__ import annotations
 
 import re
+import zlib
 from collections import defaultdict
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any
 from urllib.parse import quote
 
-from crdtsync.hub.kit.masking import MASK, without_values, without_words
+from crdtsync.hub.kit.masking import MASK, without_record, without_values, without_words
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import Row
-from crdtsync.hub.store.state import short_digest
+from crdtsync.hub.records.stored import load_published
+from crdtsync.hub.store.logs import queues
+from crdtsync.hub.store.state import State, short_digest
 from crdtsync.hub.tasks.lifecycle import alerts
 from crdtsync.hub.tasks.lifecycle.alerts import Alert
 
 CAUSES_MAX = 10  # of one flow.  The later ones share an alert
-VARYING = re.compile(
-    r"(answered \d{3}|returned \d{3})|(?<![\w-])[\w-]*\d(?:[.,]?[\w-])*|\*\*\*"
-)  # but for an HTTP status
+# It finds masks and the words with a digit.  Its group is an HTTP status, which belongs to the cause.
+VARYING = re.compile(r"(answered \d{3}|returned \d{3})|(?<![\w-])[\w-]*\d(?:[.,]?[\w-])*|\*\*\*")
 PLAIN_KEY = re.compile(r"[\w.~/-]{1,80}")
 GENERATED_KEY = re.compile(r"(?:\w+-)?[1-9]\d{0,7}|[0-9a-f-]{32,36}")
 
@@ -33,8 +37,8 @@ class _Cause:
 
 
 class LetterCauses:
-    def __init__(self, hub: Description) -> None:
-        self._hub = hub
+    def __init__(self, store: State, hub: Description) -> None:
+        self._store, self._hub = store, hub
         self._causes: dict[tuple[str, str, str], dict[str, _Cause]] = defaultdict(dict)  # by system, flow and kind
 
     def add(self, letter: Row) -> None:
@@ -61,12 +65,23 @@ class LetterCauses:
         shows_key = shown_key(self._hub, letter["entity"], letter["key"]) != MASK
         reason = _masked(letter, hides_key=not shows_key, keeps_answer=not is_personal)
         record = f"{letter['entity']}:{letter['key'] if shows_key else MASK}" if letter["key"] else "a change"
-        outward = f"{letter['flow'] or system}, {record} (letter {letter['id']}, of {cause.count:,} alike): {reason}"
+        outward = f"{letter['flow'] or system}, {record} (letter {letter['id']}, of {cause.count:,} alike): "
+        outward += without_record(reason, self._known_values(letter))
         if letter["kind"] == "report":
             text = f"{letter['reason']} Reports: {cause.count:,}. See: crdtsync hub dlq list --kind report"
             return alerts.REPORTS.alert(text, system, subject, outward=outward)
         text = f"Dead letters: {cause.count:,}. The first is about {record}: {reason}"
         return alerts.DEAD_LETTERS.alert(text, system, subject, outward=outward)
+
+    def _known_values(self, letter: Row) -> list[Any]:
+        """Return the values of a letter's record and of its event, which its reason may quote without quotes."""
+        entity, values = self._hub.entities.get(letter["entity"]), []
+        if entity is not None and letter["key"] and not entity.saga_of:
+            values += [each.values for each in load_published(self._store, letter["entity"], [letter["key"]])]
+        if letter["kind"] == "event" and isinstance(letter["payload"], list):
+            with suppress(TypeError, ValueError, zlib.error):  # another version has written it
+                values.append(queues.unpack_event(letter["payload"][0]).data)
+        return values
 
 
 def shown_key(hub: Description, entity: str, key: str) -> str:

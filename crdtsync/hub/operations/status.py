@@ -128,7 +128,7 @@ def status(store: State) -> Row:
     store = _with_listed_rows(store)
     hub, beats, now = describe(store), heartbeats(store), store.clock.time()
     letters, by_system, losses = Counter[tuple[str, str]](), Counter[str](), []
-    causes, undecided = LetterCauses(hub), Undecided(hub)
+    causes, undecided = LetterCauses(store, hub), Undecided(hub)
     of_sagas: list[Row] = []
     for _, row in store.rows.items(state.DEAD_LETTERS):
         letters[row["flow"], row["kind"]] += 1

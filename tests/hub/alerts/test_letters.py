@@ -9,10 +9,12 @@ from crdtsync.hub.kit.masking import without_values
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.alerts.watcher import present_alerts
 from crdtsync.hub.stages.core.restores import RESTORED
+from crdtsync.hub.store import state
+from crdtsync.hub.store.logs import dead_letters
 from crdtsync.hub.tasks.lifecycle import alerts
 from tests.hub.alerts.test_causes import watch  # noqa: F401
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, system
+from tests.hub.helpers import flow, ready, system, until
 
 # ruff: noqa: F811
 
@@ -35,11 +37,14 @@ def alerts_of(running):
         ("Duplicate entry 'Bo O'Neil' for key 'name'", "Duplicate entry *** for key 'name'"),
         ('x answered 422 ({"to": "Bo", "error": "no such street"})', "x answered 422 (no such street)"),
         ("The shop's user Ann Lee has bo@x.org, +49 30 123456", "The shop's user *** has ***, ***"),
-        ("Order 78 is cancelled.", "Order 78 is cancelled."),
+        ("ANN LEE is blocked, so call Ms Lee", "*** is blocked, so call Ms ***"),
+        ("No parcel goes to elm road in 90210", "No parcel goes to *** *** in ***"),
+        ("Order 1078 is cancelled.", "Order 1078 is cancelled."),
     ],
 )
 def test_a_reason_loses_its_values(text, masked):
-    assert without_values(text, {"names": ["Ann Lee"]}) == masked
+    record = {"names": ["Ann Lee"], "street": "1 Elm Road", "zip": 90210, "order_id": 1078, "order": "woo-1078"}
+    assert without_values(text, record) == masked
 
 
 def test_each_cause_of_dead_letters_is_one_message(hub, systems, watch):
@@ -55,6 +60,31 @@ def test_each_cause_of_dead_letters_is_one_message(hub, systems, watch):
     assert messages_after("79", "Order 79 of Ann Lee is cancelled.") == []
     (second,) = messages_after("ann@x.org", "ann@x.org has no address.")
     assert "has no address" in second and "ann" not in second and "cancelled" not in second
+
+
+def test_a_report_loses_the_values_of_its_record(hub, systems, watch):
+    running = ready(hub(FILE))
+    systems["erp"].put("78", name="Ann Lee")
+    until(lambda: systems["crm"].get("78"))
+    report = dead_letters.report(clock.time(), running.config.flows[0], "78", "Ann Lee has paid too much.")
+    running.pipeline.state.rows.put(state.DEAD_LETTERS + report["id"], report)
+    (message,) = watch.look(alerts_of(running), 400, 50)
+    assert message.details[0].endswith(": *** has paid too much.")
+
+
+def test_a_part_of_an_encrypted_name_is_masked(hub, systems, watch):
+    file = FILE.replace('name = "lww"', "name.pii = true") + "\npii = true"
+    running = ready(hub(f'[hub]\npii_key = "{"k" * 43}="\n{file}'))
+    systems["crm"].answer = lambda write: Result("rejected", "Ms LEE is blocked.")
+    systems["erp"].put("78", name="Ann Lee")
+    (message,) = watch.look(alerts_of(running), 400, 50)
+    assert message.details[0].endswith(": Ms *** is blocked.")
+
+
+def test_a_failure_loses_the_request_that_its_service_quotes(watch):
+    error = 'erp.item: x answered 503 ({"error": "busy", "request": {"name": "Ann Lee"}}). It is down.'
+    (message,) = watch.look([alerts.FAILING.alert(error, "erp")], 400, 50)
+    assert message.details == ["erp.item: x answered 503 (busy). It is down."]
 
 
 def test_a_cause_from_release_0_5_lasts_as_long_as_the_letters_of_its_flow(watch):

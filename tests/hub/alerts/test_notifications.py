@@ -10,6 +10,7 @@ import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations import health
+from crdtsync.hub.operations import webhooks as failing_webhooks
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime.alerts import causes, sender, watcher
@@ -18,6 +19,7 @@ from crdtsync.hub.tasks.lifecycle import alerts
 from tests.hub.alerts.receivers import TOKEN
 from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, system, until
+from tests.hub.test_webhooks import post, text
 
 pytestmark = [pytest.mark.long, pytest.mark.threads]
 
@@ -168,3 +170,16 @@ def test_the_node_that_takes_over_ends_the_alert_and_does_not_repeat_it(crdtsync
     systems["erp"].down = False
     until(lambda: not load_causes(second.pipeline.state), 60)
     assert webhook.titles == [FAILS, ENDED] and nodes[1].name in webhook.received[1]["message"]
+
+
+def test_refused_webhooks_are_reported_until_one_is_accepted(hub, systems, webhooks, monkeypatch):
+    monkeypatch.setitem(alerts.KINDS, "webhooks", alerts.WEBHOOKS._replace(delay=0.3))
+    monkeypatch.setattr(failing_webhooks, "GRACE_SECONDS", 0)
+    chat = webhooks()
+    running = ready(hub(text(f'[[hub.notify]]\nurl = "{chat.url}"')))
+    for _ in range(3):
+        post(running, body=b"not JSON")
+    until(lambda: chat.received, 60)
+    post(running, json={"data": {"id": "K", "x": 1}})
+    until(lambda: len(chat.received) == 2, 60)
+    assert chat.titles == ["[warning] shop: its webhooks fail", "[ended] shop: its webhooks fail"]

@@ -63,9 +63,8 @@ class Causes:
             counted = [alert for alert in present if alert.cause in lasting or not outages.explains(alert)]
             by_cause = grouped(counted, lambda alert: alert.cause)
             seen, hidden = set(by_cause), {key for key, cause in lasting.items() if outages.may_hide(cause.alert)}
-            hidden |= {
-                key.rsplit("/", 2)[0] for key in seen
-            } & lasting.keys()  # release 0.5 had one for a flow's letters
+            # Release 0.5 has stored one cause for all letters of a flow.  It lasts as long as any of them.
+            hidden |= {key.rsplit("/", 2)[0] for key in seen} & lasting.keys()
             further = {key: _further_failures(lasting[key], by_cause[key]) for key in lasting.keys() & seen}
             self._note_seen(seen | hidden | {FURTHER + key for key, some in further.items() if some}, lasting.keys())
             for key in (key for key, some in further.items() if some):

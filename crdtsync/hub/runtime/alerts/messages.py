@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from crdtsync.hub.connectors.messengers import Message
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.kit.masking import without_emails
+from crdtsync.hub.kit.masking import without_rows
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.logs.alerts import Cause
@@ -42,7 +42,7 @@ def outward_lines(config: HubConfig, alerts: Sequence[Alert]) -> list[str]:
         flows = listed(list(dict.fromkeys(alert.flow for alert in alerts if alert.flow)), NAMES_MAX)
         return [f"{flows}: {WITHHELD}" if flows else WITHHELD]
     texts = [alert.outward or alert.text.removesuffix(alert.remedy) for alert in alerts]
-    texts = [without_emails(config.redact(text)).strip()[:LINE_LENGTH_MAX] for text in texts]
+    texts = [without_rows(config.redact(text)).strip()[:LINE_LENGTH_MAX] for text in texts]
     return _shortened(_by_error(texts) if first.kind is FAILING else texts)
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
+from crdtsync.hub.kit.masking import without_record
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.pages import Item
 from crdtsync.hub.records.stored import load_published
@@ -111,15 +112,17 @@ class Failures:
 
     def scrub(self, message: str, *items: Item) -> str:
         """A system's message without secrets, and without the personal data of the items, which it may quote."""
+        personal: list[str] = []
         if self._flow.pii and self._fields.personal:
             records = load_published(
                 self._store, self._flow.entity, [item.renamed_to or item.write.key for item in items]
             )
             for item, record in zip(items, records, strict=True):
                 for values in (item.values, record.values):
-                    for text in _personal_texts(self._fields, values):
+                    for text in (texts := _personal_texts(self._fields, values)):
                         message = message.replace(text, "***")
-        return self._config.redact(message)[:2000]
+                    personal += texts
+        return without_record(self._config.redact(message), personal)[:2000]
 
 
 def _personal_texts(fields: Fields, values: Snapshot) -> list[str]:
