@@ -55,13 +55,14 @@ def open_conflict(
     always: str = "",
     why: str = "",
     effects: Sequence[Effect] = (),
+    other_sides: dict[str, str] | None = None,
 ) -> str:
     """Returns its id.  `follow` and `keep` say what the system's side and the hub's side will do.
 
     `effects` are what waits, and `why` is the policy's reason for that.  `always` says what the system's side allows
     from then on, if a person wants that.
     """
-    answers = {flow.system: follow, STORE if flow.system == "hub" else "hub": keep}
+    answers = {flow.system: follow, STORE if flow.system == "hub" else "hub": keep, **(other_sides or {})}
     row = new_row(store, flow, kind, reason, answers)
     row |= {"effects": msgspec.to_builtins(list(effects)), "why": why, "always": always}
     store.rows.put(state.OPEN_CONFLICTS + row["id"], row)

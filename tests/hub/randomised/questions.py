@@ -187,6 +187,9 @@ class Questions:
                 del self._numbers[name]
 
     def _answer_about_rename(self, conflict):
+        if conflict["sides"][-1]["system"] == "one-by-one":
+            self._resolve(conflict, conflict["sides"][-1])
+            return
         names = set(re.fullmatch(r"(.*) was renamed to (.*)\.", conflict["sides"][0]["value"]).groups())
         if any(_mention(conflict["reason"], table) for table in self._replaced):
             things = [each for table in self._replaced for each in (table, *table.columns.values())]

@@ -136,3 +136,20 @@ def test_a_file_gets_a_new_unique_constraint(site, columns, values):
     assert never_asked(site) and target.run("PRAGMA integrity_check") == [("ok",)]
     with pytest.raises(ERRORS, match="UNIQUE"):
         target.run("UPDATE item SET a = 'x'")
+
+
+@long
+@pytest.mark.parametrize(("side", "saved"), [("source", ["memo"]), ("one-by-one", ["memo", "size"])])
+def test_the_doubtful_renames_of_a_migration_are_one_question(site, side, saved):
+    columns, values = "id int PRIMARY KEY, memo text, name text, size int", "(1, 'm', 'a', 5), (2, 'n', 'b', 6)"
+    source, target = start_with(site, SQLITE, columns, values)
+    rebuild(source, "item", "id int PRIMARY KEY, surname text, rank int", "id, name, size")
+    assert answer(site, side)["sides"][0]["value"] == "name was renamed to surname. size was renamed to rank."
+    if side == "one-by-one":
+        until(lambda: len(questions(site)) == 3)
+        for words, choice in (("column size", "hub"), ("column name", "main")):
+            (id,) = (each["id"] for each in questions(site) if words in each["reason"])
+            actions.resolve(site.running.pipeline.state, id, by="test", reason="known", side=choice, wait=0)
+    has(target, "SELECT * FROM item", [(1, "a", 5), (2, "b", 6)])
+    ends_well(site)
+    assert sorted(name.split("_")[1] for name in saved_tables(target)) == saved

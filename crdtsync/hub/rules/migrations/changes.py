@@ -17,6 +17,7 @@ from crdtsync.hub.rules.migrations.helper_tables import is_helper
 from crdtsync.hub.rules.migrations.models import TableModel
 
 SWAP_SECONDS = 3600.0  # for which a table that was renamed away may yet turn out to have made room for another
+SIMILAR_NAMES = 0.6  # the share of equal letters from which two names count for more than their columns' places
 DIGITS = {1: 3, 2: 5, 3: 8, 4: 10, 8: 20}  # of an integer, by its bytes
 
 Models = Mapping[str, TableModel]  # by name
@@ -126,15 +127,25 @@ def match_columns(before: TableModel, now: TableModel, answers: Answers, persona
 
 
 def _match_by_name(before: TableModel, now: TableModel, names: dict[str, str], answers: Answers) -> Matching:
+    """Each lost column is paired with a new one of its kind, if possible with one that no other is more like."""
+
+    def likeness(pair: Doubt) -> tuple[bool, bool, float]:
+        ratio = SequenceMatcher(None, pair.column, pair.name).ratio()
+        return ratio > SIMILAR_NAMES, before.columns.index(pair.column) == now.columns.index(pair.name), ratio
+
+    lost = [each for each in before.table.columns if each.name not in names]
+    gained = [each for each in now.table.columns if each.name not in before.columns]
+    pairs = [Doubt(before.name, old.name, new.name) for old in lost for new in gained if old.kind == new.kind]
+    pairs.sort(key=likeness, reverse=True)
+    chosen: dict[str, Doubt] = {}
+    for may_share in (False, True):
+        for pair in pairs:
+            if may_share or all(each.name != pair.name for each in chosen.values()):
+                chosen.setdefault(pair.column, pair)
     doubts: list[Doubt] = []
-    for place, old in enumerate(before.table.columns):
-        unknown = (each for each in now.table.columns if each.name not in (*before.columns, *names.values()))
-        if old.name not in names and (similar := [each.name for each in unknown if each.kind == old.kind]):
-            likeness = {
-                name: (now.columns.index(name) == place, SequenceMatcher(None, old.name, name).ratio())
-                for name in similar
-            }
-            _settle(Doubt(before.name, old.name, max(similar, key=likeness.__getitem__)), answers, names, doubts)
+    for pair in sorted(chosen.values(), key=lambda each: not answers.get(each)):
+        if pair.name not in names.values():
+            _settle(pair, answers, names, doubts)
     return Matching(names, doubts)
 
 

@@ -42,6 +42,7 @@ class Question(Struct, frozen=True):
     column: str
     name: str
     id: str
+    is_proposed: bool = True  # False if its conflict proposes the name for another table or column
 
 
 class LostKey(Struct, frozen=True):
