@@ -153,3 +153,17 @@ def test_the_doubtful_renames_of_a_migration_are_one_question(site, side, saved)
     has(target, "SELECT * FROM item", [(1, "a", 5), (2, "b", 6)])
     ends_well(site)
     assert sorted(name.split("_")[1] for name in saved_tables(target)) == saved
+
+
+@long
+def test_a_new_table_gets_its_foreign_key_to_one_that_has_a_question(site):
+    source, target = start_with(site, SQLITE, "id int PRIMARY KEY, name text", "(1, 'a'), (2, 'b')")
+    rebuild(source, "item", "id int PRIMARY KEY, surname text", "*")
+    source.run("CREATE TABLE part (id int PRIMARY KEY, item int REFERENCES item)", "INSERT INTO part VALUES (1, 2)")
+    until(lambda: "part" in site.entities)
+    source.run("INSERT INTO customer (name) VALUES ('bob')")
+    has(target, "SELECT count(*) FROM customer", [(2,)])
+    clock.sleep(10)
+    answer(site, "source")
+    has(target, "SELECT item, \"table\" FROM part, pragma_foreign_key_list('part')", [(2, "item")])
+    ends_well(site)

@@ -17,6 +17,20 @@ from crdtsync.hub.schema.tables.sequences import skip_ids_of_model
 log = logging.getLogger("crdtsync.hub")
 
 
+def await_parents(look: Look) -> None:
+    """Put off the new tables whose parents are being migrated.  Created now, they would lack those foreign keys."""
+    config = look.config
+    while absent := look.absent():
+        flows = (each for each in config.flows_of(look.copies.system) if not look.store.is_paused(each.name))
+        settled = {each.flow.name for each in look.likenesses}
+        readers = filter(None, (config.model_of(flow) for flow in flows if not (flow.dry_run or flow.name in settled)))
+        parents = {(each.system, each.resource) for each in readers}
+        early = [e for e in absent if any((e.flow.table_like, key.table) in parents for key in e.model.foreign_keys)]
+        if not early:
+            return
+        look.likenesses, look.is_unfinished = [each for each in look.likenesses if each not in early], True
+
+
 def create_closest(look: Look, missing: list[Likeness]) -> None:
     config, catalogue, models, tables = look.config, look.catalogue, look.models.connectors, look.tables
     fitted: list[Likeness] = []

@@ -14,7 +14,7 @@ from crdtsync.hub.schema.tables.closest import Rules, detailed
 from crdtsync.hub.schema.tables.completion import WARNINGS_MAX, Completion
 from crdtsync.hub.schema.tables.conversions import Conversions
 from crdtsync.hub.schema.tables.copies import Copies
-from crdtsync.hub.schema.tables.creation import create_closest
+from crdtsync.hub.schema.tables.creation import await_parents, create_closest
 from crdtsync.hub.schema.tables.erasures import RetainedTables
 from crdtsync.hub.schema.tables.exact import ExactCopies
 from crdtsync.hub.schema.tables.keys import Keys
@@ -62,6 +62,7 @@ class LookSteps:
             preparation.prepare,
             self._make_room,
             self._loosen_keys,
+            await_parents,
             rights.create_file,
             self._create_tables,
             rights.follow,
