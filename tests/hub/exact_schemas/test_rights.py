@@ -63,6 +63,20 @@ def test_later_grants_and_revocations_follow_and_those_of_a_person_stay(guest, p
 
 
 @long
+def test_a_dropped_policy_goes_at_once_unless_it_is_a_restriction_whose_successor_is_missing(pair, connect):
+    source, target = pair
+    source.run("""CREATE TABLE news (id int PRIMARY KEY); CREATE POLICY wide ON news USING (true);
+        CREATE POLICY narrow ON news AS RESTRICTIVE USING (id > 0)""")
+    is_ready(connect(source, target, follows_drops=False))
+    target.run("CREATE FUNCTION lowest() RETURNS text RETURN 'unfit'")
+    source.run("""DROP POLICY wide ON news; DROP POLICY narrow ON news; CREATE FUNCTION lowest() RETURNS int RETURN 1;
+        CREATE POLICY narrower ON news AS RESTRICTIVE USING (id > lowest())""")
+    has(target, "SELECT polname FROM pg_policy", [("narrow",)])
+    target.run("DROP FUNCTION lowest")
+    has(target, "SELECT polname FROM pg_policy", [("narrower",)])
+
+
+@long
 def test_a_copy_without_the_row_security_of_its_source_is_closed(guest, pair, hub, tmp_path):
     source, target = pair
     source.run(SCHEMA, "GRANT SELECT ON pay TO guest; ALTER TABLE pay ENABLE ROW LEVEL SECURITY")

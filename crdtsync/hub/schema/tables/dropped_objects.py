@@ -1,6 +1,6 @@
 """Takes out of an exact copy the views, functions, types and the like that its model has dropped.
 
-They hold no rows, and nothing cascades, so the database refuses to drop what another object still needs.  Such a
+They hold no rows, and nothing cascades, so PostgreSQL refuses to drop what another object still needs.  Such a
 leftover does no harm, and is only a note.  Without `follow_drops`, all but the `ALWAYS_FOLLOWED` are left to a person.
 """
 
@@ -33,6 +33,7 @@ class DroppedObjects:
         due = {id: each for id, each in gone.items() if _is_followed(each, gone, scope)}
         staying = (each for id, each in gone.items() if id not in due and id.table)
         awaited = {need for each in staying for need in each.needs}  # these follow once that table or column has gone
+        awaited |= _restrictions_to_keep(due, model, present)
         dropped: list[ObjectId] = []
         for each in reversed(in_order(list(due.values()))):
             if each.id not in awaited and not self.retries.must_wait(each.id):
@@ -62,8 +63,14 @@ def _is_followed(each: SchemaObject, gone: Objects, scope: Scope) -> bool:
     return scope.follows_drops and not (is_attached or is_rule(each))
 
 
+def _restrictions_to_keep(due: Objects, model: Objects, present: Objects) -> set[ObjectId]:
+    """A restrictive policy stays while its table lacks a new one, which may be the one that replaces it."""
+    lacking = {id.table for id in model if id.kind == "policy" and id not in present}
+    return {id for id, each in due.items() if id.table in lacking and " AS RESTRICTIVE " in each.definition}
+
+
 def _drop(alterations: Alterations, each: SchemaObject, model: Objects) -> None:
-    if each.id.kind == ENUM_VALUE and each.part_of in model:
+    if each.id.kind == ENUM_VALUE and each.part_of is not None and each.part_of in model:
         alterations.replace_enum(model[each.part_of])
     else:
         alterations.drop_object(each)
