@@ -13,7 +13,6 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.sql.multisets import Multiset
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.verify import verify
-from crdtsync.hub.rules.migrations import recopies
 from crdtsync.hub.spec import ROW
 from crdtsync.hub.stages.outbound.delivery import Delivery
 from crdtsync.hub.tasks.lifecycle import conditions
@@ -222,7 +221,6 @@ def test_the_application_can_still_migrate_the_table(databases, connect, first, 
 @cases("mariadb sqlite two ways", "postgres postgres two ways", "postgres mariadb one way", "sqlite sqlite two ways")
 def test_a_column_is_dropped_in_a_copy_that_is_behind(databases, connect, monkeypatch, first, second, options):  # noqa: F811
     """The drop gives the copy's rows other names, under which no deletion would find them."""
-    monkeypatch.setattr(recopies, "can_be_copied_again", lambda *_: False)
     source, target = databases
     source.run("CREATE TABLE log (level int, old int)", "INSERT INTO log VALUES (1, 7), (1, 8), (2, 7), (3, 7)")
     running = connect(source, target, options=options, follows_drops=False)

@@ -10,6 +10,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.recopying import switching
 from crdtsync.hub.schema.tables.recopying.progress import load_recopies
+from crdtsync.hub.store import state
 from tests.hub.helpers import until
 from tests.hub.kinds.conftest import database
 from tests.hub.whole_databases.databases import Postgres, SQLite
@@ -92,6 +93,11 @@ def test_edits_reach_the_rows_under_a_new_key_and_one_that_is_contested_is_saved
         site.start()
         await_rows()
         target.run("UPDATE item SET n = 10 * n WHERE id IN (3, 4, 6)", "DELETE FROM item WHERE id = 5")
+    store = site.running.pipeline.state
+    until(lambda: list(store.rows.items(state.DEAD_LETTERS)), 60)
+    ((id, letter),) = store.rows.items(state.DEAD_LETTERS)
+    assert saved_tables(target)[0] in letter["reason"]
+    store.rows.delete(state.DEAD_LETTERS + id)
     rows = [(1, 1, 8), (1, 2, 50), (3, 1, 30), (4, 1, 41), (6, 1, 60)]
     ends_with(site, "SELECT id, place, n FROM item ORDER BY 1, 2", rows)
     assert target.run(f"SELECT n FROM {saved_tables(target)[0]} WHERE id = 4") == [(40,)]
@@ -268,3 +274,30 @@ def test_rows_do_not_double_if_the_copy_has_had_the_migration_too(site):
         each.run(f"ALTER TABLE item ADD n int NOT NULL DEFAULT {value}")
     site.start()
     ends_with(site, "SELECT word, n FROM item ORDER BY 1", [("kettle", 1), ("teapot", 1)])
+
+
+@pairs("postgres postgres", "mariadb mariadb")
+def test_a_counter_keeps_the_changes_of_both_sides(site, kinds, monkeypatch):
+    options = [*TWO_WAY, "--counters", "item.n"]
+    source, target = start_with(site, kinds, "id int PRIMARY KEY, n int", "(1, 7), (2, 10)", options)
+    site.stop()
+    widen_key(source)
+    target.run(sale := "UPDATE item SET n = n - 1 WHERE id = 2")
+    with before_the_switch(site, monkeypatch) as await_rows:
+        source.run(sale, sale)
+        site.start()
+        await_rows()
+        target.run(sale)
+    ends_with(site, "SELECT n FROM item WHERE id = 2 AND place = 1", [(6,)])
+
+
+@long
+def test_the_policies_and_checks_of_a_person_stay(site):
+    source, target = start_with(site, POSTGRES, WORDS, TWO_WORDS, [])
+    target.run(
+        "ALTER TABLE item ENABLE ROW LEVEL SECURITY, ADD CHECK (mark < 9); CREATE POLICY own ON item USING (mark = 1)"
+    )
+    add_id(source)
+    ends_with(site, "SELECT count(id) FROM item", [(2,)])
+    policies = "SELECT polname, relrowsecurity FROM pg_policy JOIN pg_class c ON c.oid = polrelid AND relname = 'item'"
+    assert target.run(policies) == [("own", True)] and is_refused(target, "UPDATE item SET mark = 9")

@@ -25,6 +25,7 @@ from crdtsync.hub.spec import Flow
 
 VIEWS = ("view", "materialized view")
 BOUND_KINDS = (*VIEWS, "policy", "rule", "function")  # these would stay with the old table
+INDEXED_KINDS = ("index", "unique constraint", "exclusion constraint")  # the new table may need their names
 LATE_KINDS = (*GUARDED_KINDS, "ownership of the sequence")
 # The partitions, indexes and identity sequences of a table, whose names no other relation of their schema can have.
 BELONGINGS = f"""
@@ -44,6 +45,7 @@ GRANTS = """
         SELECT format('(%%I)', attname), attacl FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped
     ) lists (part, list), aclexplode(list)
     WHERE c.oid = %s::regclass AND grantee != relowner"""
+OWNER = "SELECT relowner::regrole::text FROM pg_class WHERE oid = %s::regclass"
 SEQUENCES = """
     SELECT attname, pg_get_serial_sequence(attrelid::regclass::text, attname) FROM pg_attribute
     WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped"""
@@ -76,14 +78,17 @@ class PostgresSwitch(Switch):
             self._run(f"ALTER TABLE {rules.beside(old, REPLACED)} RENAME TO {quoted([old.rpartition('.')[2]])}")
 
     def exchange(self, tables: Exchange) -> None:
-        """The new table gets exactly the old one's grants."""
+        """The new table gets exactly the old one's owner and grants."""
         old, new = table_name(tables.old), table_name(tables.new)
         with unavailable_on_error():
             objects = reading.read_objects(self._db)
             own = {each.id for each in objects if each.id.table == tables.old}
-            indexes = [each.drop for each in objects if each.id in own and each.id.kind == "index" and each.drop]
+            indexes = [each.drop for each in objects if each.id in own and each.id.kind in INDEXED_KINDS and each.drop]
             bound = dependants(objects, own, BOUND_KINDS)
             heirs = {old: table_name(tables.final)} | {e.id.name: e.id.name for e in bound if e.id.kind in VIEWS}
+            owners = [
+                f"ALTER TABLE IF EXISTS {heir} OWNER TO {self._db.one(OWNER, name)}" for name, heir in heirs.items()
+            ]
             grants = [text for name, heir in heirs.items() for (text,) in self._db.query(GRANTS, heir, name)]
         with self._writer.one_change():
             # The views are locked before their table, as in a query.  A weaker lock at first could deadlock later.
@@ -96,6 +101,7 @@ class PostgresSwitch(Switch):
             for each in bound:
                 with suppress(*[SchemaRefused] * (each.id in tables.model)):  # the copier sees to the model's
                     self._writer.create(tables.model.get(each.id, each))
+            self._run(*owners)
             tables.after()
             for grant in (*(closed("SELECT", heir) for heir in heirs.values()), *grants):
                 with suppress(SchemaRefused):  # its column or its view is gone

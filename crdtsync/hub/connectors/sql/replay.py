@@ -1,12 +1,14 @@
 """Repeats in a new table what an application has done to the old one since its baseline; see `switching.py`.
 
 The statements carry no mark, so the hub reads them as the application's edits, and delivers them.  An edit is left out
-if its row cannot be told from others, if the source has changed the same value, or if the new table refuses it.
+if its row cannot be told from others, if the source has changed the same value, or if the new table refuses it.  A
+counter gets the difference.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -45,6 +47,7 @@ class Replay:
         writable = {name for name, column in self._new.columns.items() if not column.generated}
         self._names = {name: tables.names[name] for name in stored if tables.names.get(name) in writable}
         self._compared = [name for name in stored if name in self._names or name in self._key]
+        self._counters = {flow.column_for(name) for name, field in flow.fields.items() if field.merge == "sum"}
         self._has_key = bool(self._key) and self._names.keys() >= set(self._key)
 
     def run(self) -> int:
@@ -59,19 +62,21 @@ class Replay:
             where = f"{digest} IN ({', '.join(map(sql.literal, differing))})"
             rows = self._rows(self._baseline, where), self._rows(self._old, where)
             edits = self._edits_by_key(*rows) if self._key else self._edits_by_values(*rows)
-            refused = [edit for edit in edits if not self._try(edit)]
+            outcomes = [(edit, self._try(edit)) for edit in edits]
             if not self._switch.is_transactional:  # the switch may yet fail, and the next attempt goes on from here
                 baseline = self._baseline.rows
                 copying = f"INSERT INTO {baseline} SELECT * FROM {self._old.rows} WHERE {where}"
                 self._db.run([f"DELETE FROM {baseline} WHERE {where}", copying])
-            return sum(not self._try(edit) for edit in refused)  # a later edit may have freed a unique value
+            # A later edit may have freed a unique value.
+            return sum(not (self._try(edit) if is_done is None else is_done) for edit, is_done in outcomes)
 
-    def _try(self, edit: Edit) -> bool:
+    def _try(self, edit: Edit) -> bool | None:
+        """Return None if the database refuses it.  Nothing has changed then."""
         try:
             with self._db.attempt(self._flow):
                 return edit()
-        except (Refused, Unreadable):
-            return False
+        except (Refused, Unreadable, ArithmeticError):
+            return None
 
     # -- finding the edits
 
@@ -108,10 +113,19 @@ class Replay:
         if not (where := self._only_row(before)):
             return False
         changed = [name for name in self._names if before[name] != after[name]]
-        tests = {name: f"({self._having(before, [name])} OR {self._having(after, [name])})" for name in changed}
-        if uncontested := [name for name, test in tests.items() if self._count(f"{where} AND {test}")]:
-            self._db.run([updating(self._new, self._literals(after, uncontested), where)])
-        return uncontested == changed
+        values: dict[str, str] = {}
+        for name in changed:
+            if (new := self._names[name]) in self._counters:
+                ((present,),) = self._db.read(
+                    self._new, f"SELECT {self._new.quote(new)} FROM {self._new.rows} WHERE {where}"
+                )
+                total = _number(present) + _number(after[name]) - _number(before[name])
+                values[new] = self._db.written_literal(self._new, new, f"{total:f}")
+            elif self._count(f"{where} AND ({self._having(before, [name])} OR {self._having(after, [name])})"):
+                values |= self._literals(after, [name])
+        if values:
+            self._db.run([updating(self._new, values, where)])
+        return len(values) == len(changed)
 
     def _add_copies(self, row: Values, had: int, has: int) -> bool:
         """The source may have got the row just before its migration, although the hub has had no answer."""
@@ -159,3 +173,7 @@ class Replay:
     def _literals(self, row: Values, names: Iterable[str]) -> dict[str, str]:
         pairs = ((name, self._names[name]) for name in names)
         return {new: self._switch.carried(self._db, row[old], (self._old, old), (self._new, new)) for old, new in pairs}
+
+
+def _number(value: Any) -> Decimal:
+    return Decimal(value.decode() if isinstance(value, bytes) else str(value or 0))

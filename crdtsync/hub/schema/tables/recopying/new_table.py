@@ -9,7 +9,7 @@ from functools import cached_property
 import msgspec
 
 from crdtsync.hub.connectors.sql.switching import Switch
-from crdtsync.hub.kit.alterations import is_unique_key
+from crdtsync.hub.kit.alterations import RULE_KINDS, is_unique_key
 from crdtsync.hub.kit.catalogue import ObjectId, SchemaObject, in_order
 from crdtsync.hub.schema.tables import keys
 from crdtsync.hub.schema.tables.choice import is_copied_as_it_is
@@ -23,6 +23,8 @@ from crdtsync.hub.schema.tables.recopying.progress import Recopy
 from crdtsync.hub.schema.tables.sequences import interleave_new_tables, set_new_sequences
 from crdtsync.hub.store import state
 
+HIDING_KINDS = ("row security", "forced row security", "policy")
+CARRIED_KINDS = {"index", *RULE_KINDS, *HIDING_KINDS} - {"foreign key"}
 NAMED_BY_HUB = re.compile(r".*_[0-9a-f]{8}")  # as the rules of a table that is no exact copy are
 
 
@@ -107,11 +109,11 @@ class NewTable:
         return sorted(lacking, key=lambda each: each.id.kind != "trigger")
 
     def added_objects(self) -> list[SchemaObject]:
-        """Return the indexes and triggers that a person has given the old table."""
+        """Return the indexes, rules and policies that a person has given the old table."""
         found = (each for each in self._present.values() if each.id.table == self._recopy.table)
         return [
             each
             for each in found
-            if each.id.kind in ("index", "trigger") and each.id not in self._copied.digests
+            if each.id.kind in CARRIED_KINDS and each.id not in self._copied.digests
             if self._recopy.is_exact or not (NAMED_BY_HUB.fullmatch(each.id.name) or is_unique_key(each))
         ]

@@ -25,7 +25,7 @@ from crdtsync.hub.schema.tables.copies import Copies, successions
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.look import Look
-from crdtsync.hub.schema.tables.recopying.progress import Recopy, load_recopies
+from crdtsync.hub.schema.tables.recopying.progress import EDITS_LEFT_OUT, Recopy, load_recopies
 from crdtsync.hub.schema.tables.recopying.undelivered import Undelivered
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
@@ -92,7 +92,9 @@ def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
         is_read = copies.worker.context.progress.streams.has_reached(flow.system, recopy.taken_at)
         if not is_read or (has_gap and look.store.clock.time() < recopy.taken_at + GAP_SECONDS):
             return False
-        if Undelivered(copies, likeness, switch, recopy.baseline).revert() or has_gap or _has_refused_edits(look, flow):
+        if Undelivered(copies, likeness, switch, recopy.baseline).revert():
+            recopy.losses.append(EDITS_LEFT_OUT)
+        elif has_gap or _has_refused_edits(look, flow):
             recopy.losses.append(f"It may have edits that {flow.table_like} will not get.")
     elif count := _own_rows(copies, flow):
         recopy.losses.append(f"Rows that did not come from {flow.table_like}: {count:,}.")

@@ -12,6 +12,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 RECOPIES = state.ROOT + "recopies/"  # + system/entity: a `Recopy`
+EDITS_LEFT_OUT = "It has edits that the hub could not repeat in the new table."  # a loss that needs a person
 
 
 class Recopy(Struct):

@@ -18,11 +18,12 @@ from crdtsync.hub.schema.tables.copies import successions
 from crdtsync.hub.schema.tables.exact import ExactCopies
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.look import Look
-from crdtsync.hub.schema.tables.recopying.new_table import NewTable
-from crdtsync.hub.schema.tables.recopying.progress import Recopy, load_recopies
+from crdtsync.hub.schema.tables.recopying.new_table import HIDING_KINDS, NewTable
+from crdtsync.hub.schema.tables.recopying.progress import EDITS_LEFT_OUT, Recopy, load_recopies
 from crdtsync.hub.spec import Flow, Naming
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import has_had_first_copy
+from crdtsync.hub.store.logs import dead_letters
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -86,6 +87,8 @@ def _switch(look: Look, recopy: Recopy, flow: Flow, table: NewTable) -> None:
             try:
                 look.catalogue.create_object(each)
             except SchemaRefused as error:
+                if each.id.kind in HIDING_KINDS:
+                    raise SchemaRefused(f"it would lack your {each.id}, since {error}") from None
                 log.warning("%s: the new copy cannot have the %s: %s", flow.system, each.id, error)
 
     dropped_tables.drop_references_to(look.copies, recopy.table)
@@ -106,7 +109,7 @@ def _replay(look: Look, recopy: Recopy, flow: Flow, old: str, new: str) -> None:
     names = {name: later for name, later in recopy.names.items() if name != recopy.local_id}
     tables = Replayed(recopy.baseline, old, new, recopy.key, names)
     if recopy.is_two_way and Replay(_switch_of(look), flow, tables).run():
-        recopy.losses = list(dict.fromkeys([*recopy.losses, "It has edits that do not fit the new table."]))
+        recopy.losses = list(dict.fromkeys([*recopy.losses, EDITS_LEFT_OUT]))
         recopy.save(look.store)
 
 
@@ -157,6 +160,12 @@ def _drop_old_table(look: Look, recopy: Recopy, name: str) -> None:
     if saved_as:
         copies.alterations.save_columns(name, [each.name for each in table.columns], saved_as)
         log.warning("%s: saved the old table %s as %s. %s", copies.system, recopy.table, saved_as, " ".join(losses))
+    if EDITS_LEFT_OUT in losses and (flow := recopy.flow_in(look.config)):
+        reason = (
+            f"The old table {recopy.table} is saved as {saved_as}. {EDITS_LEFT_OUT} Repeat them, and drop this letter."
+        )
+        letter = dead_letters.report(look.store.clock.time(), flow, "", reason)
+        look.store.rows.put(state.DEAD_LETTERS + letter["id"], letter)
     copies.alterations.drop_table(name)
 
 

@@ -27,6 +27,7 @@ class Undelivered:
         routes = copies.pipeline.routes
         self._route, self._model_route = routes[likeness.flow.name], routes[likeness.model_flow.name]
         self._counters = {name for name, field in likeness.flow.fields.items() if field.merge == "sum"}
+        self._has_rivals = sum(each.inbound for each in copies.pipeline.config.flows_about(likeness.flow.entity)) > 2
         self._doubtful: set[str] = set()
 
     def revert(self) -> int:
@@ -52,20 +53,23 @@ class Undelivered:
         names = (name for name in merged.values if not model.has(name, merged.values[name]))
         authors = {name: merged.winners[name].system for name in names if name in merged.winners}
         edited = {name for name, system in authors.items() if system == flow.system}
+        lacking = {
+            name
+            for name in self._counters
+            if existed and merged.exists and not model.has(name, merged.values.get(name))
+        }
         # A counter that lacks changes of other systems would take those back.
         behind = {name for name in self._counters if merged.exists and not own.has(name, merged.values.get(name))}
+        if self._has_rivals:  # what the source lacks may be another copy's change, which that one repeats
+            behind |= lacking
         is_unmerged = own.unmerged not in ("", merged.inputs.get(flow.link))
-        if is_unmerged or merged.conflicts or behind or STORE in authors.values():
+        if is_unmerged or merged.conflicts or behind & lacking or STORE in authors.values():
             self._doubtful.add(key)
         if merged.exists != existed:
             if own.exists != merged.exists or EXISTS not in own.edits:
                 return None
-        elif not existed:
+        elif not (existed and (edited := (edited | lacking) - behind)):
             return None
-        else:
-            edited |= {name for name in self._counters if not model.has(name, merged.values.get(name))}
-            if not (edited := edited - behind):
-                return None
         if not existed:
             return Write(key, mapper.key_data(key), {}, {}, deleted=True)
         values = {name: model.present(name) for name in (*model.known, *model.pending) if name != EXISTS}
