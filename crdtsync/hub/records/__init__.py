@@ -17,6 +17,8 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `spellings`      | a system's own spellings of keys                                             |
 | `departures`     | where the records went that have left a key, for late movements              |
 | `joining`        | what counters had at the start, while a database is read for the first time  |
+| `returning`      | the counters of the deleted rows that an undo is putting back                |
+| `generated_keys` | which tables generate their keys                                             |
 | `counter_forms`  | for which fields the stored edits are parts of a sum                         |
 | `work`           | the records of one page: read once, changed in memory, committed once        |
 | `ledger_reads`   | a record's ledgers as the store has them now                                 |

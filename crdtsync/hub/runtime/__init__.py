@@ -10,6 +10,10 @@
 | `partitions`      | runs a hub for each partition whose buckets the node holds                  |
 | `merging`         | on the node that merges: follows services' writes and other nodes' edits    |
 | `requests`        | on that node too: resolves conflicts and erases records, as operators ask   |
+| `undoing`         | on that node too: carries out the steps of an undo                          |
+| `concurrency`     | notes for how long another hub may have worked beside this one              |
+| `identities`      | checks again who a system is, and ends the wait after a restore             |
+| `pulses`          | asks a database server whether its schema has changed                       |
 | `progress`        | measures first copies, for the log and the status                           |
 | `inventories`     | compares a database with the inventory, once something has left the file    |
 | `reconfiguration` | adapts the stored state to a changed hub file, or refuses the change        |

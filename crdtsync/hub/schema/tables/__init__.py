@@ -46,6 +46,8 @@ A table's *model* is the table of the same entity in the system that `table_like
 | `columns`          | adds and widens columns                                          |
 | `redeliveries`     | retries refused rows after a change of the schema                |
 | `completion`       | publishes which tables still lack rows or keys                   |
+| `earlier_changes`  | says how far a model's changes have come in the copy             |
+| `describer`        | stores the names and columns that queries need                   |
 | `sequences`        | the task that keeps its sequences in their ranges of ids         |
 | `references`       | the task that warns of undeclared references to local ids        |
 """
