@@ -7,11 +7,17 @@ question is not stored.  Its id has the time of its latest part, so an answer de
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
+from operator import itemgetter
 
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.previews import with_results
 from crdtsync.hub.operations.reading import Row
-from crdtsync.hub.records.flow_conflicts import RESULTS_MAX
+from crdtsync.hub.records.flow_conflicts import RESULTS_MAX, is_about_flow
+from crdtsync.hub.spec import Entity
+from crdtsync.hub.stages.merge.undated import SUM
+from crdtsync.hub.store.pii import MASK
 from crdtsync.hub.store.state import OPEN_CONFLICTS, State
 
 KIND = "incident"
@@ -31,23 +37,46 @@ def open_parts(store: State, id: str = "") -> list[Row]:
 
 
 def side_of(part: Row, answer: str) -> Row | None:
-    """Return the side that an answer chooses in a part, if any.  Another system is right if the hub's records are."""
+    """Return the side that an answer chooses in a part, if any.  Another system's table then gets the hub's records."""
     sides = {side["system"]: side for side in part["sides"]}
-    return sides.get(answer) or (sides.get("hub") if "flow" in part and answer != "sum" else None)
+    return sides.get(answer) or (sides.get("hub") if is_about_flow(part) and answer != SUM else None)
+
+
+def _joined_results(chosen: list[Row], answer: str) -> list[Row]:
+    """Return one result for each field.  The chosen system's own come first, since they change the hub's records."""
+    results: dict[tuple[str, str], list[Row]] = {}  # only a level has several, if its shops offer different amounts
+    for side in sorted(chosen, key=lambda side: side["system"] != answer):
+        for (record, field), some in grouped(side.get("results", ()), itemgetter("record", "field")).items():
+            if not any(each["value"] == "deleted" for each in results.get((record, ""), ())):
+                results.setdefault((record, field), some)
+    return [each for some in results.values() for each in some]
+
+
+def with_masked_results(row: Row, entities: Mapping[str, Entity]) -> Row:
+    """Mask the personal values in a conflict's results.  The file may have declared them after those were stored."""
+
+    def mask(result: Row) -> Row:
+        field = entities.get(result["record"].partition(":")[0], Entity()).fields.get(result["field"])
+        return result | {"now": dict.fromkeys(result["now"], MASK), "value": MASK} if field and field.pii else result
+
+    sides = [side | {"results": [*map(mask, side["results"])]} if "results" in side else side for side in row["sides"]]
+    return row | {"sides": sides}
 
 
 def question(store: State, parts: list[Row]) -> Row:
-    """Return it in the form of a stored conflict."""
+    """Return the question that joins these parts, in the form of a stored conflict."""
     hub = describe(store)
     parts = [*(with_results(store, hub, part) for part in parts[:RESULTS_MAX]), *parts[RESULTS_MAX:]]
+    parts = [with_masked_results(part, hub.entities) for part in parts]
     sides, first = [], parts[0]
     for answer in dict.fromkeys(side["system"] for part in parts for side in part["sides"]):
         chosen = [side for part in parts if (side := side_of(part, answer))]
-        results = [each for side in chosen for each in side.get("results", ())][:RESULTS_MAX]
-        count = sum(len(side.get("results", [side])) + side.get("more", 0) for side in chosen)
-        text = f"Decide {len(chosen):,} of the {len(parts):,} parts in this way."
+        results = _joined_results(chosen, answer)
+        more = len(results[RESULTS_MAX:]) + sum(side.get("more", 0) if "results" in side else 1 for side in chosen)
+        text = f"Conflicts that this settles: {len(chosen):,} of {len(parts):,}."
+        text += " The others stay open." if len(chosen) < len(parts) else ""
         sides.append(
-            {"system": answer, "value": text, "time": first["time"], "results": results, "more": count - len(results)}
+            {"system": answer, "value": text, "time": first["time"], "results": results[:RESULTS_MAX], "more": more}
         )
     entities = ", ".join(sorted({part["entity"] for part in parts}))
     reason = (

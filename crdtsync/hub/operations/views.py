@@ -231,6 +231,7 @@ def conflict(store: State, id: str) -> Row:
 
 
 def _conflict(hub: Description, row: Row) -> Row:
+    row = incidents.with_masked_results(row, hub.entities)
     return shown_conflict(row, personal=hub.field(row["entity"], row["field"]).pii)
 
 

@@ -15,6 +15,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.httpclient import HttpClient
 from crdtsync.hub.connectors.standard_webhooks import sign
 from crdtsync.hub.kit import jsontext
+from crdtsync.hub.operations.incidents import with_masked_results
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.views import shown_conflict
 from crdtsync.hub.spec import Escalation, HubConfig
@@ -89,6 +90,7 @@ class Escalator:
     def _send(self, client: HttpClient, level: Level, kind: str, row: Row) -> None:
         entity, url = self._config.entities.get(row["entity"]), level.spec.url
         personal = entity is not None and row["field"] in entity.fields and entity.fields[row["field"]].pii
+        row = with_masked_results(row, self._config.entities)
         conflict = shown_conflict(row, personal=personal) | {"level": level.number}
         timestamp = instant(self._clock.time())
         body = jsontext.dumps({"type": f"conflict.{kind}", "timestamp": timestamp, "data": conflict})

@@ -1,0 +1,63 @@
+"""The one question after a gap shows one result for each field, and no personal data."""
+
+import pytest
+
+from crdtsync.hub.operations import actions, views
+from crdtsync.hub.store.pii import MASK
+from tests.hub.losses.site import execute, flow, rows
+
+FLOWS = flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0")
+PLAIN = f'[hub]\npii_key = "{"A" * 43}="\n[entities.items]\nfields.price = "lww"\n'
+PUBLIC, PERSONAL = PLAIN + 'fields.name = "lww"\n', PLAIN + "fields.name = { pii = true }\n"
+
+
+def start_pair(site, entities=PUBLIC):
+    erp, branch = site.database("erp"), site.database("branch")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Alice', 10), ('2', 'Alice', 20)")
+    site.start(FLOWS, entities=entities)
+    return erp, branch
+
+
+def write_in_lost_logs(site, statements, entities=PUBLIC):
+    site.stop()
+    for database, statement in statements:
+        execute(database, statement)
+        database.lose_log()
+    site.start(FLOWS, entities=entities)
+    site.until(lambda: views.incident(site.store))
+
+
+def results(conflict, system):
+    (side,) = (side for side in conflict["sides"] if side["system"] == system)
+    return [(each["record"], each["field"], each["value"]) for each in side["results"]]
+
+
+@pytest.mark.parametrize(("side", "outcome", "left"), [("erp", "deleted", 0), ("hub", "kept", 2)])
+def test_rows_that_both_systems_lack_have_one_result(site, side, outcome, left):
+    pair = start_pair(site)
+    write_in_lost_logs(site, [(each, "DELETE FROM items") for each in pair])
+    question = views.incident(site.store)
+    assert {value for _, _, value in results(question, side)} == {outcome}
+    actions.resolve(site.store, question["id"], side=side, by="test", reason="Checked.")
+    site.wait(5)
+    site.until(lambda: not site.status())
+    assert [len(rows(each)) for each in pair] == [left, left]
+
+
+@pytest.mark.parametrize("at_first", [PUBLIC, PERSONAL], ids=["declared later", "declared before"])
+@pytest.mark.parametrize("is_restore", [False, True])
+def test_results_mask_personal_values(site, at_first, is_restore):
+    erp, branch = start_pair(site, at_first)
+    renames = [(erp, "UPDATE items SET name = 'Alicia'"), (branch, "UPDATE items SET name = 'Alison'")]
+    if is_restore:
+        backup = erp.back_up()
+        execute(*renames[0])
+        site.wait(3)
+        erp.restore(backup)
+        site.question()
+    else:
+        write_in_lost_logs(site, renames, at_first)
+    site.start(FLOWS, entities=PERSONAL)
+    shown = [views.conflict(site.store, each["id"]) for each in site.conflicts()]
+    assert {value for _, _, value in results(shown[0], "erp")} == {MASK}
+    assert "Ali" not in str([shown, views.incident(site.store), list(views.conflict_log(site.store))])
