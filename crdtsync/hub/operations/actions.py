@@ -165,10 +165,9 @@ def _resolve_incident(store: State, row: Row, side: str, by: str, reason: str, w
     """Choose the side in each part that has it.  The others stay open."""
     _check_flow_conflict(store, row, side)
     outcome, decided = {"value": _side(row, side), "winner": side, "by": by, "reason": reason}, set()
-    for part in incidents.open_parts(store, row["id"]):
-        if (chosen := incidents.side_of(part, side)) is not None:
-            queues.put(store, queues.MERGE, answer_to(part, chosen["system"], chosen["value"], by, reason))
-            decided.add(part["id"])
+    for part, chosen in incidents.choices(incidents.open_parts(store, row["id"]), side):
+        queues.put(store, queues.MERGE, answer_to(part, chosen["system"], chosen["value"], by, reason))
+        decided.add(part["id"])
     store.node.sync()
     until = store.clock.unique_id()
     if wait_until(store.clock, lambda: not backlog(store, queues.MERGE, until)[0], store.clock.monotonic() + wait):

@@ -7,7 +7,7 @@ question is not stored.  Its id has the time of its latest part, so an answer de
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from operator import itemgetter
 
 from crdtsync.hub.kit.batching import grouped
@@ -36,10 +36,23 @@ def open_parts(store: State, id: str = "") -> list[Row]:
     return sorted(covered, key=lambda row: row["time"])
 
 
-def side_of(part: Row, answer: str) -> Row | None:
-    """Return the side that an answer chooses in a part, if any.  Another system's table then gets the hub's records."""
-    sides = {side["system"]: side for side in part["sides"]}
-    return sides.get(answer) or (sides.get("hub") if is_about_flow(part) and answer != SUM else None)
+def choices(parts: list[Row], answer: str) -> Iterator[tuple[Row, Row]]:
+    """Yield the parts that an answer decides, each with the side that it chooses there.
+
+    With a system's side, another system's table gets the hub's records.  With the hub's side, a counter gets the total
+    of the systems that were not restored, if they agree.
+    """
+    restored = {(part["entity"], part["sides"][0]["system"]) for part in parts if part["kind"] == "restore"}
+    for part in parts:
+        sides = {side["system"]: side for side in part["sides"]}
+        if answer in sides:
+            yield part, sides[answer]
+        elif is_about_flow(part) and answer != SUM and "hub" in sides:
+            yield part, sides["hub"]
+        elif answer == "hub" and part["policy"] == "sum":
+            intact = [side for system, side in sides.items() if (part["entity"], system) not in restored]
+            if SUM not in sides and len({side["value"] for side in intact}) == 1:
+                yield part, intact[0]
 
 
 def _joined_results(chosen: list[Row], answer: str) -> list[Row]:
@@ -70,7 +83,7 @@ def question(store: State, parts: list[Row]) -> Row:
     parts = [with_masked_results(part, hub.entities) for part in parts]
     sides, first = [], parts[0]
     for answer in dict.fromkeys(side["system"] for part in parts for side in part["sides"]):
-        chosen = [side for part in parts if (side := side_of(part, answer))]
+        chosen = [side for _, side in choices(parts, answer)]
         results = _joined_results(chosen, answer)
         more = len(results[RESULTS_MAX:]) + sum(side.get("more", 0) if "results" in side else 1 for side in chosen)
         text = f"Conflicts that this settles: {len(chosen):,} of {len(parts):,}."

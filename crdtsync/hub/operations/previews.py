@@ -25,7 +25,10 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
     """
     if is_about_flow(row) and row.get("incident") and row["status"] == "open":
         work = Work(store)
-        results = [[_after_later_writes(work, hub, each) for each in side.get("results", ())] for side in row["sides"]]
+        results = [
+            [_after_later_writes(work, hub, each) for each in side.get("results", ()) if _is_at_stake(work, each)]
+            for side in row["sides"]
+        ]
         return row | {"sides": [side | {"results": some} for side, some in zip(row["sides"], results, strict=True)]}
     if (row["kind"], row["status"]) != (level_conflicts.KIND, "open") or row["entity"] not in hub.entities:
         return row
@@ -48,6 +51,15 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
         results = [{"record": record.name, "field": key[0], "now": now[key], "value": key[1]} for key in now]
         sides.append(side | {"results": results})
     return row | {"sides": sides}
+
+
+def _is_at_stake(work: Work, found: Row) -> bool:
+    """Since the comparison, the record may have been deleted, or the field may have got a question of its own."""
+    entity, _, key = found["record"].partition(":")
+    merged = work.record(entity, key).merged
+    if not merged.exists:
+        return not found["field"] and (found["now"].get("hub") == "absent" or not merged.version)
+    return not merged.held(found["field"])
 
 
 def _after_later_writes(work: Work, hub: Description, found: Row) -> Row:

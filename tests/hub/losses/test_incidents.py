@@ -61,3 +61,20 @@ def test_results_mask_personal_values(site, at_first, is_restore):
     shown = [views.conflict(site.store, each["id"]) for each in site.conflicts()]
     assert {value for _, _, value in results(shown[0], "erp")} == {MASK}
     assert "Ali" not in str([shown, views.incident(site.store), list(views.conflict_log(site.store))])
+
+
+@pytest.mark.parametrize(("side", "total"), [("hub", 6), ("erp", 9)])
+def test_one_answer_covers_what_was_written_since_a_restore(site, side, total):
+    erp, branch = start_pair(site, PUBLIC.replace('price = "lww"', 'price = { merge = "sum", type = "integer" }'))
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET price = price - 3")
+    site.wait(3)
+    erp.restore(backup)
+    site.question()
+    execute(erp, "UPDATE items SET price = price - 1 WHERE id = '1'")
+    execute(branch, "DELETE FROM items WHERE id = '2'")
+    site.wait(3)
+    question = views.incident(site.store)
+    assert results(question, side) == [("items:1", "price", total)]
+    actions.resolve(site.store, question["id"], side=side, by="test", reason="Checked.")
+    site.until(lambda: rows(erp) == rows(branch) == [("1", "Alice", total)] and not site.status())
