@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from tests.hub.mistakes.application import CUSTOMER_COLUMNS
 from tests.hub.mistakes.contents import everything_in
 from tests.hub.mistakes.site import ADDITIONS
 
@@ -130,6 +131,13 @@ def test_a_wrong_resource(site, system, entity):
 # -- the hub's own state
 
 
+def choose_the_editor(conflict):
+    """PostgreSQL's log is gone, so the hub cannot tell whether it has replaced an edit of the shop or never got it."""
+    is_of_shop = conflict["field"] == CUSTOMER_COLUMNS["shop"] or conflict["key"].startswith("shop-")
+    assert conflict.get("incident") and is_of_shop and conflict["field"] not in ("", CUSTOMER_COLUMNS["erp"]), conflict
+    return "shop"
+
+
 def test_the_directory_of_the_hub_is_restored(site):
     site.hub.back_up()
     site.work(60)
@@ -144,7 +152,7 @@ def test_the_directory_of_the_hub_is_restored(site):
     site.work(10)
     site.hub.start()
     site.work(20)
-    site.settle()
+    site.settle(choose_the_editor)
 
 
 # -- tables
