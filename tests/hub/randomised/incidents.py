@@ -57,7 +57,7 @@ class Incidents:
             system = part["sides"][0]["system"]
             has_lost = incident.restored is self._sites()[system] and not incident.goes_back
             name = "hub" if has_lost else system
-        elif "sum" in sides:
+        elif part["policy"] == "sum":
             table, tag = self._locate(part)
             total = next(Decimal(str(row[part["field"]])) for row in truth[table.name] if row["tag"] == tag)
             name = next((name for name in sides if Decimal(str(sides[name]["results"][0]["value"])) == total), None)
