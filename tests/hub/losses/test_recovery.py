@@ -143,11 +143,11 @@ def test_sales_that_repeat_the_totals_of_a_restored_database_are_asked_about(sit
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("side", "quantity"), [("hub", 69), ("erp", 99)])
-def test_an_increment_of_a_reverted_counter_does_not_hide_the_restore(site, pair, side, quantity):
+@pytest.mark.parametrize(("lost", "side", "quantity"), [(30, "hub", 69), (30, "erp", 99), (1, "hub", 98)])
+def test_an_increment_of_a_reverted_counter_does_not_hide_the_restore(site, pair, lost, side, quantity):
     erp, branch = pair
     backup = erp.back_up()
-    sell(erp, 30)
+    sell(erp, lost)
     site.wait(5)
     erp.restore(backup)
     site.question()
@@ -156,6 +156,34 @@ def test_an_increment_of_a_reverted_counter_does_not_hide_the_restore(site, pair
     site.wait(2)
     site.answer(side)
     until_quantity(site, pair, quantity)
+
+
+@pytest.mark.long
+def test_two_databases_that_go_back_together_take_a_sale_back_once(site, pair):
+    backups = [each.back_up() for each in pair]
+    sell(pair[0], 2)
+    site.wait(5)
+    for database, backup in zip(pair, backups, strict=True):
+        database.restore(backup)
+    site.until(lambda: len(site.conflicts()) == 2)
+    for conflict in site.conflicts():
+        actions.resolve(site.store, conflict["id"], side=conflict["sides"][0]["system"], by="test", reason="Checked.")
+        site.wait(0.5)
+    until_quantity(site, pair, 100)
+
+
+@pytest.mark.long
+def test_sales_count_once_while_the_answer_about_a_reverted_name_is_carried_out(site, pair):
+    erp, _ = pair
+    backup = erp.back_up()
+    rename(erp, "Light")
+    site.wait(5)
+    erp.restore(backup)
+    actions.resolve(site.store, site.question()["id"], side="hub", by="test", reason="Checked.", wait=0)
+    for _ in range(40):
+        sell(erp, 1)
+        site.wait(0.05)
+    until_quantity(site, pair, 60)
 
 
 @pytest.mark.parametrize(("side", "name"), [("erp", "Light"), ("branch", "Torch")])

@@ -245,7 +245,12 @@ class SourcePass(Pass):
             self._merge([each for each in missed if _state_of(each) == states[each.key] or _has_unheard_field(each)])
 
     def _merge(self, missed: list[Mismatch]) -> None:
-        self.repairs.take([each.event for each in missed if each.event and not each.differences])  # echoes were lost
+        agreeing = [each for each in missed if not each.differences]  # as when their echoes were lost
+        if self._questions.is_restore and self._side.writer and "sum" in self._side.route.rules.policies.values():
+            # The record may have followed another database back.  As an edit, that step would count twice.
+            self.repairs.overrule([each for each in agreeing if each.link.known.get(EXISTS)])
+            agreeing = [each for each in agreeing if not each.link.known.get(EXISTS)]
+        self.repairs.take([each.event for each in agreeing if each.event])
         missed = [each for each in missed if each.differences]
         if self._questions.is_restore and self._questions.answer != "follow":
             missed = self._without_reverted(missed)

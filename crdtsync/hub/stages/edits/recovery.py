@@ -136,9 +136,11 @@ class Recovery:
     def _is_certain_in_echo(self, name: str, value: object) -> bool:
         """Return whether a value cannot come from the gap."""
         link, gap = self._link, self._gap
-        if name == EXISTS or name not in link.known or value in (link.known[name], link.present(name)):
-            return True
         is_counter = self._policy(name) == "sum"
+        if name == EXISTS or name not in link.known or value == link.present(name):
+            return True
+        if value == link.known[name] and not (is_counter and self._may_be_reverted and self._is_delivered(name)):
+            return True
         if (name in self._hidden and (gap.at_takeover or is_counter)) or (is_counter and self._may_be_reverted):
             return False
         is_delivered = link.is_written_after(name, self._arrival.version)

@@ -19,7 +19,7 @@ from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Decisions, Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.connectors.numbering import pair_table_name
-from crdtsync.hub.operations import status, views
+from crdtsync.hub.operations import letters, status, views
 from crdtsync.hub.rules.ids.pairs import SET_UP
 from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from crdtsync.hub.stages.merge.undated import UNDELETED
@@ -204,7 +204,16 @@ class Tables(Scenario):
 
     def wants_replay(self, letter: Mapping[str, Any]) -> bool:
         """After a restore, a source that the operator follows may have given a lost row's key to a new one."""
+        return self._is_about_reused_key(letter) and self._has_row_of(letter)
+
+    def _is_about_reused_key(self, letter: Mapping[str, Any]) -> bool:
         return "was restored" in letter["reason"] and self.layout.directions[letter["system"]] == "in"
+
+    def _has_row_of(self, letter: Mapping[str, Any]) -> bool:
+        """Return whether the source has written this row, and no further restore has taken that back."""
+        state, database = self.world.state(), self.databases[letter["system"]]
+        row = state and views.dead_letter(state, letter["id"])["payload"]
+        return any(each.after == row and each.transaction not in database.undone for each in database.journal)
 
     def wants_deletion(self, letter: Mapping[str, Any], state: State) -> bool:
         """After a restore, "a kept row whose parent was deleted meanwhile fits into no database"."""
@@ -231,6 +240,8 @@ class Tables(Scenario):
         finished and the databases agree, so that it cannot hide a write which the hub still owes.
         """
         table = letter["entity"]
+        if self._is_about_reused_key(letter) and not self._has_row_of(letter):
+            letters.drop(state, [letter["id"]])
         if not self._is_healed or letter["kind"] != "delivery" or table not in PARENTS:
             return
         record = state.bucket.get(f"{table}:{letter['key']}")
