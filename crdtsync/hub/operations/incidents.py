@@ -57,12 +57,13 @@ def choices(parts: list[Row], answer: str) -> Iterator[tuple[Row, Row]]:
 
 def _joined_results(chosen: list[Row], answer: str) -> list[Row]:
     """Return one result for each field.  The chosen system's own come first, since they change the hub's records."""
-    results: dict[tuple[str, str], list[Row]] = {}  # only a level has several, if its shops offer different amounts
+    results: dict[str, dict[str, list[Row]]] = {}  # by record and field.  A level can have one for each shop
     for side in sorted(chosen, key=lambda side: side["system"] != answer):
-        for (record, field), some in grouped(side.get("results", ()), itemgetter("record", "field")).items():
-            if not any(each["value"] == "deleted" for each in results.get((record, ""), ())):
-                results.setdefault((record, field), some)
-    return [each for some in results.values() for each in some]
+        for record, some in grouped(side.get("results", ()), itemgetter("record")).items():
+            earlier = results.get(record, {})
+            if not any(each["value"] == "deleted" for each in earlier.get("", ())):
+                results[record] = grouped(some, itemgetter("field")) | earlier
+    return [each for fields in results.values() for some in fields.values() for each in some]
 
 
 def with_masked_results(row: Row, entities: Mapping[str, Entity]) -> Row:

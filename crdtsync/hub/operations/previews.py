@@ -25,11 +25,11 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
     """
     if is_about_flow(row) and row.get("incident") and row["status"] == "open":
         work = Work(store)
-        results = [
+        current = [
             [_after_later_writes(work, hub, each) for each in side.get("results", ()) if _is_at_stake(work, each)]
             for side in row["sides"]
         ]
-        return row | {"sides": [side | {"results": some} for side, some in zip(row["sides"], results, strict=True)]}
+        return row | {"sides": [side | {"results": some} for side, some in zip(row["sides"], current, strict=True)]}
     if (row["kind"], row["status"]) != (level_conflicts.KIND, "open") or row["entity"] not in hub.entities:
         return row
     work, name = Work(store), row["field"]
