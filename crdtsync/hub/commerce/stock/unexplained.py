@@ -175,7 +175,7 @@ class Judge:
         closed = list(filter(None, (work.get(state.CLOSED_CONFLICTS + id) for id in ids)))
         answers = (row["closed"] for row in closed if row["status"] == "resolved")
         if max([counted_at(work, record, ledgers), *answers]) >= lasting.since:
-            self._log(work, record, name, "correct", surplus, "A later count or answer has superseded that. ")
+            self._log(work, record, name, "correct", lasting.amount, "A later count or answer has superseded that. ")
             account.doubt = doubt if doubt.is_asked else None
             return True
         doubt.allow(each - lasting.amount + surplus - account.disputed for each in doubt.amounts)
