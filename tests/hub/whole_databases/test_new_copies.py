@@ -3,10 +3,12 @@
 import itertools
 import threading
 from contextlib import contextmanager
+from dataclasses import replace
 
 import pytest
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.mysql.switching import MySQLSwitch
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.recopying import switching
 from crdtsync.hub.schema.tables.recopying.progress import load_recopies
@@ -301,3 +303,23 @@ def test_the_policies_and_checks_of_a_person_stay(site):
     ends_with(site, "SELECT count(id) FROM item", [(2,)])
     policies = "SELECT polname, relrowsecurity FROM pg_policy JOIN pg_class c ON c.oid = polrelid AND relname = 'item'"
     assert target.run(policies) == [("own", True)] and is_refused(target, "UPDATE item SET mark = 9")
+
+
+@long
+def test_an_index_and_a_trigger_of_the_copy_outlast_an_exchange_that_is_cut_short(site, monkeypatch):
+    source, target = start_with(site, MARIADB, WORDS, TWO_WORDS)
+    target.run(
+        "CREATE UNIQUE INDEX own ON item (mark)",
+        "CREATE TRIGGER marking BEFORE INSERT ON item FOR EACH ROW SET NEW.mark = 9",
+    )
+
+    def fail():
+        raise Unavailable("The hub is stopping.")
+
+    exchange = MySQLSwitch.exchange
+    monkeypatch.setattr(MySQLSwitch, "exchange", lambda self, tables: exchange(self, replace(tables, after=fail)))
+    add_id(source)
+    ends_with(site, "SELECT count(id) FROM item", [(2,)])
+    target.run("INSERT INTO item (word) VALUES ('cup')")
+    has(source, "SELECT word FROM item WHERE mark = 9", [("cup",)])
+    assert is_refused(target, "UPDATE item SET mark = 1")

@@ -24,6 +24,7 @@ from crdtsync.hub.connectors.mysql.database import (
     text_literal,
     unavailable_on_error,
 )
+from crdtsync.hub.connectors.mysql.exact.tables import MySQLObject
 from crdtsync.hub.connectors.mysql.keys import KeyColumns
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import Relation
@@ -40,6 +41,7 @@ WAITING = "SELECT 1 FROM information_schema.processlist WHERE state LIKE 'Waitin
 
 class MySQLSwitch(Switch):
     is_transactional = False
+    object_class = MySQLObject
 
     def __init__(self, catalogue: Catalogue, schema: Schema) -> None:
         super().__init__(catalogue, lambda: MySQLRows(schema))

@@ -116,16 +116,20 @@ class Replay:
         values: dict[str, str] = {}
         for name in changed:
             if (new := self._names[name]) in self._counters:
-                ((present,),) = self._db.read(
-                    self._new, f"SELECT {self._new.quote(new)} FROM {self._new.rows} WHERE {where}"
-                )
-                total = _number(present) + _number(after[name]) - _number(before[name])
-                values[new] = self._db.written_literal(self._new, new, f"{total:f}")
+                values[new] = self._increased(new, _number(after[name]) - _number(before[name]), where)
             elif self._count(f"{where} AND ({self._having(before, [name])} OR {self._having(after, [name])})"):
                 values |= self._literals(after, [name])
         if values:
             self._db.run([updating(self._new, values, where)])
         return len(values) == len(changed)
+
+    def _increased(self, column: str, amount: Decimal, where: str) -> str:
+        """Return the SQL of a counter's new value.  SQLite would add decimals as floats."""
+        if not self._switch.is_transactional:  # the new table is not locked, so another write may come in between
+            return f"COALESCE({self._new.quote(column)}, 0) + ({amount:f})"
+        query = f"SELECT {self._new.quote(column)} FROM {self._new.rows} WHERE {where}"
+        ((present,),) = self._db.read(self._new, query)
+        return self._db.written_literal(self._new, column, f"{_number(present) + amount:f}")
 
     def _add_copies(self, row: Values, had: int, has: int) -> bool:
         """The source may have got the row just before its migration, although the hub has had no answer."""

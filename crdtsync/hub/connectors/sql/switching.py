@@ -41,6 +41,7 @@ class Switch(ABC):
     """Each method may raise SchemaRefused and Unavailable."""
 
     is_transactional = True  # an exchange takes effect together with what it calls, or not at all
+    object_class: type[SchemaObject] = SchemaObject  # decodes the stored objects of an exchange that was cut short
 
     def __init__(self, catalogue: Catalogue, rows: Callable[[], SqlRows[Any]]) -> None:
         self._catalogue, self.rows = catalogue, rows

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 from msgspec import Struct
 
@@ -35,6 +37,7 @@ class Recopy(Struct):
     new_table: str = ""
     statement: str = ""  # see `Exchange`
     names: dict[str, str] = {}  # the new table's columns, by the old one's
+    added: list[dict[str, Any]] = []  # a person's objects on the old table, if the exchange can be cut short
     is_switched: bool = False  # and the flow has the final name
 
     @property

@@ -6,10 +6,12 @@ import logging
 from contextlib import suppress
 from functools import partial
 
+import msgspec
+
 from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.connectors.sql.replay import Replay, Replayed
 from crdtsync.hub.connectors.sql.switching import CanSwitch, Exchange, Switch
-from crdtsync.hub.kit.catalogue import SchemaRefused
+from crdtsync.hub.kit.catalogue import SchemaObject, SchemaRefused
 from crdtsync.hub.kit.sentences import listed
 from crdtsync.hub.rules.migrations.holds import load_holds
 from crdtsync.hub.rules.migrations.models import load_model, store_models
@@ -83,14 +85,11 @@ def _switch(look: Look, recopy: Recopy, flow: Flow, table: NewTable) -> None:
         for each in later:
             with suppress(SchemaRefused):  # the copier tries it again, and warns
                 look.catalogue.create_object(each)
-        for each in added:
-            try:
-                look.catalogue.create_object(each)
-            except SchemaRefused as error:
-                if each.id.kind in HIDING_KINDS:
-                    raise SchemaRefused(f"it would lack your {each.id}, since {error}") from None
-                log.warning("%s: the new copy cannot have the %s: %s", flow.system, each.id, error)
+        _carry_over(look, added)
 
+    if not _switch_of(look).is_transactional:
+        recopy.added = msgspec.to_builtins(added)
+        recopy.save(look.store)
     dropped_tables.drop_references_to(look.copies, recopy.table)
     table.set_sequences()
     replay = partial(_replay, look, recopy, flow, recopy.table, flow.resource)
@@ -103,6 +102,17 @@ def _switch(look: Look, recopy: Recopy, flow: Flow, table: NewTable) -> None:
         _note_final_name(look, flow)
     log.info("%s: replaced the table %s with its new copy", flow.system, recopy.table)
     _finish(look, recopy, flow)
+
+
+def _carry_over(look: Look, added: list[SchemaObject]) -> None:
+    """Give the new table the objects that a person had added to the old one."""
+    for each in added:
+        try:
+            look.catalogue.create_object(each)
+        except SchemaRefused as error:
+            if each.id.kind in HIDING_KINDS:
+                raise SchemaRefused(f"it would lack your {each.id}, since {error}") from None
+            log.warning("%s: the new copy cannot have the %s: %s", look.copies.system, each.id, error)
 
 
 def _replay(look: Look, recopy: Recopy, flow: Flow, old: str, new: str) -> None:
@@ -131,6 +141,11 @@ def _finish(look: Look, recopy: Recopy, flow: Flow | None) -> None:
         recopy.is_switched = True
         recopy.save(look.store)
     _drop_old_table(look, recopy, recopy.replaced)
+    if recopy.added:  # a crash, or a lock that was not granted, may have ended the exchange before it had created them
+        look.catalogue.forget()
+        present = {each.id for each in look.catalogue.schema_objects()}
+        added = (msgspec.convert(row, _switch_of(look).object_class) for row in recopy.added)
+        _carry_over(look, [each for each in added if each.id not in present])
     _end(look, recopy)
 
 
