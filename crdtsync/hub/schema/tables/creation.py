@@ -38,7 +38,7 @@ def create_closest(look: Look, missing: list[Likeness]) -> None:
         with one_look(model.catalogue()):
             own = [look.models.fitted(each) for each in missing if each.flow.table_like == name]
         fitted += without_triggers(own, model)
-    planned = new_tables(fitted, look.followed, tables | _parents(look, fitted))
+    planned = new_tables(fitted, look.followed, tables | parents_of(look, fitted))
     note_creation(look, missing, is_exact=False)
     large = large_tables(look, missing)
     catalogue.create_tables(without_awaited_keys(config, look.store, missing, large, planned, tables))
@@ -57,7 +57,7 @@ def large_tables(look: Look, missing: list[Likeness]) -> list[Likeness]:
         return [each for each in missing if is_large(each.flow, look.models.connectors[each.flow.table_like])]
 
 
-def _parents(look: Look, children: list[Likeness]) -> dict[str, TableDefinition]:
+def parents_of(look: Look, children: list[Likeness]) -> dict[str, TableDefinition]:
     """A foreign key needs the collation of its parent, and a unique key that the parent may still await."""
     referenced, parents = {key.table for each in children for key in each.model.foreign_keys}, {}
     for each in (each for each in look.followed if each.model.name in referenced):

@@ -15,7 +15,7 @@ from crdtsync.hub.schema.tables import keys
 from crdtsync.hub.schema.tables.choice import is_copied_as_it_is
 from crdtsync.hub.schema.tables.closest import without_triggers
 from crdtsync.hub.schema.tables.copier import Copied
-from crdtsync.hub.schema.tables.creation import note_creation
+from crdtsync.hub.schema.tables.creation import note_creation, parents_of
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, new_tables
 from crdtsync.hub.schema.tables.look import Look
@@ -65,7 +65,7 @@ class NewTable:
             self._create_exactly(switch)
         else:
             fitted = without_triggers([look.models.fitted(self._likeness)], look.models.connectors[flow.table_like])
-            (table,) = new_tables(fitted, look.followed, look.tables)
+            (table,) = new_tables(fitted, look.followed, look.tables | parents_of(look, fitted))
             switch.create_closest(table)
         look.note_altered([flow])
         self.set_sequences()
