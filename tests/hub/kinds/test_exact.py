@@ -7,7 +7,7 @@ import pytest
 from tests.hub.helpers import until
 from tests.hub.kinds.test_closest import is_healthy
 from tests.hub.servers import mysql
-from tests.hub.whole_databases.databases import ERRORS, SQLite, has
+from tests.hub.whole_databases.databases import ERRORS, SQLite, has, status_of
 
 long = pytest.mark.long
 SHOP = """
@@ -106,6 +106,7 @@ def test_migrations_follow_on_a_server(database, connect, kind):
     source, target = shop(database, kind), database(kind)
     running = connect(source, target, options=["--two-way"])
     has(target, "SELECT sku FROM best", [("a",)])
+    until(lambda: status_of(running)["ready"])  # the source's trigger is missing for a moment while it gets its guard
     mysql.execute(
         source.url,
         """ALTER TABLE item ADD weight int NOT NULL DEFAULT 3 AFTER sku, MODIFY size enum('s', 'm', 'l') DEFAULT 'm',
