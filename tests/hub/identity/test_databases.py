@@ -9,6 +9,7 @@ import pytest
 
 import crdtsync
 from crdtsync.hub.config.checks import connector_with_state
+from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.rules.identity import known
@@ -253,7 +254,7 @@ def test_a_hub_that_has_ended_while_it_replaced_its_slot_was_not_restored(hub, p
 
 
 @long
-def test_after_the_hubs_restore_an_edit_in_a_log_wins_against_a_value_that_only_a_row_shows(site, hub, tmp_path):
+def test_after_the_hubs_restore_one_answer_orders_the_edits_that_no_log_explains(site, hub, tmp_path):
     both = office, till = site.new("office").create(), site.new("till").create()
     text = hub_file(*both)
     office.add("Ada")
@@ -274,6 +275,11 @@ def test_after_the_hubs_restore_an_edit_in_a_log_wins_against_a_value_that_only_
     till(f"{now}UPDATE customers SET name = 'Late' WHERE name = 'Ida'")
     till(f"{now}UPDATE customers SET name = 'Later' WHERE name = 'Cleo'")
     with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:
+        store = running.pipeline.state
+        if site.kind != "mariadb":  # whose log still has every edit
+            until(lambda: views.incident(store))
+            assert sorted(office.names()) == ["Cleo", "Dev", "Ida"]
+            actions.resolve(store, views.incident(store)["id"], side="till", by="test", reason="Checked.")
         until_names(both, "Late", "Later", "Dev")
         until_healthy(running)
         assert not conflicts(running)
