@@ -35,6 +35,7 @@ def seeds():
     chosen = numbers(os.environ.get("RANDOMISED_SEEDS", ""))
     later = [*long_share(CHANGING_FILE, at_least=6), *long_share(MIGRATING), *long_share(INTERLEAVED, at_least=2)]
     later += [*long_share(CONTENDED, at_least=9), *long_share(DISTANT, at_least=4)]
+    later += [*long_share(INCIDENTS, at_least=4), *long_share(RESHAPING, at_least=3)]
     share = sorted({*QUICK, *STEADY_FILE, *later, *HAVE_FAILED})
     return chosen or [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in share]
 
