@@ -35,7 +35,8 @@ AREAS = {
     ),
     "mistakes": Area(under("tests/hub", "careless gate identity kept losses mistakes plan"), servers="mysql"),
     "applications": Area(
-        ["tests/hub/applications"], servers="drf gitea mediawiki oscar pocketbase tryton wagtail wordpress"
+        ["tests/hub/applications"],
+        servers="bugsink drf gitea mediawiki mlflow oscar pocketbase tryton wagtail wordpress",
     ),
     "randomised": Area(["tests/hub/randomised"], servers="mysql"),
     "hub-simulator": Area(["tests/devtools/hub_sim"]),

@@ -15,7 +15,9 @@ from tests.hub.servers.postgres import execute
 from tests.hub.whole_databases.databases import Postgres
 
 PROGRAMS = {
+    "bugsink": "bugsink_tracker.py",
     "drf": "drf_site.py",
+    "mlflow": "mlflow_tracking.py",
     "oscar": "oscar_shop.py",
     "pagila": "pagila_rentals.py",
     "sideshow": "sideshow_store.py",
