@@ -77,7 +77,7 @@ def old(source: Path) -> Iterator[Released]:
 def test_a_cluster_is_upgraded_node_by_node(source: Path, tmp_path: Path) -> None:
     records = Records()
     with ExitStack() as stack:
-        members = [Member(tmp_path / name, source) for name in "abc"]
+        members = [Member(tmp_path / name, source, has_expiry=False) for name in "abc"]
         for member in members:
             stack.callback(member.stop, gracefully=False)
         for member in members:
