@@ -281,6 +281,10 @@ class SnapshotInstaller:
 
     def _is_ahead(self, hidden: Bucket) -> bool:
         """Return whether a snapshot has every event of a bucket that is not empty, as after a plain outage."""
+        assert hidden.staged is not None
+        # RULE: the final delta lacks the removals that its sender has collected, so only a full join applies them
+        if not covers(unflat(hidden.staged["t0"]), hidden.floor):
+            return False
         with self._core.lock:
             return not self._is_empty(hidden.name) and covers(hidden.clock, self._core.named[hidden.name].clock)
 
