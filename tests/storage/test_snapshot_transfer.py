@@ -30,6 +30,7 @@ from tests.storage.helpers import (
     publish,
     pull,
     recomputed_digest,
+    remove,
     reset,
     rows_of,
     set_register,
@@ -351,3 +352,49 @@ def test_table_can_grow_while_a_catch_up_delta_is_streamed(tmp_path: Path) -> No
     with pytest.raises(Overloaded):
         list(parts)
     store.close()
+
+
+def delete_and_collect(server: Store, reader: Store) -> None:
+    """Delete an element and the counter of `server_with`, collect them on both stores, and leave the reader behind."""
+    server.transact("default", lambda txn: (remove(txn, "s", 0), reset(txn, "c")))
+    pull(reader, server)
+    for store in (server, reader):
+        assert store.gc.collect("default", server.buckets.clock("default"), 0).rows == 6
+    server.transact("default", lambda txn: add(txn, "s", "later"))
+
+
+@pytest.mark.parametrize("then", ["nothing", "a catch-up round", "a round and a crash", "a round and an upgrade"])
+def test_rows_that_are_collected_while_their_snapshot_is_staged_stay_deleted(then: str) -> None:
+    server, seam = server_with(3), (MemoryDisk(), MemoryMap())
+    reader = open_store_on(*seam, seed=2, name="r")
+    publish(reader)
+    t0, (part, _) = server.buckets.clock("default"), server.deltas.scan("default", b"", PART)
+    reader.staging.add("default", t0, reader.applier.decode("default", part), b"")
+    delete_and_collect(server, reader)
+    if then != "nothing":
+        for part in delta_chunks(server, "default", t0, PART, NO_BOUND):
+            reader.staging.add("default", t0, reader.applier.decode("default", part), b"")
+        t0 = server.buckets.clock("default")
+        reader.staging.advance("default", t0)
+    if then == "a round and a crash":
+        reader.abandon()
+        reader = open_store_on(*seam, seed=3, name="r")
+    elif then == "a round and an upgrade":
+        hidden = reader.staging.hidden("default")
+        assert hidden is not None and hidden.staged is not None
+        hidden.staged.pop("origin", None)  # older releases do not record it
+    finish(reader, server, t0)
+    assert rows_of(reader).keys() == rows_of(server).keys()
+    check_invariants(reader)
+
+
+def test_rows_that_are_collected_while_their_page_is_staged_stay_deleted() -> None:
+    server, reader = server_with(3), open_store(seed=2, name="r", transfer_bytes_max=1)
+    publish(reader)
+    for is_last in (False, True):
+        for part in delta_chunks(server, "default", reader.buckets.clock("default"), PART, NO_BOUND):
+            reader.spool.add("default", "s1", reader.applier.decode("default", part), ({}, {}, {}, {}, b""))
+        if not is_last:
+            delete_and_collect(server, reader)
+    reader.spool.apply("default", "s1", [], server.buckets.clock("default"), server.buckets.floor("default"), 0)
+    assert rows_of(reader).keys() == rows_of(server).keys()

@@ -22,7 +22,7 @@ from crdtsync.storage.sync.hand_backs import AFTER_PREFIX
 from crdtsync.storage.sync.packing import Packer
 from crdtsync.storage.sync.snapshot_install import SnapshotInstaller
 from crdtsync.storage.sync.snapshot_staging import BEGINNING, SENDER, SnapshotStaging
-from crdtsync.storage.sync.validate import ValidatedChunk
+from crdtsync.storage.sync.validate import NOTHING, ValidatedChunk, check_clock
 from crdtsync.storage.table.encoding import flat, unflat
 
 Cursor = tuple[Clock, Clock, Clock, Clock, bytes]  # see replication/edge/receiver.py
@@ -120,6 +120,8 @@ class PageSpool:
         """Install the rows like a snapshot, which keeps every live row that it has no key for."""
         self._staging.drop(bucket)
         try:
+            check_clock(target, "delta's version vector")
+            self._staging.forget_origin(self._staging.begin(bucket, target, NOTHING))
             for chunk in self._chunks(bucket, hidden):
                 self._staging.add(bucket, target, chunk, BEGINNING)
         except BaseException:

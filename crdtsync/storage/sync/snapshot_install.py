@@ -281,12 +281,22 @@ class SnapshotInstaller:
 
     def _is_ahead(self, hidden: Bucket) -> bool:
         """Return whether a snapshot has every event of a bucket that is not empty, as after a plain outage."""
-        assert hidden.staged is not None
-        # RULE: the final delta lacks the removals that its sender has collected, so only a full join applies them
-        if not covers(unflat(hidden.staged["t0"]), hidden.floor):
-            return False
         with self._core.lock:
-            return not self._is_empty(hidden.name) and covers(hidden.clock, self._core.named[hidden.name].clock)
+            if self._is_empty(hidden.name) or self._predates_collection(hidden):
+                return False
+            return covers(hidden.clock, self._core.named[hidden.name].clock)
+
+    def _predates_collection(self, hidden: Bucket) -> bool:
+        """Return whether a staged row may have been read before a removal whose tombstone is gone.
+
+        RULE: only a full join drops such a row. Catch-up rounds and the final delta raise the snapshot's version vector
+        past the removal without bringing it, so only the vector at which the snapshot began can tell.
+        """
+        assert hidden.staged is not None
+        name, to_ids = hidden.name, self._core.actors.to_ids
+        origin = self._catalog.expand(name, to_ids(unflat(hidden.staged.get("origin", []))))
+        horizon = self._replay.hand_backs.raised(name, self._catalog.floor(name))
+        return not covers(origin, join(horizon, to_ids(hidden.floor)))
 
     def _merge_live_keys(self, hidden: Bucket) -> ApplyResult:
         """Join each live row into a snapshot that `_is_ahead`.

@@ -3,6 +3,7 @@
 The hidden bucket's `staged` dict is the state of the transfer. It is stored on disk, so its keys are fixed:
 
     t0       the version vector that the snapshot covers
+    origin   a version vector before which no staged row was read; unlike `t0` it never rises, and it may be absent
     resume   the key at which the transfer continues
     most     the events beyond `t0` that the staged rows contain
     finish   (target, floor, stamp floor), set when the last chunk is in; the next open installs such a snapshot
@@ -106,6 +107,12 @@ class SnapshotStaging:
                 raise BadTransfer("The changes that follow a snapshot are from a state before that snapshot.")
             self.put_state(hidden, {**hidden.staged, "t0": flat(t0)})
 
+    def forget_origin(self, hidden: Bucket) -> None:
+        """Record that a snapshot may get rows that are older than its version vector. Raises what `drop` raises."""
+        assert hidden.staged is not None
+        with self._core.lock, self._core.errors:
+            self.put_state(hidden, {**hidden.staged, "origin": []})
+
     def drop(self, bucket: str) -> None:
         """Discard the staged snapshot. Raises DiskFull, JournalFailed."""
         core = self._core
@@ -133,6 +140,7 @@ class SnapshotStaging:
                 self._ends.pop(hidden.number, None)
                 # Older versions read `direct`, and install a snapshot without merging only if it is true.
                 hidden.staged = {"t0": flat(t0), "resume": BEGINNING, "direct": False, "finish": None, "most": []}
+                hidden.staged["origin"] = flat(t0)
             return hidden
 
     def complete(

@@ -131,6 +131,13 @@ def test_snapshots_carry_packed_records_through_faults() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("seed", [61_200_280, 61_200_288])
+def test_regression_seeds_that_resume_a_snapshot_after_a_collection_pass(seed: int) -> None:
+    verdict = run(seed)
+    assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("first", range(PAGES_FROM, PAGES_FROM + 150, 50))
 def test_seeds_with_packed_records_pass(first: int) -> None:
     for seed in range(first, first + long_cases(50, at_least=3)):
