@@ -156,7 +156,8 @@ class Repairs:
                         values = {name: value for name, value in values.items() if not link.has_never_seen(name)}
                         values = {**route.mapper.fields.seal(key, values, link.known), EXISTS: True}
                     if values and event and route.exact and event.version is not None:
-                        later = (name for name in link.known if link.versions.get(name, link.version) > event.version)
+                        versions = dict.fromkeys(link.known, link.version) | link.versions
+                        later = [name for name in link.known if versions[name] > event.version]
                         values |= {name: link.present(name) for name in later}  # the log has shown these since
                     link.rewind(route.rules, values or {})
                     record.dirty[route.link_prefix] = route.rules
