@@ -63,6 +63,11 @@ class Copies:
     def is_own(self, flow: Flow) -> bool:
         return is_own_table(self.pipeline.config, self.pipeline.state, flow)
 
+    def own_columns(self, flow: Flow, table: TableDefinition) -> list[str]:
+        """Return the columns that a person has added to a copy."""
+        copied = set(map(flow.column_for, Known.load(self.pipeline.state, flow).copied))
+        return [each.name for each in table.columns if each.name not in copied and not each.computed]
+
     def attempt(self, what: str) -> AbstractContextManager[None]:
         """A refusal is a warning, and is tried again.  `what` follows "The hub cannot"."""
         return self.refusals.attempt(f"The hub cannot {what} in {self.system}", "Remove the cause.")

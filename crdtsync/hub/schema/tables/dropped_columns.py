@@ -5,14 +5,16 @@ With `follow_drops`, the values move to a table of their own.  Otherwise the cop
 A column that the model gets under the name of a kept one is another column.  The kept values move to a table of their
 own, so that they are neither lost nor taken for new ones.
 
-The rows of a table without a key are known by their values, so a drop turns them into other rows.  One whose deletion
-was still on its way would stay, and pass for an insert.  If such a table cannot be copied again, as when it also goes
-to a queue, the copy keeps the column until it has caught up.
+The rows of a table without a key are known by their values, so a drop turns them into other rows.  If such a table is
+not copied again (see `rules/migrations/recopies.py`), its rows are saved before they are replaced.  The copy keeps the
+column until it has caught up, or a row whose deletion was still on its way would stay, and pass for an insert.
 """
 
 from __future__ import annotations
 
 import logging
+
+from msgspec.structs import replace
 
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.effects import Effect
@@ -24,6 +26,7 @@ from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
 from crdtsync.hub.schema.tables.questions import Case
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -53,6 +56,12 @@ def follow(copies: Copies, likeness: Likeness, table: TableDefinition, earlier: 
             continue
         case = copies.cases.find("column", flow.entity, field)
         case = copies.cases.put(case or copies.cases.new("column", flow.entity, field, flow.table_like))
+        if flow.is_keyless and not case.detail:
+            with copies.attempt(f"save {place}"):
+                case = _save_rows(copies, flow, case, table)
+            if not case.detail:
+                copies.waiting.add(flow.entity)
+                continue
         if (case := drop_answers.with_answer(copies, case)) is None:
             continue
         with copies.attempt(f"drop {place}"):
@@ -73,6 +82,15 @@ def follow(copies: Copies, likeness: Likeness, table: TableDefinition, earlier: 
                 )
 
 
+def _save_rows(copies: Copies, flow: Flow, case: Case, table: TableDefinition) -> Case:
+    """The case's own name stays free for the values that the copy's application writes later."""
+    name, early = flow.column_for(case.field), replace(case, id=state.digest(case.id)[:6])
+    own = (each.name for each in table.columns if each.name == name or each.name in copies.own_columns(flow, table))
+    if any(copies.alterations.count_rows(flow.resource, column) for column in own):
+        copies.save_column(early, flow, table, name)
+    return copies.cases.put(replace(case, detail=early.saved_name(flow.resource)))
+
+
 def _drop(copies: Copies, flow: Flow, case: Case, table: TableDefinition) -> None:
     """Save the column's values first, unless a person has given them up."""
     name = flow.column_for(case.field)
@@ -80,6 +98,9 @@ def _drop(copies: Copies, flow: Flow, case: Case, table: TableDefinition) -> Non
         copies.save_column(case, flow, table, name, drops=True)
     else:
         copies.alterations.drop_column(flow.resource, name)
+    if case.answer == "follow" and case.detail in copies.retained and not copies.own_columns(flow, table):
+        copies.alterations.drop_table(case.detail)
+        copies.retained.remove(case.detail)
 
 
 def _dropped_fields(copies: Copies, likeness: Likeness, table: TableDefinition) -> list[str]:
@@ -97,11 +118,13 @@ def _dropped_fields(copies: Copies, likeness: Likeness, table: TableDefinition) 
 
 def _ask(copies: Copies, flow: Flow, case: Case) -> None:
     name = flow.column_for(case.field)
-    values = copies.alterations.count_rows(flow.resource, name)
+    holder = case.detail if case.detail in copies.retained else flow.resource
+    values = copies.alterations.count_rows(holder, name)
+    moved = "" if holder == flow.resource else f" The table has no key, so those values are now in {holder}."
     copies.cases.ask(
         case,
         f"{flow.table_like} has dropped a column that {flow.system} still has: {name} of {flow.resource}. Rows with a "
-        f"value in it: {values:,}. The table's rows go on arriving.",
+        f"value in it: {values:,}.{moved} The table's rows go on arriving.",
         [Effect(flow.system, flow.resource, "change", values)] if values else [],
         follow=f"Drop the column in {flow.system} too. That cannot be undone.",
         keep="Keep the column for good.",

@@ -41,7 +41,7 @@ class Case(Struct, frozen=True):
     id: str  # part of the name under which its data is saved
     conflict: str = ""
     answer: Literal["", "follow", "keep", "save"] = ""  # the last saves the data of a drop, and follows it
-    detail: str = ""  # the new type, or the digest of a table that can go without a loss
+    detail: str = ""  # the new type, the digest of a table that can go without a loss, or where rows were saved early
     is_done: bool = False  # the table is gone
     noticed: float = 0  # when the keeper found the change
 
