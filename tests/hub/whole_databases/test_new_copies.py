@@ -9,6 +9,7 @@ import pytest
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.switching import MySQLSwitch
+from crdtsync.hub.connectors.sql.replay import Replay
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.recopying import switching
 from crdtsync.hub.schema.tables.recopying.progress import load_recopies
@@ -20,6 +21,7 @@ from tests.hub.whole_databases.sites import TWO_WAY, has, numbered, site
 from tests.hub.whole_databases.test_lossy_migrations import (
     MARIADB,
     POSTGRES,
+    answer,
     ends_well,
     saved_tables,
     start_with,
@@ -323,3 +325,87 @@ def test_an_index_and_a_trigger_of_the_copy_outlast_an_exchange_that_is_cut_shor
     target.run("INSERT INTO item (word) VALUES ('cup')")
     has(source, "SELECT word FROM item WHERE mark = 9", [("cup",)])
     assert is_refused(target, "UPDATE item SET mark = 1")
+
+
+@long
+def test_a_row_that_changes_again_during_an_unlocked_replay_is_not_taken_for_deleted(site, monkeypatch):
+    source, target = start_with(site, MARIADB, "id int PRIMARY KEY, n int", "(1, 7), (2, 2)")
+    differing = Replay._differing
+
+    def edit_again(self, digest):
+        monkeypatch.setattr(Replay, "_differing", differing)
+        found = differing(self, digest)
+        target.run("UPDATE item SET n = 4 WHERE id = 2")
+        return found
+
+    monkeypatch.setattr(Replay, "_differing", edit_again)
+    with before_the_switch(site, monkeypatch) as await_rows:
+        widen_key(source)
+        source.run("UPDATE item SET place = 9 WHERE id = 2")
+        await_rows()
+        target.run("UPDATE item SET n = 3 WHERE id = 2")
+    ends_with(site, "SELECT place, n FROM item WHERE id = 2", [(9, 4)])
+
+
+@long
+def test_the_edits_of_a_table_without_a_key_share_one_scan_of_the_new_table(site, monkeypatch):
+    source, target = start_with(site, SQLITE, WORDS, TWO_WORDS)
+    source.run("INSERT INTO item VALUES " + ", ".join(f"({number}, 'cup')" for number in range(2, 202)))
+    has(target, "SELECT count(*) FROM item", [(202,)])
+    steps, count = [], Replay._count
+
+    def count_with_steps(self, where):
+        connection = self._db._db.connection
+        connection.set_progress_handler(lambda: steps.append(1), 1)
+        try:
+            return count(self, where)
+        finally:
+            connection.set_progress_handler(None, 0)
+
+    monkeypatch.setattr(Replay, "_count", count_with_steps)
+    with before_the_switch(site, monkeypatch) as await_rows:
+        add_id(source)
+        await_rows()
+        target.run("UPDATE item SET word = 'jug' WHERE mark <= 10")
+    ends_with(site, "SELECT count(id), sum(word = 'jug') FROM item", [(202, 10)])
+    assert 0 < len(steps) < 10 * 202
+
+
+@pairs("postgres postgres", "mariadb mariadb")
+def test_without_follow_drops_rows_without_a_key_are_saved_and_do_not_double(site, kinds):
+    site.follows_drops = False
+    source, target = start_with(site, kinds, WORDS, TWO_WORDS, [])
+    target.run("ALTER TABLE item ADD own varchar(9) DEFAULT 'mine'")
+    source.run("ALTER TABLE item DROP mark")
+    has(target, "SELECT mark, word FROM item ORDER BY word", [(None, "kettle"), (None, "teapot")])
+    (saved,) = saved_tables(target)
+    assert saved in answer(site, "hub")["reason"]
+    source.run("DELETE FROM item WHERE word = 'teapot'")
+    ends_with(site, "SELECT word FROM item", [("kettle",)])
+    assert target.run(f"SELECT * FROM {saved} WHERE mark = 1") == [(1, "kettle", "mine")]
+
+
+@long
+def test_the_answer_to_drop_a_column_also_drops_the_rows_that_were_saved_for_it(site):
+    site.follows_drops = False
+    source, target = start_with(site, SQLITE, WORDS, TWO_WORDS)
+    source.run("ALTER TABLE item DROP mark")
+    until(lambda: saved_tables(target))
+    answer(site, "source")
+    ends_with(site, "SELECT * FROM item ORDER BY 1", [("kettle",), ("teapot",)])
+    assert not saved_tables(target)
+
+
+@long
+@pytest.mark.parametrize("kinds", [POSTGRES, MARIADB], ids=["postgres", "mariadb"])
+def test_the_last_rows_of_the_old_table_in_the_log_are_not_the_new_table_s(site, kinds, monkeypatch):
+    source, target = start_with(site, kinds, WORDS, TWO_WORDS)
+    exchange = switching.Exchange
+
+    def after_an_insert(*arguments):
+        target.run("INSERT INTO item VALUES (2, 'cup')")
+        return exchange(*arguments)
+
+    monkeypatch.setattr(switching, "Exchange", after_an_insert)
+    add_id(source)
+    ends_with(site, "SELECT word FROM item WHERE id > 0 ORDER BY 1", [("cup",), ("kettle",), ("teapot",)])

@@ -183,7 +183,7 @@ class Postgres(
             return snapshot.read_range(after, until, known)
 
     def catalogue(self) -> PostgresCatalogue:
-        return PostgresCatalogue(self.db, self.publication.tables_with_old_rows)
+        return PostgresCatalogue(self.db, self.publication.tables_with_old_rows, self.stored_notes)
 
     def triggers(self) -> PostgresTriggers:
         return PostgresTriggers(self.db)

@@ -10,6 +10,7 @@ from typing import Any
 
 from psycopg2.errors import InsufficientPrivilege
 
+from crdtsync.hub.connector import Notes
 from crdtsync.hub.connectors.postgres import details, guards, migrations, partitions, rules
 from crdtsync.hub.connectors.postgres.alterations import PostgresAlterations
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
@@ -156,8 +157,11 @@ def _is_long(column: Column) -> bool:
 
 
 class PostgresCatalogue(Catalogue):
-    def __init__(self, db: Database, own_identities: Callable[[], list[int]] = list) -> None:
+    def __init__(
+        self, db: Database, own_identities: Callable[[], list[int]] = list, notes: Notes | None = None
+    ) -> None:
         self._db, self._schema, self._own_identities = db, SchemaWriter(db), own_identities
+        self._notes = notes or Notes()
 
     def sequences(self) -> PostgresSequences:
         return PostgresSequences(self._db)
@@ -228,7 +232,7 @@ class PostgresCatalogue(Catalogue):
         partitions.replace_partitions(self._schema, old, new)
 
     def switch(self) -> PostgresSwitch:
-        return PostgresSwitch(self, self._db, self._schema)
+        return PostgresSwitch(self, self._db, self._schema, self._notes)
 
     def alterations(self) -> PostgresAlterations:
         return PostgresAlterations(self._db, self._schema, PostgresDialect(), self.table)

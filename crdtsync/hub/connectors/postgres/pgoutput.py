@@ -159,6 +159,7 @@ class Decoder:
         self.gaps: list[Gap] = []
         self.has_new_layout = False  # the server has described a table, as it does after a migration
         self.is_current: Callable[[Source], bool] = lambda _: True  # whether its resource still names its table
+        self.is_replaced: Callable[[int], bool] = lambda _: False  # whether a new copy has taken an OID's place
         self.attributes_of: Callable[[int], Sequence[Attribute]] = lambda _: ()  # a table now, by its OID
         self.codec = ""  # set while the server sends text as it is stored; see `Database.texts`
         self._slot, self._offset, self._parser = slot, lsn_offset, parser
@@ -288,6 +289,8 @@ class Decoder:
 
     def _source_of(self, oid: int, schema: str, name: str) -> Source | None:
         renamed = next((source for source in self.sources if source.table.oid == oid), None)
+        if renamed is None and self.is_replaced(oid):
+            return None
         if renamed is None or renamed.first_resource == renamed.resource:  # or another may have its earlier name now
             for source in self.sources:
                 if source.table.address == (schema, name):

@@ -11,6 +11,8 @@ GapKind = Literal["lost", "emptied", "restored"]
 # This note has the `lsn` of the position at which the hub last set out to replace its slot.  While that is still the
 # stored position, a slot that is ahead of it is the new one, and no sign that the hub's state was restored.
 SLOT_REPLACED_AT = "slot replaced at"
+# With an OID, this note says that a new copy takes that table's name.  Its rows in the log are not the new copy's.
+REPLACED_TABLE = "replaced table {}"
 
 
 class Server(Struct, array_like=True, frozen=True):

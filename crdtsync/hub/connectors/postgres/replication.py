@@ -23,7 +23,7 @@ from crdtsync.hub.connectors.postgres.completion import await_visibility, comple
 from crdtsync.hub.connectors.postgres.database import AS_STORED, Database
 from crdtsync.hub.connectors.postgres.lineage import SLOT_AHEAD, SLOT_GONE, Lineage, Resumption, new_witness
 from crdtsync.hub.connectors.postgres.pgoutput import Decoder, read_page
-from crdtsync.hub.connectors.postgres.position import SLOT_REPLACED_AT, Commit, Position
+from crdtsync.hub.connectors.postgres.position import REPLACED_TABLE, SLOT_REPLACED_AT, Commit, Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.rows import lsn_of
 from crdtsync.hub.connectors.postgres.watch import Watch
@@ -72,6 +72,7 @@ class Replication:
         self.decoder = Decoder(publication.slot, self.position.offset, db.catalog.parser)
         self.decoder.lsn, self.decoder.gaps = self.position.server_lsn, gaps
         self.decoder.is_current = lambda source: db.oid_of(source.resource) == source.table.oid
+        self.decoder.is_replaced = lambda oid: bool(notes.get(REPLACED_TABLE.format(oid)))
         self.decoder.attributes_of = self.watch.attributes_of
         self._use_sources()
 

@@ -7,16 +7,18 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
+from crdtsync.hub.connector import Notes
 from crdtsync.hub.connectors.postgres import rules, values
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.own_rights import closed
+from crdtsync.hub.connectors.postgres.position import REPLACED_TABLE
 from crdtsync.hub.connectors.postgres.relations import table_name, tree_sql
 from crdtsync.hub.connectors.postgres.schema import reading
 from crdtsync.hub.connectors.postgres.schema.entries import GUARDED_KINDS, PostgresObject
 from crdtsync.hub.connectors.postgres.schema.writing import SchemaWriter, dependants
 from crdtsync.hub.connectors.postgres.whole_rows import PostgresRows
 from crdtsync.hub.connectors.sql import quoted
-from crdtsync.hub.connectors.sql.dialect import SqlRows
+from crdtsync.hub.connectors.sql.dialect import Row, SqlRows
 from crdtsync.hub.connectors.sql.switching import REPLACED, Exchange, Switch
 from crdtsync.hub.connectors.sql.tables import Table
 from crdtsync.hub.kit.alterations import alterations_of
@@ -56,9 +58,10 @@ CONTINUING = """
 
 
 class PostgresSwitch(Switch):
-    def __init__(self, catalogue: Catalogue, db: Database, writer: SchemaWriter) -> None:
+    def __init__(self, catalogue: Catalogue, db: Database, writer: SchemaWriter, notes: Notes) -> None:
         super().__init__(catalogue, lambda: PostgresRows(db, ()))
         self._db, self._writer, self._alterations = db, writer, alterations_of(catalogue)
+        self._notes = notes
 
     def create_beside(self, old: str, new: str, objects: Sequence[SchemaObject]) -> None:
         """The model's statements have the old table's names, so that steps aside within the transaction."""
@@ -81,6 +84,8 @@ class PostgresSwitch(Switch):
         """The new table gets exactly the old one's owner and grants."""
         old, new = table_name(tables.old), table_name(tables.new)
         with unavailable_on_error():
+            self._notes.put(REPLACED_TABLE.format(self._db.oid_of(tables.old)), True)
+            self._notes.sync()
             objects = reading.read_objects(self._db)
             own = {each.id for each in objects if each.id.table == tables.old}
             indexes = [each.drop for each in objects if each.id in own and each.id.kind in INDEXED_KINDS and each.drop]
@@ -127,6 +132,12 @@ class PostgresSwitch(Switch):
 
     def digest_of(self, db: SqlRows[Any], table: Table, columns: Sequence[str]) -> str:
         return f"encode(sha224(convert_to(ROW({quoted(columns)})::text, getdatabaseencoding())), 'hex')"
+
+    def locator(self, table: Table) -> Sequence[str]:
+        return ["ctid"]
+
+    def located(self, db: SqlRows[Any], table: Table, places: Sequence[Row]) -> str:
+        return f"ctid IN ({', '.join(self._db.literal(place) for (place,) in places)})"
 
     def _run(self, *statements: str) -> None:
         self._writer.create(PostgresObject(ObjectId("alteration", ""), statements))

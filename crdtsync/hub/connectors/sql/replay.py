@@ -7,12 +7,15 @@ counter gets the difference.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 from typing import Any, NamedTuple
 
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.sql.candidates import Candidates, Values
 from crdtsync.hub.connectors.sql.dialect import Unreadable
 from crdtsync.hub.connectors.sql.refusals import Refused
 from crdtsync.hub.connectors.sql.switching import Switch, insertion, updating
@@ -22,7 +25,6 @@ from crdtsync.hub.spec import Flow
 
 DIFFERENCES_MAX = 20_000  # rows in only one of the two tables.  The application waits while they are repeated
 
-Values = dict[str, Any]  # by the old table's column, as `SqlRows.read` returns them
 Edit = Callable[[], bool]  # returns whether the new table has it now
 
 
@@ -34,6 +36,10 @@ class Replayed(NamedTuple):
     new: str
     key: Sequence[str]  # of the old table; empty if it has none
     names: Mapping[str, str]  # the new table's columns, by those of the old one whose values they take
+
+
+class _Overtaken(Exception):
+    """The application has changed a row again between two queries."""
 
 
 class Replay:
@@ -49,26 +55,25 @@ class Replay:
         self._compared = [name for name in stored if name in self._names or name in self._key]
         self._counters = {flow.column_for(name) for name, field in flow.fields.items() if field.merge == "sum"}
         self._has_key = bool(self._key) and self._names.keys() >= set(self._key)
+        alike = {old: new for old, new in self._names.items() if self._old.columns[old] == self._new.columns[new]}
+        self._candidates = Candidates(switch, self._db, self._new, {} if self._has_key else alike)
 
     def run(self) -> int:
         """Return how many edits it has left out.  Raises Unavailable."""
         if not self._names:  # the two tables have nothing in common
             return 0
-        with self._db.attempt(self._flow):
+        with suppress(_Overtaken), self._db.attempt(self._flow):
             digest = self._switch.digest_of(self._db, self._old, self._compared)
             differing = self._differing(digest)
             if not 0 < len(differing) <= DIFFERENCES_MAX:
                 return len(differing)
-            where = f"{digest} IN ({', '.join(map(sql.literal, differing))})"
-            rows = self._rows(self._baseline, where), self._rows(self._old, where)
+            rows = self._both_versions(digest, differing)
+            self._candidates.find([*rows[0], *rows[1]])
             edits = self._edits_by_key(*rows) if self._key else self._edits_by_values(*rows)
             outcomes = [(edit, self._try(edit)) for edit in edits]
-            if not self._switch.is_transactional:  # the switch may yet fail, and the next attempt goes on from here
-                baseline = self._baseline.rows
-                copying = f"INSERT INTO {baseline} SELECT * FROM {self._old.rows} WHERE {where}"
-                self._db.run([f"DELETE FROM {baseline} WHERE {where}", copying])
             # A later edit may have freed a unique value.
             return sum(not (self._try(edit) if is_done is None else is_done) for edit, is_done in outcomes)
+        return 0  # the old table was not locked, so another replay follows
 
     def _try(self, edit: Edit) -> bool | None:
         """Return None if the database refuses it.  Nothing has changed then."""
@@ -80,15 +85,32 @@ class Replay:
 
     # -- finding the edits
 
-    def _differing(self, digest: str) -> list[str]:
+    def _differing(self, digest: str) -> dict[str, int]:
+        """Return how many more rows of each digest the old table has than its baseline."""
         both = f"SELECT {digest} AS d, 1 AS n FROM {self._old.rows} UNION ALL SELECT {digest}, -1 FROM "
-        query = f"SELECT d FROM ({both}{self._baseline.rows}) t GROUP BY d HAVING sum(n) != 0"
+        query = f"SELECT d, sum(n) FROM ({both}{self._baseline.rows}) t GROUP BY d HAVING sum(n) != 0"
         found = self._db.read(self._old, f"{query} LIMIT {DIFFERENCES_MAX + 1}")
-        return [text.decode() if isinstance(text, bytes) else text for (text,) in found]
+        return {_text(name): int(surplus) for name, surplus in found}
 
-    def _rows(self, table: Table, where: str) -> list[Values]:
-        query = f"SELECT {self._db.selections(table, self._compared)} FROM {table.rows} WHERE {where}"
-        return [dict(zip(self._compared, row, strict=True)) for row in self._db.read(table, query)]
+    def _both_versions(self, digest: str, differing: dict[str, int]) -> tuple[list[Values], list[Values]]:
+        """Return the differing rows of the baseline and of the old table."""
+        where, table = f"{digest} IN ({', '.join(map(sql.literal, differing))})", self._old
+        earlier, had = self._rows(self._baseline, digest, where)
+        if not self._switch.is_transactional:  # the switch may yet fail, and the next attempt goes on from here
+            table = self._baseline
+            copying = f"INSERT INTO {table.rows} SELECT * FROM {self._old.rows} WHERE {where}"
+            self._db.run([f"DELETE FROM {table.rows} WHERE {where}", copying])
+        later, has = self._rows(table, digest, where)
+        if table is self._baseline and any(has[name] - had[name] != surplus for name, surplus in differing.items()):
+            raise _Overtaken  # or the row would pass for a deleted one
+        return earlier, later
+
+    def _rows(self, table: Table, digest: str, where: str) -> tuple[list[Values], Counter[str]]:
+        """Return them with the number that has each digest."""
+        query = f"SELECT {digest}, {self._db.selections(table, self._compared)} FROM {table.rows} WHERE {where}"
+        found = list(self._db.read(table, query))
+        rows = [dict(zip(self._compared, row[1:], strict=True)) for row in found]
+        return rows, Counter(_text(row[0]) for row in found)
 
     def _edits_by_key(self, earlier: list[Values], later: list[Values]) -> Iterator[Edit]:
         before, after = ({repr(list(map(row.get, self._key))): row for row in rows} for rows in (earlier, later))
@@ -165,8 +187,8 @@ class Replay:
         return " AND ".join(f"{self._new.quote(name)} = {value}" for name, value in values.items())
 
     def _equal_to(self, row: Values) -> str:
-        same = self._having(row, self._names)
-        return f"{self._with_key(row)} AND {same}" if self._has_key else same
+        narrowing = self._with_key(row) if self._has_key else self._candidates.condition_for(row)
+        return f"{narrowing} AND {self._having(row, self._names)}"
 
     def _having(self, row: Values, names: Iterable[str]) -> str:
         return " AND ".join(
@@ -180,4 +202,8 @@ class Replay:
 
 
 def _number(value: Any) -> Decimal:
-    return Decimal(value.decode() if isinstance(value, bytes) else str(value or 0))
+    return Decimal(_text(value or 0))
+
+
+def _text(value: Any) -> str:
+    return value.decode() if isinstance(value, bytes) else str(value)

@@ -14,7 +14,7 @@ from typing import Any, Protocol, runtime_checkable
 
 from crdtsync.hub.connector import Notes, Write
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.sql.dialect import SqlRows
+from crdtsync.hub.connectors.sql.dialect import Row, SqlRows
 from crdtsync.hub.connectors.sql.multisets import Multiset
 from crdtsync.hub.connectors.sql.tables import Table
 from crdtsync.hub.kit.catalogue import Catalogue, ObjectId, SchemaObject, SchemaRefused, TableDefinition
@@ -68,6 +68,14 @@ class Switch(ABC):
 
     @abstractmethod
     def _in_sql(self, resource: str) -> str: ...
+
+    def locator(self, table: Any) -> Sequence[str]:
+        """Return the columns, if any, with which the database finds a row at once while the table is locked."""
+        return list(table.key)
+
+    def located(self, db: SqlRows[Any], table: Table, places: Sequence[Row]) -> str:
+        """Return a condition for at least the rows that have these values in the `locator`."""
+        return db.any_of(table, self.locator(table), places)
 
     def carried(self, db: SqlRows[Any], value: Any, old: tuple[Table, str], new: tuple[Table, str]) -> str:
         """Return the SQL that gives a column of the new table a value which was read from one of the old."""

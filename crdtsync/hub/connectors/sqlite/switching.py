@@ -74,6 +74,9 @@ class SQLiteSwitch(Switch):
         values = " || ".join(f"(typeof({name}) || quote({name}) || hex({name}))" for name in map(quote, columns))
         return f"crdtsync_digest(CAST({values} AS BLOB))"
 
+    def locator(self, table: Layout) -> Sequence[str]:
+        return table.locator
+
     def _run(self, *statements: str) -> None:
         with self._changing() as db:
             for statement in statements:
