@@ -10,6 +10,7 @@ import pytest
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.switching import MySQLSwitch
 from crdtsync.hub.connectors.sql.replay import Replay
+from crdtsync.hub.connectors.sql.switching import Switch
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.recopying import switching
 from crdtsync.hub.schema.tables.recopying.progress import load_recopies
@@ -409,3 +410,32 @@ def test_the_last_rows_of_the_old_table_in_the_log_are_not_the_new_table_s(site,
     monkeypatch.setattr(switching, "Exchange", after_an_insert)
     add_id(source)
     ends_with(site, "SELECT word FROM item WHERE id > 0 ORDER BY 1", [("cup",), ("kettle",), ("teapot",)])
+
+
+def around_the_baseline(monkeypatch, target, before, after):
+    take = Switch.take_baseline
+
+    def between_two_edits(*arguments):
+        target.run(before)
+        take(*arguments)
+        target.run(after)
+
+    monkeypatch.setattr(Switch, "take_baseline", between_two_edits)
+
+
+@long
+def test_a_row_that_existed_only_while_the_baseline_was_taken_is_no_lost_edit(site, monkeypatch):
+    source, target = start_with(site, SQLITE, WORDS, TWO_WORDS)
+    around_the_baseline(monkeypatch, target, "INSERT INTO item VALUES (2, 'cup')", "DELETE FROM item WHERE mark = 2")
+    add_id(source)
+    ends_with(site, "SELECT count(id) FROM item", [(2,)])
+    assert not saved_tables(target)
+
+
+@long
+def test_a_sale_before_the_baseline_and_a_return_after_it_cancel_out(site, monkeypatch):
+    options = [*TWO_WAY, "--counters", "item.n"]
+    source, target = start_with(site, SQLITE, "id int PRIMARY KEY, n int", "(1, 7), (2, 10)", options)
+    around_the_baseline(monkeypatch, target, *(f"UPDATE item SET n = n {sign} 1 WHERE id = 2" for sign in "-+"))
+    widen_key(source)
+    ends_with(site, "SELECT n FROM item WHERE id = 2 AND place = 1", [(10,)])

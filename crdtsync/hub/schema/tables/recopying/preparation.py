@@ -92,7 +92,7 @@ def _judge(look: Look, recopy: Recopy, likeness: Likeness) -> bool:
         is_read = copies.worker.context.progress.streams.has_reached(flow.system, recopy.taken_at)
         if not is_read or (has_gap and look.store.clock.time() < recopy.taken_at + GAP_SECONDS):
             return False
-        if Undelivered(copies, likeness, switch, recopy.baseline).revert():
+        if Undelivered(copies, likeness, switch, recopy).revert():
             recopy.losses.append(EDITS_LEFT_OUT)
         elif has_gap or _has_refused_edits(look, flow):
             recopy.losses.append(f"It may have edits that {flow.table_like} will not get.")

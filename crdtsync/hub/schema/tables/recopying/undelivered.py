@@ -16,14 +16,16 @@ from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.likeness import Likeness
+from crdtsync.hub.schema.tables.recopying.progress import Recopy
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.links.link import Link
 
 
 class Undelivered:
-    def __init__(self, copies: Copies, likeness: Likeness, switch: Switch, baseline: str) -> None:
-        self._copies, self._flow, self._switch, self._baseline = copies, likeness.flow, switch, baseline
+    def __init__(self, copies: Copies, likeness: Likeness, switch: Switch, recopy: Recopy) -> None:
+        self._copies, self._flow, self._switch, self._baseline = copies, likeness.flow, switch, recopy.baseline
+        self._began = recopy.case.noticed
         routes = copies.pipeline.routes
         self._route, self._model_route = routes[likeness.flow.name], routes[likeness.model_flow.name]
         self._counters = {name for name, field in likeness.flow.fields.items() if field.merge == "sum"}
@@ -65,10 +67,16 @@ class Undelivered:
         is_unmerged = own.unmerged not in ("", merged.inputs.get(flow.link))
         if is_unmerged or merged.conflicts or behind & lacking or STORE in authors.values():
             self._doubtful.add(key)
+        # The baseline may have an edit that the application has undone since, so that the record no longer shows it.
+        is_recent = own.synced >= self._began
+        undone = self._counters & own.edits.keys() if is_recent else set()
         if merged.exists != existed:
             if own.exists != merged.exists or EXISTS not in own.edits:
                 return None
-        elif not (existed and (edited := (edited | lacking) - behind)):
+        elif not existed:
+            if own.exists or not is_recent:
+                return None
+        elif not (edited := (edited | lacking | undone) - behind):
             return None
         if not existed:
             return Write(key, mapper.key_data(key), {}, {}, deleted=True)
