@@ -105,3 +105,8 @@ def test_a_product_whose_deletion_is_reported_before_its_creation_stays_deleted(
 @pytest.mark.long
 def test_a_restored_hub_loses_no_cancellation_that_only_a_row_shows():
     assert_passes(load("cancellation-is-only-in-the-row"))
+
+
+@pytest.mark.long
+def test_a_transaction_that_follows_the_last_page_of_a_first_copy_stays_whole():
+    assert_passes(load("transaction-follows-the-last-page-of-a-copy"))

@@ -22,6 +22,7 @@ from crdtsync.hub.stages.outbound.ordered.rewinding import Creations, Rewinder
 from crdtsync.hub.stages.outbound.ordered.whole_pages import HandedPages, LoggedPages
 from crdtsync.hub.stages.outbound.ordered.window import CHANGES_MIN, RECORDS_MAX, Window
 from crdtsync.hub.stages.outbound.weights import weight
+from crdtsync.hub.store.logs.change_log import ChangeLog
 from crdtsync.hub.store.logs.cursors import Ends
 from crdtsync.hub.store.state import Rows
 
@@ -57,9 +58,12 @@ class Finder:
         self._behind |= {each for each in logged if each.is_new or not each.first_copy.is_done}
         if self._behind >= logged.keys():
             self._behind.clear()
-        self._take_window({each: due for each, due in windowed.items() if each not in self._behind})
-        if not self._take_window({each: due for each, due in windowed.items() if each in self._behind}):
-            self._behind.clear()
+        if _copies_reach_changes(self._pipeline.change_log, logged):
+            self._share_out(windowed, 0)
+        else:
+            self._take_window({each: due for each, due in windowed.items() if each not in self._behind})
+            if not self._take_window({each: due for each, due in windowed.items() if each in self._behind}):
+                self._behind.clear()
         room = RECORDS_MAX
         for each, due in dues.items():
             if each not in logged and not self.awaits_span(each):
@@ -138,6 +142,15 @@ class Finder:
         if not (delivery.route.two_way and delivery.flow.entity in self._open_spans):
             return False
         return self._pipeline.clock.monotonic() < self._was_whole_at + OPEN_SECONDS
+
+
+def _copies_reach_changes(log: ChangeLog, dues: Dues) -> bool:
+    """Return whether this turn takes the last whole pages before some changes.
+
+    The other flows then wait for the next turn, since their changes may belong to the same transactions.
+    """
+    following = {due.pages.following(log) for due in dues.values() if isinstance(due.pages, LoggedPages)}
+    return "changes" in following and "pages" not in following
 
 
 def pieces_of(rows: Rows, dues: Dues, two_way_max: int = sys.maxsize) -> list[Piece]:

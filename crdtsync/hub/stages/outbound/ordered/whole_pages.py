@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import takewhile
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.kit.batching import chunks
@@ -57,6 +57,12 @@ class LoggedPages:
             if (records := records + each.page.count) >= RECORDS_USUAL:
                 break
         return cls(delivery, delivery.planner, share) if records and isinstance(delivery.planner, OneWay) else None
+
+    def following(self, log: ChangeLog) -> Literal["pages", "changes", "nothing"]:
+        """Return what the flow has to deliver after these pages."""
+        if (unread := next(surviving_pages(log, self._share.cursor, self._share.ends), None)) is None:
+            return "nothing"
+        return "pages" if is_whole_page(unread, self._delivery.size) else "changes"
 
     def write(self, connector: Connector, due: Due) -> int:
         calls = _calls(self._share.pages, lambda page: page.count, self._delivery.size)
