@@ -22,9 +22,11 @@ from typing import Any, Literal, NamedTuple
 from crdtsync.hub.mapping.pages import Invalid
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations.comparison import Comparison, Mismatch
+from crdtsync.hub.records.generated_keys import has_generated_key
 from crdtsync.hub.store.links.edit import EXISTS
 from crdtsync.hub.store.logs.change_log import Change, Entry
 from crdtsync.hub.store.logs.verifications import OpenGap, Rollback
+from crdtsync.hub.store.state import State
 
 STEPS_MAX = 200_000  # changes of single fields that are looked at, the latest first
 LEAD = 4  # times as many changes are undone as speak against a rollback
@@ -56,8 +58,9 @@ class LoadedTable:
     """
 
     def __init__(
-        self, comparison: Comparison, gap: OpenGap, differing: Sequence[Mismatch], missing: Iterable[str]
+        self, store: State, comparison: Comparison, gap: OpenGap, differing: Sequence[Mismatch], missing: Iterable[str]
     ) -> None:
+        self._generates_keys = has_generated_key(store, comparison.side.flow)
         self._comparison, self._side, self._gap, self._missing = comparison, comparison.side, gap, set(missing)
         self._rows: dict[str, dict[str, Any]] = {}  # by key, the stored form of the values that differ
         self._mostly_differing: set[str] = set()
@@ -79,7 +82,11 @@ class LoadedTable:
             self._rows[key] = {**values, EXISTS: True}
             return
         self._rows[key] = {each.field: values[each.field] for each in mismatch.differences if each.field in values}
-        if 2 * len(self._rows[key]) >= len(values):
+        # The hub goes on adding to a reverted counter, so a total that the record never had is no sign of a new row.
+        telling = {name for name in values if self._side.route.rules.policies.get(name) != "sum"}
+        if not telling and self._generates_keys:
+            telling = set(values)
+        if telling and 2 * len(telling & self._rows[key].keys()) >= len(telling):
             self._mostly_differing.add(key)
 
     def judge(self, log: Iterable[Entry]) -> Finding:

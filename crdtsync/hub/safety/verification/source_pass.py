@@ -175,7 +175,7 @@ class SourcePass(Pass):
     def _judge_load(self, missing: list[str] | None) -> None:
         """Call it before any row is taken.  The keys of the `missing` records are known once the listing has ended."""
         assert self._job.gap is not None
-        table = LoadedTable(self._comparison, self._job.gap, self._missed, missing or ())
+        table = LoadedTable(self._job.pipeline.state, self._comparison, self._job.gap, self._missed, missing or ())
         finding = table.judge(self._job.pipeline.change_log.entries(self._flow.entity))
         self._is_load_unjudged, self._newcomers = False, finding.newcomers
         has_changed_rows = any(self._is_reverted(each) for each in self._missed if each.differences)
