@@ -109,6 +109,22 @@ def test_a_restored_hub_counts_no_delivered_sale_twice(site, pair, lost):
 
 
 @pytest.mark.long
+def test_a_restored_hub_asks_about_a_delivered_sale_that_a_return_has_cancelled(site, pair):
+    erp, branch = pair
+    backup, slots = site.cluster.backup("a"), dict(erp.lineage.slots)
+    sell(erp, 1)
+    site.wait(5)
+    site.kill("a")
+    execute(erp, "UPDATE items SET quantity = quantity + 1 WHERE id = '1'")
+    erp.lineage.slots |= slots
+    site.cluster.restore("a", backup)
+    start_without_logs(site, branch)
+    assert totals(site) == {"erp": 100, "branch": 99, "sum": 99}
+    site.answer("erp")
+    until_quantity(site, pair, 100)
+
+
+@pytest.mark.long
 def test_a_sale_in_a_restored_database_does_not_spread_its_older_total(site, pair):
     erp, branch = pair
     backup = erp.back_up()

@@ -21,7 +21,7 @@ from crdtsync.hub.spec import Field
 from crdtsync.hub.stages.merge.conflicts import Conflicts
 from crdtsync.hub.stages.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.store.links.edit import BLANK, EXISTS, NEVER, is_dated, moved, total
-from crdtsync.hub.store.links.link import Link
+from crdtsync.hub.store.links.link import Link, Written
 from crdtsync.hub.store.links.marks import Basis
 from crdtsync.hub.store.logs import verifications
 from crdtsync.hub.store.logs.verifications import OpenGap
@@ -151,7 +151,8 @@ class UndatedEdits:
                     added._replace(system=self._routes[link].flow.system, link=link, value=value, old=shares[link])
                 )
         has_gone_back = any(mark.has_gone_back for mark in marks.values())
-        if any(side.value != added.value for side in sides if has_gone_back or side.link in marks):
+        is_in_doubt = not has_gone_back and any(_lacks_changes(links[link], link, name, candidates) for link in marks)
+        if is_in_doubt or any(side.value != added.value for side in sides if has_gone_back or side.link in marks):
             return sides if has_gone_back and len(sides) > 1 else [*sides, added]
         if not record.merged.open_conflict(name):
             record.merged.conflicts[name], record.merged_changed = ConflictMark("", "", added.time), True
@@ -171,3 +172,13 @@ class UndatedEdits:
             record.merged.conflicts[name].since = sides[-1].time
             row = self._conflicts.open_row(record, name) or {}
             row.setdefault("shares", {side.link: side.old for side in sides if side.link})
+
+
+def _lacks_changes(link: Link, link_name: str, name: str, candidates: list[Candidate]) -> bool:
+    """Return whether others have changed a counter since the last delivery that a system has certainly got.
+
+    Even if their changes add up to nothing, the system may have got some of them in its gap.
+    """
+    answers = (one.time for one in candidates if one.link == RESOLUTION)
+    since = max([link.written.get(name, Written()).seen, *answers])
+    return any(one.link != link_name and is_dated(one.time) and one.time > since for one in candidates)
