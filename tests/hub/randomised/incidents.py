@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal, InvalidOperation
 
+from crdtsync.hub.safety.verification.source_pass import LOST_OR_DELETED
 from tests.hub.randomised import commands, rows
 from tests.hub.randomised.journal import shortened
 from tests.hub.randomised.sites import Site
@@ -56,6 +57,8 @@ class Incidents:
         if not part["key"]:
             system = part["sides"][0]["system"]
             has_lost = incident.restored is self._sites()[system] and not incident.goes_back
+            if LOST_OR_DELETED in part["why"]:
+                has_lost |= any(self._exists(each["record"], truth) for each in sides["hub"]["results"])
             name = "hub" if has_lost else system
         elif part["policy"] == "sum":
             table, tag = self._locate(part)
@@ -68,6 +71,11 @@ class Incidents:
             assert name, f"No answer leads to the truth: {json.dumps(part)}"
         incident.promised += sides[name]["results"]
         return f"--side={name}"
+
+    def _exists(self, record, truth):
+        entity, _, key = record.partition(":")
+        table, tag = self._locate({"entity": entity, "key": key})
+        return any(row["tag"] == tag for row in truth[table.name])
 
     def _has_true_value(self, system, part, truth):
         if not (site := self._sites().get(system)):
