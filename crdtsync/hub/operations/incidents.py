@@ -11,8 +11,8 @@ from collections.abc import Iterator, Mapping
 from operator import itemgetter
 
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations.description import describe
-from crdtsync.hub.operations.previews import with_results
+from crdtsync.hub.operations.description import Description, describe
+from crdtsync.hub.operations.previews import with_results, with_reverted_total
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.records.flow_conflicts import RESULTS_MAX, is_about_flow
 from crdtsync.hub.spec import Entity
@@ -77,10 +77,19 @@ def with_masked_results(row: Row, entities: Mapping[str, Entity]) -> Row:
     return row | {"sides": sides}
 
 
+def _previewed(store: State, hub: Description, part: Row, restores: list[Row]) -> Row:
+    """Return a part with the results that it has if the questions about restored tables get the same answer."""
+    for restore in restores:
+        if part["policy"] == "sum" and part["entity"] == restore["entity"]:
+            part = with_reverted_total(store, hub, part, restore)
+    return with_results(store, hub, part)
+
+
 def question(store: State, parts: list[Row]) -> Row:
     """Return the question that joins these parts, in the form of a stored conflict."""
     hub = describe(store)
-    parts = [*(with_results(store, hub, part) for part in parts[:RESULTS_MAX]), *parts[RESULTS_MAX:]]
+    restores = [part for part in parts if part["kind"] == "restore"]
+    parts = [*(_previewed(store, hub, part, restores) for part in parts[:RESULTS_MAX]), *parts[RESULTS_MAX:]]
     parts = [with_masked_results(part, hub.entities) for part in parts]
     sides, first = [], parts[0]
     for answer in dict.fromkeys(side["system"] for part in parts for side in part["sides"]):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from crdtsync.hub.mapping.offers import Offer, offers_of, spread
@@ -14,6 +15,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Sells
 from crdtsync.hub.stages.merge import level_conflicts
 from crdtsync.hub.store.links.edit import moved
+from crdtsync.hub.store.links.link import Link
 from crdtsync.hub.store.state import State
 
 
@@ -25,8 +27,9 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
     """
     if is_about_flow(row) and row.get("incident") and row["status"] == "open":
         work = Work(store)
+        at_stake = partial(_is_at_stake, work, hub, row)
         current = [
-            [_after_later_writes(work, hub, each) for each in side.get("results", ()) if _is_at_stake(work, each)]
+            [_after_later_writes(work, hub, each) for each in side.get("results", ()) if at_stake(each)]
             for side in row["sides"]
         ]
         return row | {"sides": [side | {"results": some} for side, some in zip(row["sides"], current, strict=True)]}
@@ -53,12 +56,41 @@ def with_results(store: State, hub: Description, row: Row) -> Row:
     return row | {"sides": sides}
 
 
-def _is_at_stake(work: Work, found: Row) -> bool:
-    """Since the comparison, the record may have been deleted, or the field may have got a question of its own."""
+def with_reverted_total(store: State, hub: Description, counter: Row, restore: Row) -> Row:
+    """Return a question about a counter as it turns out if the same answer follows a restored table.
+
+    The counter's own answer does not include the step by which the restore has set that table's row back.
+    """
+    work, name, system = Work(store), counter["field"], restore["sides"][0]["system"]
+    link = _link_of(work, hub, restore, work.record(counter["entity"], counter["key"]))
+    if name not in link.reverted or name not in link.known:
+        return counter
+
+    def updated(side: Row) -> Row:
+        value = moved(side["value"], link.present(name), link.reverted[name])
+        change = {"value": value} if side["system"] == system else {}
+        now = {system: link.reverted[name]}
+        return side | {"results": [each | change | {"now": each["now"] | now} for each in side["results"]]}
+
+    return counter | {"sides": [updated(side) for side in counter["sides"]]}
+
+
+def _link_of(work: Work, hub: Description, question: Row, record: Record) -> Link:
+    """Return the record's link to the table that a question is about.  It is empty if the file has lost that flow."""
+    flows = (flow for flow in hub.flows_about(record.entity) if flow.name == question["flow"])
+    return next((work.link(record, flow.links) for flow in flows), Link())
+
+
+def _is_at_stake(work: Work, hub: Description, question: Row, found: Row) -> bool:
+    """Since the comparison, a row may have been deleted or created, or the field may have got a question of its own."""
     entity, _, key = found["record"].partition(":")
-    merged = work.record(entity, key).merged
+    record = work.record(entity, key)
+    merged = record.merged
+    if (synced := question.get("synced", {}).get(record.name)) is not None:
+        link = _link_of(work, hub, question, record)
+        return not (merged.exists or found["field"]) and (link.exists or link.synced <= synced)
     if not merged.exists:
-        return not found["field"] and (found["now"].get("hub") == "absent" or not merged.version)
+        return not (found["field"] or merged.version)
     return not merged.held(found["field"])
 
 

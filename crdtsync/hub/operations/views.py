@@ -160,7 +160,7 @@ def conflict_log(
                 yield row
 
     found = sorted(rows(state.OPEN_CONFLICTS), key=lambda row: (-row["priority"], row["deadline"]))
-    yield from (_conflict(hub, row) for row in found)
+    yield from (_conflict(hub, with_results(store, hub, row) if row.get("flow") else row) for row in found)
     if status != "open":
         found = sorted(rows(state.CLOSED_CONFLICTS), key=lambda row: -row["closed"])
         yield from (_conflict(hub, row) for row in found)
@@ -245,7 +245,7 @@ def shown_conflict(row: Row, *, personal: bool) -> Row:
     times = {name: instant(row[name]) for name in ("time", "deadline", "closed")}
     found = row | times | {"sides": sides, "value": shown(row["value"], personal=personal)}
     found |= {name: row.get(name, empty) for name, empty in OF_FLOW_CONFLICTS.items()}
-    return {name: value for name, value in found.items() if name not in ("notified", "shares")}
+    return {name: value for name, value in found.items() if name not in ("notified", "shares", "synced")}
 
 
 def dead_letters(

@@ -101,15 +101,16 @@ def _brief(value: Any) -> Any:
     return value if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "..."
 
 
-def show_results(store: State, id: str, results: Sequence[tuple[Row, Row]], more: int) -> None:
+def show_results(store: State, id: str, results: Sequence[tuple[Row, Row]], more: int, synced: Row) -> None:
     """Make an open conflict a part of an incident, with the `result` of each of its two sides for some fields.
 
+    `synced` has `Link.synced` by record, as of the comparison, for the deleted records whose rows are back.
     Hold the pipeline's lock, or this could open a conflict again that has just been answered.
     """
     if (row := store.rows.get(state.OPEN_CONFLICTS + id)) is not None:
         sides = [side | {"results": [pair[n] for pair in results], "more": more} for n, side in enumerate(row["sides"])]
-        if sides != row["sides"]:
-            store.rows.put(state.OPEN_CONFLICTS + id, row | {"sides": sides, "incident": True})
+        if (shown := row | {"sides": sides, "incident": True, "synced": synced}) != row:
+            store.rows.put(state.OPEN_CONFLICTS + id, shown)
 
 
 def open_about_gap(store: State, flow: Flow, reason: str) -> None:

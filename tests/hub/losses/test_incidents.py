@@ -1,5 +1,8 @@
 """The one question after a gap shows one result for each field, and no personal data."""
 
+import json
+from decimal import Decimal
+
 import pytest
 
 from crdtsync.hub.operations import actions, views
@@ -9,6 +12,7 @@ from tests.hub.losses.site import execute, flow, rows
 FLOWS = flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0")
 PLAIN = f'[hub]\npii_key = "{"A" * 43}="\n[entities.items]\nfields.price = "lww"\n'
 PUBLIC, PERSONAL = PLAIN + 'fields.name = "lww"\n', PLAIN + "fields.name = { pii = true }\n"
+COUNTED = PUBLIC.replace('price = "lww"', 'price = { merge = "sum", type = "integer" }')
 
 
 def start_pair(site, entities=PUBLIC):
@@ -65,7 +69,7 @@ def test_results_mask_personal_values(site, at_first, is_restore):
 
 @pytest.mark.parametrize(("side", "total"), [("hub", 6), ("erp", 9)])
 def test_one_answer_covers_what_was_written_since_a_restore(site, side, total):
-    erp, branch = start_pair(site, PUBLIC.replace('price = "lww"', 'price = { merge = "sum", type = "integer" }'))
+    erp, branch = start_pair(site, COUNTED)
     backup = erp.back_up()
     execute(erp, "UPDATE items SET price = price - 3")
     site.wait(3)
@@ -78,3 +82,52 @@ def test_one_answer_covers_what_was_written_since_a_restore(site, side, total):
     assert results(question, side) == [("items:1", "price", total)]
     actions.resolve(site.store, question["id"], side=side, by="test", reason="Checked.")
     site.until(lambda: rows(erp) == rows(branch) == [("1", "Alice", total)] and not site.status())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("side", ["erp", "branch"])
+def test_the_total_of_two_restored_databases_is_shown_as_it_will_be(site, side):
+    erp, branch = pair = start_pair(site, COUNTED)
+    backups = [each.back_up() for each in pair]
+    execute(erp, "UPDATE items SET price = price - 3 WHERE id = '1'")
+    site.wait(3)
+    for database, backup in zip(pair, backups, strict=True):
+        database.restore(backup)
+    site.until(lambda: len(site.conflicts()) == 2)
+    execute(erp, "UPDATE items SET price = price - 1 WHERE id = '1'")
+    site.wait(3)
+    question = views.incident(site.store)
+    assert results(question, side) == [("items:1", "price", 9)]
+    actions.resolve(site.store, question["id"], side=side, by="test", reason="Checked.")
+    site.wait(5)
+    assert (rows(erp)[0][2], rows(branch)[0][2], site.status()) == (9, 9, [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("system", "statement"),
+    [("erp", "DELETE FROM items WHERE id = '2'"), ("branch", "INSERT INTO items VALUES ('2', 'Bob', 5)")],
+)
+def test_a_returned_row_is_not_shown_once_it_is_deleted_or_created_again(site, system, statement):
+    erp, _ = start_pair(site)
+    backup = erp.back_up()
+    execute(erp, "DELETE FROM items WHERE id = '2'")
+    site.wait(3)
+    erp.restore(backup)
+    assert results(site.question(), "erp") == [("items:2", "", "kept")]
+    execute(site.network.servers[system], statement)
+    site.wait(3)
+    assert results(site.question(), "erp") == results(site.question(), "hub") == []
+
+
+def test_a_question_about_a_decimal_counter_can_be_listed_as_json(site):
+    erp, _ = start_pair(site, COUNTED.replace("integer", "decimal"))
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET price = price - 3 WHERE id = '1'")
+    site.wait(3)
+    erp.restore(backup)
+    site.question()
+    execute(erp, "UPDATE items SET price = price - 0.25 WHERE id = '1'")
+    site.until(lambda: len(site.conflicts()) == 2)
+    (counter,) = (each for each in json.loads(json.dumps(site.conflicts())) if each["field"])
+    assert {side["system"]: Decimal(side["value"]) for side in counter["sides"]} == {"erp": 9.75, "branch": 6.75}

@@ -77,6 +77,7 @@ class Questions:
         self._vanished = Effect(STORE, self._flow.entity, "delete")
         self._results: list[tuple[flow_conflicts.Row, flow_conflicts.Row]] = []  # of following, and of keeping
         self._unlisted_results = 0
+        self._synced: dict[str, float] = {}  # see `flow_conflicts.show_results`
         self._outside = 0  # of the vanished ones, those that have only left the flow's filter
         self._cascades: list[Effect] = []
         self._uncounted: list[str] = []  # the keys whose cascades matter only to a new conflict
@@ -114,6 +115,8 @@ class Questions:
     def hold_reverted(self, reverted: list[Mismatch]) -> None:
         for row in reverted:
             self._reverted.add(row.key)
+            if not row.merged.exists and len(self._results) < flow_conflicts.RESULTS_MAX:
+                self._synced[f"{self._flow.entity}:{row.key}"] = row.link.synced
             for each in row.differences:
                 values = (each.found, each.expected) if each.field else (True, row.merged.exists)
                 self._add_result(row.key, each.field, *((MASK, MASK) if each.personal else values))
@@ -130,7 +133,9 @@ class Questions:
     def show_results(self, question: Question) -> None:
         """Let the question after a restore or a lost log show what each answer does.  Hold the pipeline's lock."""
         if question.conflict and (self.is_restore or self.has_lost_changes):
-            flow_conflicts.show_results(self._store, question.conflict, self._results, self._unlisted_results)
+            flow_conflicts.show_results(
+                self._store, question.conflict, self._results, self._unlisted_results, self._synced
+            )
 
     def about_load(self, rollback: Rollback, has_changed_rows: bool, missing: list[str] | None, listed: int) -> None:
         """Take what the rows of an emptied or replaced table show.  If they have gone back, they wait for a person."""
