@@ -5,6 +5,7 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.hub.operations import NotFound, actions, old_data
+from crdtsync.hub.schema.new_tables.review import Review
 from crdtsync.hub.store import state
 from tests.hub.clock import clock
 from tests.hub.helpers import rows, until
@@ -156,11 +157,17 @@ def test_the_doubtful_renames_of_a_migration_are_one_question(site, side, saved)
 
 
 @long
-def test_a_new_table_gets_its_foreign_key_to_one_that_has_a_question(site):
+@pytest.mark.parametrize("has_entity", [False, True])
+def test_a_new_table_gets_its_foreign_key_to_one_that_has_a_question(site, monkeypatch, has_entity):
+    if has_entity:  # as if the hub had taken the table on just before the question
+        monkeypatch.setattr(Review, "_children_of_old_tables", lambda *_: {})
     source, target = start_with(site, SQLITE, "id int PRIMARY KEY, name text", "(1, 'a'), (2, 'b')")
     rebuild(source, "item", "id int PRIMARY KEY, surname text", "*")
     source.run("CREATE TABLE part (id int PRIMARY KEY, item int REFERENCES item)", "INSERT INTO part VALUES (1, 2)")
-    until(lambda: "part" in site.entities)
+    if has_entity:
+        until(lambda: "part" in site.entities)
+    else:
+        site.warns("It follows once the copies of item have followed their migration.")
     source.run("INSERT INTO customer (name) VALUES ('bob')")
     has(target, "SELECT count(*) FROM customer", [(2,)])
     clock.sleep(10)
