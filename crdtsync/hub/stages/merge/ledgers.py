@@ -275,8 +275,8 @@ class Ledgers:
         """Where no system counts, the first level that one reports is the opening count."""
         for route in self._routes:
             link = work.link(record, route.link_prefix)
-            if link.intent is not None and link.intent.values.get(EXISTS) is False:
-                continue  # that level is of a row which the hub is deleting
+            if link.pending.get(EXISTS) is False or (link.intent and link.intent.values.get(EXISTS) is False):
+                continue  # that level is of a row which the hub is deleting, or whose deletion has had no echo
             is_ours = name in link.written and name in record.merged.winners
             if (level := link.known.get(name)) is not None and not is_ours:
                 return _undated(route.flow.system, route.flow.link, level)
