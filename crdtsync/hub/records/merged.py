@@ -139,6 +139,11 @@ class Merged(Published):
         """The kind of the open conflict about a field, or ""."""
         return self.conflicts[name].kind if name in self.conflicts else ""
 
+    @property
+    def is_vacated(self) -> bool:
+        """Whether the record has left this key for another."""
+        return self.moved is not None and not self.exists
+
     def held(self, name: str) -> bool:
         """Whether a field waits for a person.  Two-way systems keep their own values meanwhile."""
         return bool(self.conflicts and self.holding(name))

@@ -282,3 +282,15 @@ def test_a_new_row_that_a_pass_reads_before_the_stream_is_not_taken_for_the_lost
     shop.answer("hub")
     for each in (shop.office, shop.branch):
         has(each, "SELECT name, price FROM item WHERE id > 20 ORDER BY name", [("Mat", 3), ("Newcomer", 7)])
+
+
+@pytest.mark.parametrize(("side", "key"), [("hub", 30), ("", 20)])
+def test_an_older_dump_does_not_duplicate_a_row_whose_key_has_changed(shop, side, key):
+    shop = shop().begin(20, two_way=True)
+    load = shop.dump("table")
+    shop.branch.run("UPDATE item SET id = 30 WHERE id = 20")
+    shop.await_equal()
+    is_untouched_until_asked(shop, load)
+    shop.answer(side)
+    shop.await_equal()
+    assert shop.branch.run("SELECT id, name FROM item WHERE id >= 20") == [(key, "Lamp 20")]

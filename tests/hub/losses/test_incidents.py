@@ -5,6 +5,7 @@ from decimal import Decimal
 
 import pytest
 
+from crdtsync.hub import Unavailable
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.store.pii import MASK
 from tests.hub.losses.site import execute, flow, rows
@@ -131,3 +132,45 @@ def test_a_question_about_a_decimal_counter_can_be_listed_as_json(site):
     site.until(lambda: len(site.conflicts()) == 2)
     (counter,) = (each for each in json.loads(json.dumps(site.conflicts())) if each["field"])
     assert {side["system"]: Decimal(side["value"]) for side in counter["sides"]} == {"erp": 9.75, "branch": 6.75}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("side", "kept", "deleted"), [("hub", "3", "2"), ("erp", "2", "3")])
+def test_a_restore_that_reverts_a_change_of_key_leaves_one_row(site, side, kept, deleted):
+    erp, branch = start_pair(site)
+    backup = erp.back_up()
+    execute(branch, "UPDATE items SET id = '3' WHERE id = '2'")
+    site.wait(3)
+    erp.restore(backup)
+    assert set(results(site.question(), side)) == {(f"items:{kept}", "", "kept"), (f"items:{deleted}", "", "deleted")}
+    site.answer(side)
+    site.wait(5)
+    assert rows(erp) == rows(branch) == [("1", "Alice", 10), (kept, "Alice", 20)]
+    assert not site.status()
+
+
+@pytest.mark.long
+def test_a_side_follows_a_write_that_was_under_way_when_the_question_opened(site):
+    erp, branch, depot = map(site.database, ("erp", "branch", "depot"))
+    execute(erp, "INSERT INTO items VALUES ('1', 'Alice', 10)")
+    site.start(FLOWS + flow("depot", extra="verify_every = 0"), entities=PUBLIC)
+
+    def lose_answer(call):
+        if call.server is depot and call.commits and rows(depot)[0][1] == "Alison":
+            site.network.after_call = lambda call: None
+            raise Unavailable("The connection was lost.")
+
+    erp.is_up = False
+    execute(erp, "UPDATE items SET name = 'Alicia'")
+    erp.lose_log()
+    site.wait(1)
+    depot.log_delay, site.network.after_call = 15, lose_answer
+    execute(branch, "UPDATE items SET name = 'Alison'")
+    site.until(lambda: rows(depot)[0][1] == "Alison")
+    erp.is_up = True
+    site.until(lambda: erp.lineage.slots)
+    execute(erp, "UPDATE items SET price = 11")
+    assert results(site.question(), "depot") == [("items:1", "name", "Alice")]
+    depot.log_delay = 0
+    site.wait(3)
+    assert results(site.question(), "depot") == [("items:1", "name", "Alison")]

@@ -384,7 +384,7 @@ def _may_be_reverted(mismatch: Mismatch) -> bool:
         each.kind == "differing" and each.expected is None and link.has_never_seen(each.field)
         for each in mismatch.differences
     ]
-    return _has_link(mismatch) and not all(is_new)
+    return (_has_link(mismatch) or mismatch.merged.is_vacated) and not all(is_new)
 
 
 def _has_later_state(mismatch: Mismatch, asked: float) -> bool:

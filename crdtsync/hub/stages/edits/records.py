@@ -322,6 +322,11 @@ class RecordReader:
                 record.inserted.add(self._flow.link)
         elif not self._fields.ledgers <= record.merged.values.keys():
             record.touch(())  # the snapshot may have a ledger's opening level
+        if arrival.event.own and record.merged.conflicts:
+            # A write that was under way when a question opened has changed this system's side of it.
+            asked = [name for name in snapshot if record.merged.open_conflict(name) == "manual"]
+            if asked := self._plain_fields(asked):
+                record.touch(asked)
 
     def _plain_fields(self, names: list[str]) -> list[str]:
         """Return those in which the last edit wins."""

@@ -71,6 +71,10 @@ class Restores:
         if gap is None or not since:
             return snapshot
         link, event = work.link(record, self._route.link_prefix), arrival.event
+        if self._route.exact and record.merged.is_vacated and not link.known:
+            # The link has moved with the record, but a row under the former key returns just like a deleted one.
+            link.assume_form(EXISTS, False, False, record.merged.deleted_at)
+            record.dirty[self._route.link_prefix] = self._route.rules
         reused = REUSED + state.digest(self._route.link_prefix, record.key)
         if arrival.origin.attempts:  # a person has replayed it
             work.late[reused] = None
