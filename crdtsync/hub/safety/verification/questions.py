@@ -20,6 +20,7 @@ from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.records import flow_conflicts
+from crdtsync.hub.rules.migrations.models import load_model
 from crdtsync.hub.safety.verification.loads import Load
 from crdtsync.hub.spec import STORE, HubConfig
 from crdtsync.hub.stages.gate import allowances, cascades
@@ -113,11 +114,14 @@ class Questions:
         return "reload" if gap is not None and gap.is_reload else "repair"
 
     def hold_reverted(self, reverted: list[Mismatch]) -> None:
+        """A computed column gets no result beside the columns that it follows, since only its database knows that."""
+        model = load_model(self._store, self._flow.system, self._flow.resource)
+        computed = {self._flow.first_name(each.name) for each in model.table.columns if each.computed} if model else ()
         for row in reverted:
             self._reverted.add(row.key)
             if not row.merged.exists and len(self._results) < flow_conflicts.RESULTS_MAX:
                 self._synced[f"{self._flow.entity}:{row.key}"] = row.link.synced
-            for each in row.differences:
+            for each in [each for each in row.differences if each.field not in computed] or row.differences:
                 values = (each.found, each.expected) if each.field else (True, row.merged.exists)
                 self._add_result(row.key, each.field, *((MASK, MASK) if each.personal else values))
 
