@@ -10,6 +10,7 @@ from crdtsync.hub.connectors.sqlite import SQLite
 from crdtsync.hub.stages.outbound.ordered.transaction import Transaction
 from crdtsync.hub.stages.partitions import remote
 from crdtsync.hub.stages.partitions.seat import Request
+from tests.hub.helpers import until
 from tests.hub.ordering.support import await_equal, hub_file, letters
 
 TABLE = "CREATE TABLE t (id integer PRIMARY KEY, place integer NOT NULL UNIQUE, n integer)"
@@ -48,6 +49,7 @@ def test_rows_that_take_a_detour_in_a_transaction_that_starts_again(sell, monkey
 
     monkeypatch.setattr(Transaction, "_check_detours", refuse_once)
     sell(SWAP)
+    until(lambda: attempts)  # MyISAM shows the rows before the transaction has ended
     assert attempts[0] == 2 and "dead letter" not in caplog.text
 
 
