@@ -16,7 +16,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.inbound.source import Source
 from crdtsync.hub.store import state
-from crdtsync.hub.store.links.edit import EXISTS
+from crdtsync.hub.store.links.edit import EXISTS, Version
 
 RECORDS_AT_ONCE = 250  # under the pipeline's lock
 
@@ -156,7 +156,7 @@ class Repairs:
                         values = {name: value for name, value in values.items() if not link.has_never_seen(name)}
                         values = {**route.mapper.fields.seal(key, values, link.known), EXISTS: True}
                     if values and event and route.exact and event.version is not None:
-                        versions = dict.fromkeys(link.known, link.version) | link.versions
+                        versions: dict[str, Version] = dict.fromkeys(link.known, link.version) | link.versions
                         later = [name for name in link.known if versions[name] > event.version]
                         values |= {name: link.present(name) for name in later}  # the log has shown these since
                     link.rewind(route.rules, values or {})
