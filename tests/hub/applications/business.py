@@ -7,6 +7,11 @@ from tests.hub.applications.two_sites import TwoSites
 from tests.hub.exact_schemas.dumps import schema_differences
 from tests.hub.whole_databases import comparison
 
+# Oscar counts the uses of an offer, which both sites grant at once.
+OSCARS_COUNTERS = ",".join(
+    f"offer_conditionaloffer.{name}" for name in ("num_orders", "num_applications", "total_discount")
+)
+
 
 def open_for_business(program):
     program.set_up()
@@ -54,6 +59,9 @@ class Business(TwoSites):
     def __init__(self, application, main, branch, alone, folder, without):
         super().__init__(Site("main", main, self), Site("branch", branch, self), folder, without)
         self.application, self.alone = application, Site("alone", alone, self)
+
+    def init(self):
+        super().init(*(["--counters", OSCARS_COUNTERS] if self.application == "oscar" else []))
 
     def connect(self):
         super().connect()

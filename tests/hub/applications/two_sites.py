@@ -29,8 +29,8 @@ class TwoSites(ExitStack):
         self.callback(lambda: self.hub and self.kill_hub())
         self.callback(lambda: print(self.log + (self.hub.stderr if self.hub else "")))  # shown if the test fails
 
-    def init(self):
-        done = init(self.folder, self.main.database, self.branch.database, options=["--two-way"])
+    def init(self, *options):
+        done = init(self.folder, self.main.database, self.branch.database, options=["--two-way", *options])
         print(done.err)
         assert done.code == 0 and ": error: " not in done.err
 
