@@ -149,6 +149,7 @@ def publish(pipeline: Pipeline) -> None:
     if config.partition is None and (risky := [message for _, message in risks(config.whole)]):
         published["risks"] = risky
     counters.note_forms(pipeline)
+    saga_changes.note_new(config, pipeline.state)
     _note_unread_flows(pipeline)
     _note_unrestricted_flows(pipeline)
     rows.put(state.CONFIG, published | _publish_partitions(pipeline))

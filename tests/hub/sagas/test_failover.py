@@ -32,6 +32,18 @@ def start_cluster(site, saga, nodes_of=lambda system: NAMES, skew=0):
     return cluster, first, second
 
 
+def test_a_second_hub_can_start_before_any_node_merges(site):
+    site.cleanup.enter_context(clock.made_virtual())
+    cluster = site.cleanup.enter_context(Cluster(clock.virtual, NAMES, skews=dict.fromkeys(NAMES, clock.skew)))
+    site.base = site.base.replace("[systems.erp]\n", f"[systems.erp]\nnodes = {NAMES}\n")
+    site.write(CHECKOUT)
+    site.hub = site.run_on(cluster.node("a"))
+    clock.sleep(0.5)
+    assert not site.hub.roles
+    site.run_on(cluster.node("b"))
+    until(lambda: "erp" in site.hub.roles)
+
+
 def test_a_timeout_that_only_the_node_that_was_cut_off_knows_refunds_nothing(site, services):
     services.payments.behave = lambda body: None if "compensates" in body else LOSE
     cluster, first, second = start_cluster(site, CHECKOUT, skew=40)

@@ -14,12 +14,11 @@ from crdtsync.hub.store.state import State
 
 def check(config: HubConfig, store: State) -> None:
     """Raises ConfigError for a file under which a run could not end.  It writes nothing."""
-    outlines = dict(store.rows.items(OUTLINES))
-    for name in config.sagas.keys() - outlines.keys():
-        if name in config.entities and store.has_had(name):
+    for name in _own_sagas(config):
+        if store.has_had(name) and store.rows.get(OUTLINES + name) is None:
             text = f"The hub has had an entity named {name}, whose records the saga's would replace."
             raise ConfigError(f"{config.where('sagas', name)}: {text} Give the saga another name.")
-    for name, outline in outlines.items():
+    for name, outline in list(store.rows.items(OUTLINES)):
         saga, rows = config.sagas.get(name), SagaRows(store, name)
         if saga is not None and saga.entity != outline["entity"] and next(rows.keys(), None) is not None:
             text = f"{name} has run for the records of {outline['entity']}, so `entity` cannot change."
@@ -47,20 +46,36 @@ def _needing(rows: SagaRows, systems: set[str]) -> tuple[int, list[str]]:
     return count, sorted(needed)
 
 
+def _own_sagas(config: HubConfig) -> list[str]:
+    """A partition has none."""
+    return [name for name in config.sagas if name in config.entities]
+
+
+def note_new(config: HubConfig, store: State) -> None:
+    """Every hub calls it before it stores its entities, or the next start would take a saga for a former entity."""
+    for name in _own_sagas(config):
+        if store.rows.get(OUTLINES + name) is None:
+            _store_outline(config, store, name)
+
+
+def _store_outline(config: HubConfig, store: State, name: str) -> None:
+    saga, related = config.sagas[name], {each.entity for each in relations_of(config, name).values()}
+    related.update(store.rows.get(OUTLINES + name, {}).get("related", ()))  # `hub forget` needs the former ones too
+    store.rows.put(OUTLINES + name, {"entity": saga.entity, "systems": saga.systems, "related": sorted(related)})
+
+
 def adopt(config: HubConfig, store: State) -> None:
     """Store the file's sagas.  The node that merges calls it before it reads any system.
 
     A saga that has left the file loses its trigger.  If it returns, the records from the meantime count as old.
     """
-    sagas = {name: saga for name, saga in config.sagas.items() if name in config.entities}
+    sagas = _own_sagas(config)
     for name, outline in list(store.rows.items(OUTLINES)):
         if name not in sagas and outline["systems"]:
             store.rows.put(OUTLINES + name, outline | {"systems": []})
             store.rows.delete(TRIGGERS + name)
-    for name, saga in sagas.items():
-        related = {each.entity for each in relations_of(config, name).values()}
-        related.update(store.rows.get(OUTLINES + name, {}).get("related", ()))  # `hub forget` needs the former ones too
-        store.rows.put(OUTLINES + name, {"entity": saga.entity, "systems": saga.systems, "related": sorted(related)})
+    for name in sagas:
+        _store_outline(config, store, name)
         note_trigger(config, store, name)
     current = {trigger.consumer(name) for name in sagas if (trigger := load_trigger(store, name))}
     current |= {index_name(name, each) for name in sagas for each in relations_of(config, name).values()}
