@@ -14,6 +14,7 @@ from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.safety.verification import passes, verifier
+from crdtsync.hub.stages.core import signals
 from crdtsync.hub.stages.inbound import gaps
 from crdtsync.hub.store import state
 from crdtsync.hub.store.logs import queues
@@ -400,6 +401,17 @@ def test_after_a_restore_new_writes_flow_and_the_rest_waits_for_a_person(start, 
     report_gap(erp, "lost")
     await_passes(running, "erp", 1)
     assert (verification(running, "erp")["agreed"], cache.records) == (1, expected)
+
+
+def test_regular_passes_stand_back_for_a_backlog_but_do_not_stop(start, systems, monkeypatch):
+    running, erp = start(), systems["erp"]
+    monkeypatch.setattr(signals, "BACKLOG_EVENTS", 1)
+    passes_at = []
+    for second in range(80):
+        erp.put("00", price=100 + second)
+        clock.sleep(1)
+        passes_at.append(verification(running, "erp")["last"])
+    assert 2 <= len(set(passes_at)) <= 4
 
 
 def test_a_gap_outlasts_a_restart_and_a_failure_to_verify_it(start, hub, systems):

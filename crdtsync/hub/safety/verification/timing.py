@@ -39,11 +39,15 @@ class Timing:
         yield 0
         yield from self._worker.yield_to_critical()
         self.go_on()
-        while (left := until - self._worker.clock.monotonic()) > 0:
+        if self._pace is None:
+            return
+        # During a backlog, a pass would slow the hub down, and mostly find differences that are on their way.
+        clock, backpressure = self._worker.clock, self._worker.context.backpressure
+        began = clock.monotonic()
+        while (left := max(until, backpressure.backlog_end(began)) - clock.monotonic()) > 0:
             yield min(left, WAKE)
             self.go_on()
-        if self._pace:
-            self._pace.begin_step()
+        self._pace.begin_step()
 
     def has_caught_up(self, moment: float) -> bool:
         """Whether the hub has read all that the system reported before a time."""

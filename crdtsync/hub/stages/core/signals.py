@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Iterable
 from itertools import chain
@@ -14,6 +15,9 @@ from crdtsync.hub.tasks.steps import Signal, Steps, Task, Wait
 CRITICAL_WAIT_MAX = 1.0  # s for which other work stands back at a time
 CRITICAL_LOOK = 0.001  # s
 TURNAROUND_WAIT_MAX = 0.5  # s for which a stream stands back for one turnaround
+BACKLOG_EVENTS = 500  # in one page of a stream.  A hub that keeps up gets smaller pages
+BACKLOG_SECONDS = 2.0  # after such a page, in which its changes are delivered
+BACKLOG_WAIT_MAX = 10.0  # s for which a step of routine work stands back
 
 
 class WritesInFlight:
@@ -79,7 +83,7 @@ class Progress:
 
 
 class Backpressure:
-    """Lets critical flows, the receiver of webhooks and turnarounds go first.
+    """Lets critical flows, the receiver of webhooks, turnarounds and backlogs go first.
 
     In a *turnaround*, a two-way loop confirms a large batch and plans the next, while its database is idle.  Both need
     the pipeline's lock.  If the streams stand back, they store their pages while the database works instead.
@@ -89,6 +93,7 @@ class Backpressure:
         self.receiving_cpu = 0.0  # s of processor time that the threads which answer webhooks have used so far
         self._behind: set[str] = set()
         self._turnarounds: dict[str, Signal] = {}  # by the name of the loop's task; each is set at its end
+        self._backlog_until = -math.inf
 
     def note_behind(self, flows: Iterable[str]) -> None:
         """These critical flows have a backlog, and are working it off."""
@@ -114,6 +119,15 @@ class Backpressure:
         for ended in list(self._turnarounds.values()):
             yield Wait(ended, TURNAROUND_WAIT_MAX)
             ended.set()
+
+    def note_page(self, task: Task, events: int) -> None:
+        """Take the size of each page of a stream."""
+        if events >= BACKLOG_EVENTS:
+            self._backlog_until = task.clock.monotonic() + BACKLOG_SECONDS
+
+    def backlog_end(self, waiting_since: float) -> float:
+        """Return the time of `Clock.monotonic` until which routine work stands back, as far as that is known now."""
+        return min(self._backlog_until, waiting_since + BACKLOG_WAIT_MAX)
 
     def give_way(self, task: Task) -> Steps[None]:
         """Wait a bounded time for the critical flows."""

@@ -316,6 +316,7 @@ class PageReader:
 
     def _note_progress(self, worker: Worker, page: Page, read_until: float | None) -> None:
         """Call it once a page of the stream is stored."""
+        worker.context.backpressure.note_page(worker, len(page.events))
         if page.backlog is not None:
             self.reports_backlog = True
             self._is_behind = page.backlog.size > 0
