@@ -129,6 +129,7 @@ nav:
           - reference/hub/removal.md
           - reference/hub/history.md
           - reference/hub/failover.md
+          - Sites: reference/hub/sites.md
           - reference/hub/partitions.md
           - reference/hub/tracing.md
       - Connectors:

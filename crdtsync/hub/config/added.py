@@ -14,7 +14,7 @@ from crdtsync.hub.config.file import read_again
 from crdtsync.hub.config.ids import counts_in_ranges, is_database, is_local
 from crdtsync.hub.config.renames import NAMINGS, TRACKED, Followed, namings_in, stored_namings, with_namings
 from crdtsync.hub.spec import Addition, Group, HubConfig, Naming
-from crdtsync.hub.store import state
+from crdtsync.hub.store import sites, state
 from crdtsync.hub.store.inventory import decisions
 from crdtsync.hub.store.state import State
 
@@ -33,9 +33,9 @@ def store_additions(store: State, system: str, additions: Sequence[Addition]) ->
 
 
 def revision(config: HubConfig, store: State) -> list[bytes | None]:
-    """Changes when the additions, the names or the answers about counters do."""
+    """Changes when the additions, the names, the sites or the answers about counters do."""
     databases = [name for name, system in config.systems.items() if system.type in TRACKED]
-    return store.rows.packed(
+    return [item.value for item in store.bucket.items(sites.ROOT)] + store.rows.packed(
         "", [ANSWERS, *(ADDITIONS + name for name in config.followed), *(NAMINGS + name for name in databases)]
     )
 
