@@ -24,7 +24,7 @@ SAGA = "(saga)"  # likewise, of the record of a saga
 POLICIES = ("lww", "fww", "max", "min", "rank", "union", "sum", "ledger", "manual")
 # Keys of `[[flows]]` that a connector may have had first.  If its `Options` has one of them, it stays the connector's.
 LATER_KEYS = (
-    *("guard_triggers", "triggers", "overtake"),  # of `[systems.NAME]`
+    *("guard_triggers", "triggers", "overtake", "subset"),  # of `[systems.NAME]`
     *("verify", "verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max"),
     *("deliver", "since", "when", "table_like", "all_columns", "unexplained", "sells"),
     *("each", "document", "lines", "atomic"),
@@ -448,6 +448,7 @@ class System(Table):
     # `ranges`: it counts in a range of its own also where an entity has local ids.  All such systems have equal ids
     ids: Literal["", "ranges"] = ""
     overtake: bool = False  # a transaction that waits for a locked row holds up only those that depend on it
+    subset: str = ""  # a condition in SQL, such as "branch_id = 7".  The database holds only those rows
 
 
 class Step(Table, omit_defaults=True):

@@ -16,6 +16,7 @@ from crdtsync.hub.config.alerts import problems as alert_problems
 from crdtsync.hub.config.extension import file_extension_of
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.config.restrictions import restrict
+from crdtsync.hub.config.subsets import condition_of
 from crdtsync.hub.config.tracing import destination
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
@@ -118,6 +119,8 @@ def problems(config: HubConfig) -> Findings:
                 )
     for entity in config.entities.values():
         yield from _entity(config, entity)
+    for name, system in config.systems.items():
+        yield from _attempt(("systems", name, "subset"), condition_of, system.subset) if system.subset else ()
     yield from derived.problems(config)
     yield from partitions.problems(config)
     yield from logins.problems(config)

@@ -19,6 +19,7 @@ in which its changed rows are changes like any other. The last stage gives the r
     partitions    the partition of each row, and which partitions are due
     computation   finds the partitions of one stage that a change affects, and computes them
     view          takes the changes, and passes them through the stages
+    conditions    tests one row against a condition, which needs no stage
 
 Nothing here reads a store: the caller passes the changed records in. The hub's derived entities are built on it.
 """
