@@ -66,7 +66,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
 
     # -- identity and addresses
     name: str = ""  # node name, unique in the cluster; empty: generated at the first open and kept
-    listen: str = ""  # "host:port" to accept peers on; port 0 picks a free one; empty: no network
+    listen: str = ""  # "host:port" to accept peers on; port 0 picks a free one; empty: none, it only dials join
     advertise: str = ""  # address that peers dial; empty: the bound address; required if that is 0.0.0.0 or [::]
     join: tuple[str, ...] = ()  # addresses of members to join through
     bootstrap_expect: int = 0  # number of empty nodes that found a cluster together, through join; 0: only join
@@ -194,8 +194,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
             raise ConfigError("segment_bytes must be at least twice cluster.batch_bytes_max.")
         _check_placement(self)
         _check_edge(self)
-        if self.join and not self.listen and not self.is_edge:
-            raise ConfigError("join needs listen: a member must be reachable.", hint='Try listen="127.0.0.1:0".')
+        _check_spoke(self)
         _check_tls_files(self)
         if self.connect_proxy:
             check_address("connect_proxy", parse_proxy(self.connect_proxy).address, self.anywhere)
@@ -220,6 +219,11 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     def is_edge(self) -> bool:
         """Whether this is an edge node, which ignores `listen` and `advertise`."""
         return self.role == "edge"
+
+    @property
+    def is_spoke(self) -> bool:
+        """Whether this is a member that opens no port, and reaches the others through the addresses in `join`."""
+        return bool(self.join) and not self.listen and not self.is_edge
 
     @property
     def actors_max(self) -> int:
@@ -489,6 +493,13 @@ def check_edge_role(name: str) -> str:
     if not EDGE_ROLE.match(name):
         raise ConfigError(f'The edge role {name!r} must be a-z or 0-9, followed by up to 62 of those, "-" and "_".')
     return name
+
+
+def _check_spoke(config: Config) -> None:
+    for name in ("advertise", "bootstrap_expect", "buckets") if config.is_spoke else ():
+        if getattr(config, name):
+            text = f"{name} needs listen: the other members must be able to dial this one."
+            raise ConfigError(text, hint=f"Set listen, or remove {name}.")
 
 
 def _check_bootstrap(config: Config) -> None:

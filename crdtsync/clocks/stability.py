@@ -30,5 +30,6 @@ def stable(clocks: list[Clock], actors: Iterable[int]) -> Clock:
     """
     if not clocks or not all(clocks):  # the common case until every member has reported
         return {}
-    lowest = {actor: min(clock.get(actor, 0) for clock in clocks) for actor in actors}
+    distinct = {id(clock): clock for clock in clocks}.values()  # on a spoke, most members share one vector
+    lowest = {actor: min(clock.get(actor, 0) for clock in distinct) for actor in actors}
     return {actor: seq for actor, seq in lowest.items() if seq}

@@ -117,6 +117,16 @@ class Roster:
         return counted(self.members)
 
     @cached_property
+    def spokes(self) -> frozenset[str]:
+        """The members and joiners that have no address, and so only dial out."""
+        return frozenset(name for name in self.counted if not self.members[name].address)
+
+    @cached_property
+    def listening(self) -> list[str]:
+        """The sorted names of the members and joiners that can be dialed."""
+        return [name for name in self.counted if name not in self.spokes]
+
+    @cached_property
     def bound(self) -> bool:
         """Whether any record has a ballot."""
         return any(record.ballot is not None for record in self.records)

@@ -142,6 +142,8 @@ class Calls:
             raise MembershipMisuse(f"{node} is not a member at the moment, so it cannot call {member}.")
         if self._transport is None:
             raise MembershipMisuse(f"{node} cannot call {member}: it has no network.", hint="Open it with listen=.")
+        if not theirs.address:
+            raise Unreachable(f"Call {name!r}: member {member} has no open port.", hint="Start it with listen.")
         from crdtsync.transport.base import Call
 
         call = Call(self._store.identity.cluster(), node, mine.epoch, member, name, request)

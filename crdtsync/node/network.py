@@ -1,7 +1,7 @@
 """The networked side of a node: the transport, the engine and its thread, and joining, leaving and evicting.
 
-A node without `listen` also has an engine, with no peers, because the engine schedules tombstone garbage collection.
-The transport, and gRPC with it, is imported only if `listen` is set or the node is an edge node.
+A node without a network also has an engine, with no peers, because the engine schedules tombstone garbage collection.
+The transport, and gRPC with it, is imported only if `listen` or `join` is set.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class Network:
         self._incompatible: JoinError | None = None  # set if the current join can never succeed
         self.bootstrap: dict[str, Any] | None = None  # what the node waits for under `bootstrap_expect`
         self.first_sync = self._config.is_edge and not role.read(self._store).synced  # `start` waits for it
-        self._networked = bool(self._config.listen) or self._config.is_edge
+        self._networked = bool(self._config.listen or self._config.join)
         self._transport = self._make_transport(transport)
         self.calls = Calls(local, self._transport if self._networked else None, machine)
         self._loop = machine.engine_loop(self._transport, self._store)
@@ -158,7 +158,7 @@ class Network:
             edge = EdgeEngine(store, config, rng, now, wall)
             self.rounds = EdgeRounds(edge)
             return cast("Engine", edge)
-        engine = Engine(store, config, rng, now, wall, config.advertise or self._transport.address)
+        engine = Engine(store, config, rng, now, wall, config.advertise or self.address)
         self.rounds, self.bootstrap = MemberRounds(engine), engine.founding.report()
         if engine.catch_up.is_pending and self._networked:
             self._local.start_gate.close(config.connect_timeout + 2 * config.heartbeat_interval)
@@ -272,7 +272,7 @@ class Network:
     @property
     def address(self) -> str:
         """The host:port at which peers reach this node; empty without `listen`, and on an edge node."""
-        return "" if self._config.is_edge else self._transport.address
+        return "" if self._config.is_edge or self._config.is_spoke else self._transport.address
 
     def call(self, run: Callable[[float, int], Any], timeout: float = CALL_TIMEOUT) -> Any:
         """Run `run(now, wall_ms)` on the engine's thread and return its result."""

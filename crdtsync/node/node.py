@@ -124,7 +124,7 @@ class Node(TypedAccessors, BulkCalls):
         try:
             on_open(self)
             self.rescue.settle()
-            if config.listen and not config.is_edge and not self._store.identity.cluster():
+            if (config.listen or config.join) and not config.is_edge and not self._store.identity.cluster():
                 self.local.escrow.before_joining()
             self.local.escrow.before_start()
             self._connect(transport, lambda: while_waiting(self), progress)

@@ -109,7 +109,7 @@ class MemberRounds:
 
     def begin(self, now: float) -> Callable[[], RoundState]:
         """Begin a round, and return the function that reports its state."""
-        buckets, asked_at = self._store.buckets, self._ctx.announce_seq
+        buckets, asked_at = self._store.buckets, self._ctx.want_answers()
         written = {name: buckets.clock(name) for name in buckets.names()}
         reported: dict[str, dict[str, Clock]] = {}  # peer -> its version vectors once it had heard from us again
         self._engine.local(now)

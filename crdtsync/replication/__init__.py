@@ -48,7 +48,7 @@ Modules
     replica             the protocol's safety rules over a store, without peers or timers: read this first
     messages, validate  the messages and their stateless validation
     peers               per-link and per-peer state, and the link and node state machines
-    links/              dialing, handshake, heartbeats, failure detection
+    links/              dialing, handshake, heartbeats, failure detection, summaries for spokes
     cluster/            member list, founding, join and full resync, eviction, placement, mixed versions
     sync/               pushes, pulls, snapshot transfers, repair of corrupt rows
     edge/               edge nodes: their own engine, and the server's side of their sessions

@@ -61,6 +61,9 @@ class Context:
         self._partners: list[Peer] = []
         self._partners_of: Members | None = None  # the member list that they were chosen from; None after a link change
         self.incarnations_seen = 0  # handshakes that showed a new incarnation, instance or epoch
+        self.answer_wanted = 0  # every peer should soon acknowledge a heartbeat with a greater seq
+        self.reached_at: dict[str, float] = {}  # member -> when a peer last said that it reaches that member
+        self.all_passed = (0, 0)  # on a spoke: the digest of a member list, and `Announce.passed_ms` for it
 
     # -- effects
     def send(self, link: Link, message: Message) -> None:
@@ -111,11 +114,12 @@ class Context:
         return max(len(self.replica.roster().counted), 1)
 
     def full_mesh(self) -> bool:
-        return self.members_counted() <= self.settings.full_mesh_max
+        """Return whether this node pushes to all its peers. Spokes do not make a cluster large."""
+        return self.settings.is_spoke or len(self.replica.roster().listening) <= self.settings.full_mesh_max
 
     def links_wanted(self) -> int:
         """Return how many links a node aims for in a partial mesh, or 0 if every node dials every other."""
-        all_linked = self.members_counted() <= ALL_LINKED * self.settings.full_mesh_max
+        all_linked = len(self.replica.roster().listening) <= ALL_LINKED * self.settings.full_mesh_max
         return 0 if all_linked else LINKS * self.settings.fan_out
 
     def is_active(self) -> bool:
@@ -194,6 +198,24 @@ class Context:
         """Return the members that have a ready link and are not suspected."""
         limit = self.settings.suspect_phi
         return [peer.node for peer in self.partners() if self.phi(peer) < limit]
+
+    def intermediaries(self) -> dict[str, Peer]:
+        """Map each member that is reached only through another node, as in a star, to that node."""
+        found = {name: peer for peer in self.partners() if peer.link is not None for name in peer.link.reach}
+        return {name: peer for name, peer in found.items() if name not in self.peers or self.peers[name].link is None}
+
+    def clock_passed_ms(self, node: str) -> int:
+        """Return a time that a member's wall clock is known to have passed, or 0."""
+        peer, (digest, passed_ms) = self.peers.get(node), self.all_passed
+        last = None if peer is None else peer.last_announce
+        if last is not None and (not passed_ms or (peer is not None and peer.link is not None)):
+            return last.wall_ms
+        return passed_ms if passed_ms and digest == self.replica.roster().digest else 0
+
+    def want_answers(self) -> int:
+        """Have every peer acknowledge a new heartbeat soon. Return the seq that its `answered` then exceeds."""
+        self.answer_wanted = self.announce_seq
+        return self.answer_wanted
 
     # -- the peers' durable version vectors
     def count_synced(self, author: Peer, bucket: str) -> None:

@@ -63,7 +63,8 @@ class GarbageCollector:
         """Record which members have not yet reported everything that is durable here, and since when."""
         ctx = self.ctx
         synced, announced = ctx.store.buckets.synced_clock(bucket), ctx.replica.announced.get(bucket, {})
-        others = [name for name in ctx.replica.counted(bucket) if name != ctx.store.node]
+        indirect = ctx.intermediaries()  # a summary does not say which of them is late
+        others = [name for name in ctx.replica.counted(bucket) if name != ctx.store.node and name not in indirect]
         late = {(bucket, name): ctx.now for name in others if not covers(announced.get(name, {}), synced)}
         self.since = late | {key: at for key, at in self.since.items() if key[0] != bucket or key in late}
 
@@ -95,8 +96,7 @@ class GarbageCollector:
         ctx = self.ctx
         names = frozenset(ctx.replica.placement().holders(bucket)) - {ctx.store.node}
         peers = [ctx.peers.get(name) for name in names]
-        heartbeats = [None if peer is None else peer.last_announce for peer in peers]
-        heard_ms = min((0 if last is None else last.wall_ms for last in heartbeats), default=sys.maxsize)
+        heard_ms = min(map(ctx.clock_passed_ms, names), default=sys.maxsize)
         lead_ms = max([0, *(-peer.skew_ms for peer in peers if peer is not None and peer.link is not None)])
         is_alone = not names and not ctx.replica.leases.any_on(bucket)
         stable = {} if is_alone else ctx.store.buckets.expand(bucket, ctx.replica.frontiers.get(bucket, {}))

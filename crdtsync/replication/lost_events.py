@@ -70,5 +70,5 @@ class LostEvents:
         if query not in self.asked_at:
             while len(self.asked_at) >= QUERIES_MAX:
                 del self.asked_at[next(iter(self.asked_at))]
-            self.asked_at[query] = ctx.announce_seq
+            self.asked_at[query] = ctx.want_answers()
         return self.asked_at[query]

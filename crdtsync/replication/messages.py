@@ -38,7 +38,7 @@ class Hello(Message, frozen=True):
     start: int  # incarnation
     instance: int  # random per incarnation; distinguishes two live copies of one directory
     actor: int  # 64-bit id that this incarnation writes under; 0 if none is assigned yet
-    address: str  # the sender's advertised address
+    address: str  # the sender's advertised address; empty from a spoke
     state: str  # "member", "joining" (wants a sponsor) or "starting_over" (full resync)
     protocol_min: int = PROTOCOL_MIN
     protocol_max: int = PROTOCOL_MAX
@@ -69,6 +69,7 @@ class BucketClocks(msgspec.Struct, frozen=True):
     synced: Clock  # what is on the author's disk; only this counts for garbage collection
     whole: bool = True
     leased: Clock | None = None  # if edge nodes have a lease here: what they have of `synced`, which counts instead
+    stable: Clock = {}  # to a spoke, with `whole`: what all holders have on disk; see links/star.py
 
 
 class FoundingState(msgspec.Struct, frozen=True):
@@ -99,6 +100,9 @@ class Announce(Message, frozen=True):
     features_digest: int = 0  # of the nodes whose features the author knows; 0 from a version without features
     founding: FoundingState | None = None  # only while the author waits to found a cluster
     drops: int = 0  # of the author's holding; vectors from before a drop never count
+    reach: bytes = b""  # a bit for each counted node, in name order: whether it is reached through the author
+    passed_ms: int = 0  # to a spoke: a time that the clocks of all the other counted nodes have passed
+    asks: bool = False  # on a spoke's link: the receiver should not skip its next heartbeat
 
 
 class JoinRequest(Message, frozen=True):

@@ -78,6 +78,21 @@ class Link:
         self.moved_at = float("-inf")  # when bulk data last made progress, which delays other messages
         self.founding: FoundingState | None = None  # from the peer's latest heartbeat
         self.founding_sent: FoundingState | None = None  # from this node's
+        self.digests_sent = (0, 0)  # of the member list and its features, in the latest heartbeat
+        self.digests_since = 0  # seq of the first heartbeat that had those
+        # The rest is for spokes; see links/star.py.
+        self.idle_interval = 0.0  # seconds between heartbeats without news; 0 if none may be skipped
+        self.announced_at = self.stable_sent_at = float("-inf")
+        self.owes_answer = False  # the peer has asked for a heartbeat
+        self.reach: frozenset[str] = frozenset()  # the members that are reached through the peer
+        self.reach_sent = b""
+        self.stable_sent: dict[str, tuple[int, Clock]] = {}  # by bucket, with the digest of the member list
+        self.stable_heard: dict[str, tuple[int, BucketClocks]] = {}  # likewise, those that do not count yet
+
+    @property
+    def is_summarized(self) -> bool:
+        """Whether the peer is a spoke that gets summaries in place of relayed heartbeats."""
+        return bool(self.idle_interval) and self.peer is not None and self.peer.is_spoke
 
     def become(self, state: str) -> None:
         """Move to `state`, which LINK_STATES must allow."""
@@ -100,6 +115,7 @@ class Peer:
         self.start = self.instance = self.actor = 0
         self.epoch = 0  # of its member record, as it last reported
         self.state = ""  # its node state, from its Hello or a later heartbeat
+        self.is_spoke = False  # its Hello had no address
         self.transfer_bytes_max = 0  # its setting; 0 from an older version that does not send it
         self.features: tuple[str, ...] = ()  # from its Hello
         self.lacks: frozenset[str] = frozenset()  # features that this node has and the peer does not

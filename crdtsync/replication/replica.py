@@ -167,11 +167,11 @@ class Replica:
         self._roster, self._placement = Roster({}), Placement({})
 
     def roster(self) -> Roster:
-        """Return the current member list."""
-        members = self.store.identity.members()
-        if members is not self._roster.members:
-            self._roster = Roster(members)
-        return self._roster
+        """Return the current member list. Any thread may call this."""
+        members, roster = self.store.identity.members(), self._roster
+        if members is not roster.members:
+            roster = self._roster = Roster(members)
+        return roster
 
     def placement(self) -> Placement:
         """Return who holds which bucket. Any thread may call this."""

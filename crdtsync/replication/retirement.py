@@ -11,7 +11,7 @@ announces its vector at once, and polls with exponential back-off, instead of wa
 Retirement loses nothing, so a wrong guess about which actors have ended costs only another retirement.
 
 The holder with the oldest incarnation is the author. A new marker supersedes competing markers, and one whose author
-has restarted or gone.
+has restarted or gone. A spoke is never the author, since it does not hear which actors the other members write under.
 """
 
 from __future__ import annotations
@@ -211,6 +211,7 @@ class Retirement:
         ctx, store = self.ctx, self.ctx.store
         members = store.identity.members()
         holders = sorted(ctx.replica.placement().ready_holders(bucket), key=lambda name: members[name].start)
+        holders = [name for name in holders if members[name].address or name == store.node]
         if not self._may_write(bucket):
             return False
         if not self._elapsed(watch.due_since, STEP_IN * holders.index(store.node)):
@@ -226,7 +227,7 @@ class Retirement:
     def _is_wanted(self, bucket: str, watch: Watch, ended: Clock, markers: list[int], finished: bool) -> bool:
         """Return whether there is a reason for a new marker that lists `ended`."""
         least = self.ctx.settings.retire_after
-        if not least:
+        if not least or self.ctx.settings.is_spoke:
             return False
         if len(markers) > 1:  # competing authors have all stopped
             return True
@@ -264,6 +265,8 @@ class Retirement:
         record = ctx.record(ctx.store.identity.node_of(actor) or "")
         if retirements.is_marker(bucket, actor):
             return True
+        if ctx.settings.is_spoke:
+            return False
         if record is not None:  # a node that has yet to resync may need its cells, to rescue unsent increments
             return record.state not in (EVICTED, JOINING)
         if self.in_use is not None and self.in_use(bucket, actor):

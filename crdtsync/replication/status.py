@@ -22,7 +22,7 @@ def snapshot(
     founding: Founding,
 ) -> dict[str, Any]:  # fmt: skip
     """Return the current state of members, peers, transfers, garbage collection and corrupt rows."""
-    store = ctx.store
+    store, indirect = ctx.store, ctx.intermediaries()
     lacking = missing_features(store.identity.members().values(), store.identity.features, store.node)
     return {
         "node": store.node, "state": ctx.state, "cluster": store.identity.cluster(), "start": store.identity.start,
@@ -31,13 +31,10 @@ def snapshot(
         "members": {
             record.node: {"state": record.state, "epoch": record.epoch, "address": record.address}
             | {"missing_features": sorted(lacking.get(record.node, ()))}
-            | auto_eviction.status(record.node)
+            | auto_eviction.status(record.node, is_reached=record.node in indirect)
             for record in sorted(store.identity.members().values(), key=lambda record: record.node)
         },
-        "peers": {
-            node: _peer(ctx, ctx.peers[node]) | {"lag_seconds": gc.lag_of(ctx.peers[node])}
-            for node in sorted(ctx.peers)
-        },
+        "peers": _peers(ctx, gc),
         "reachable": ctx.reachable(),
         "collection": gc.status(),
         "transfers": {
@@ -55,6 +52,14 @@ def snapshot(
         "lateness": ctx.lateness.worst,
         "counters": dict(sorted(ctx.counters.items())),
     }  # fmt: skip
+
+
+def _peers(ctx: Context, gc: GarbageCollector) -> dict[str, Any]:
+    """Describe each peer. One that is reached `through` another has the figures of the link to that one."""
+    peers = {node: _peer(ctx, peer) | {"lag_seconds": gc.lag_of(peer)} for node, peer in ctx.peers.items()}
+    for node, peer in ctx.intermediaries().items():
+        peers[node] = peers[peer.node] | {"through": peer.node, "skew": 0.0, "skew_alarm": False}
+    return dict(sorted(peers.items()))
 
 
 def _peer(ctx: Context, peer: Peer) -> dict[str, Any]:

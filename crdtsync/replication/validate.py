@@ -143,6 +143,7 @@ def _announce(message: m.Announce, settings: Config) -> None:
     _range(BadRecord, "a heartbeat's seq", message.seq, 0, SEQ_MAX)
     _range(BadRecord, "a wall clock", message.wall_ms, 0, SEQ_MAX)
     _members(message.members, settings)
+    _range(BadRecord, "the size of a heartbeat's reach", len(message.reach), 0, settings.records_max // 8 + 1)
     if message.founding is not None:
         _founding(message.founding)
     if len({clocks.bucket for clocks in message.buckets}) != len(message.buckets):
@@ -155,6 +156,10 @@ def _announce(message: m.Announce, settings: Config) -> None:
         _clock(BadRecord, "a heartbeat", clocks.synced, settings)
         if clocks.leased is not None:
             _clock(BadRecord, "a heartbeat", clocks.leased, settings)
+        if clocks.stable:
+            _clock(BadRecord, "a heartbeat", clocks.stable, settings)
+            if not clocks.whole or not covers(clocks.clock, clocks.stable):
+                raise BadRecord("A heartbeat's stable version vector is ahead of its version vector.")
         if clocks.whole and not covers(clocks.clock, clocks.synced):
             raise BadRecord("A heartbeat's durable version vector is ahead of its version vector.")
 

@@ -110,7 +110,7 @@ def read_refuse(b: pb.Refuse, limits: Limits) -> m.Refuse:
 def _put_bucket_clocks(x: m.BucketClocks) -> Fields:
     return {
         "bucket": x.bucket, "clock": put_clock(x.clock), "synced": put_clock(x.synced), "whole": x.whole,
-        "leased": None if x.leased is None else put_clock(x.leased) or {},
+        "leased": None if x.leased is None else put_clock(x.leased) or {}, "stable": put_clock(x.stable),
     }  # fmt: skip
 
 
@@ -121,6 +121,7 @@ def _read_bucket_clocks(b: pb.BucketClocks, limits: Limits) -> m.BucketClocks:
         synced=read_clock(b.synced, limits, "announce.buckets.synced"),
         whole=b.whole,
         leased=read_clock(b.leased, limits, "announce.buckets.leased") if b.HasField("leased") else None,
+        stable=read_clock(b.stable, limits, "announce.buckets.stable") if b.HasField("stable") else {},
     )
 
 
@@ -146,6 +147,7 @@ def put_announce(x: m.Announce) -> pb.Announce:
         members=put_members(x.members), buckets=[_put_bucket_clocks(entry) for entry in x.buckets],
         members_digest=x.members_digest, features_digest=x.features_digest,
         founding=None if x.founding is None else _put_founding(x.founding), drops=x.drops,
+        reach=x.reach, passed_ms=x.passed_ms, asks=x.asks,
     )  # fmt: skip
 
 
@@ -168,6 +170,9 @@ def read_announce(b: pb.Announce, limits: Limits) -> m.Announce:
         features_digest=b.features_digest,
         founding=_read_founding(b.founding) if b.HasField("founding") else None,
         drops=read_number(b.drops, "announce.drops"),
+        reach=b.reach,
+        passed_ms=read_number(b.passed_ms, "announce.passed_ms"),
+        asks=b.asks,
     )
 
 

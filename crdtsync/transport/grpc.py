@@ -77,7 +77,8 @@ class GrpcTransport(BaseTransport):
     def start(self, events: TransportEvents) -> None:
         self._check_thread()
         config = self._config
-        target = "" if config.is_edge else resolve_listen_address("listen", config.listen, config.anywhere)
+        only_dials = config.is_edge or config.is_spoke
+        target = "" if only_dials else resolve_listen_address("listen", config.listen, config.anywhere)
         with self._state_lock:
             if self._state != "new":
                 raise Closed("The transport has already been started.")

@@ -271,7 +271,8 @@ class MemoryTransport(BaseTransport):
         return list(self._ends.values())
 
     def start(self, events: TransportEvents) -> None:
-        listen = "127.0.0.1:0" if self._config.is_edge else self._config.listen  # `cut` needs an address for an edge
+        only_dials = self._config.is_edge or self._config.is_spoke
+        listen = "127.0.0.1:0" if only_dials else self._config.listen  # `cut` needs an address for every node
         check_address("listen", listen, self._config.anywhere)
         host, port = split_address("listen", listen)
         with self.network.lock:

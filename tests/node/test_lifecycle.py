@@ -145,7 +145,7 @@ def test_in_memory_leaves_nothing_behind(tmp_path: Path, monkeypatch: pytest.Mon
 def test_settings_are_checked(tmp_path: Path) -> None:
     for settings in (
         {"durability": "maybe"}, {"unknown": 1}, {"flush_interval": -1}, {"listen": "0.0.0.0:0"},
-        {"join": ["127.0.0.1:1"]},
+        {"join": ["127.0.0.1:1"], "advertise": "127.0.0.1:2"},
     ):  # fmt: skip
         with pytest.raises(ConfigError):
             crdtsync.open(tmp_path / "a", **settings)

@@ -52,6 +52,7 @@ class Node:
         self.disk, self.table, self.settings = disk, table, settings
         self.boots = 0
         self.up = self.flushing = False
+        self.listens = True  # otherwise it is a spoke
         self.stays = False  # whether it keeps its address across restarts
         self.address = ""
         self.dialled: list[str] = []
@@ -63,13 +64,14 @@ class Node:
         self.boots += 1
         if not self.address or (self.boots > 1 and not self.stays):
             self.address = f"127.0.0.1:{self.cluster.fresh_port()}"
-        config = Config(name=self.settings.pop("name", self.name), listen=self.address, **self.settings).validate()
+        listen = self.address if self.listens else ""
+        config = Config(name=self.settings.pop("name", self.name), listen=listen, **self.settings).validate()
         self.config = config
         rng = random.Random(f"{self.name} {self.boots}")
         self.store = Store.open(
             None, config, disk=self.disk, maps=lambda: self.table, random=rng, now_ms=self.cluster.wall_ms
         )
-        self.engine = Engine(self.store, config, rng, self.cluster.now, self.cluster.wall_ms(), self.address)
+        self.engine = Engine(self.store, config, rng, self.cluster.now, self.cluster.wall_ms(), listen)
         self.driver = Driver(self, self.store.flush, lambda event, details: self.events.append((event, details)))
         self.store.core.on_change.append(lambda bucket, keys, local: self._written(bucket) if local else None)
         self.links: dict[int, int] = {}  # link -> its other end
@@ -156,6 +158,7 @@ class Cluster:
         self.cuts: set[frozenset[str]] = set()
         self.ends: dict[int, Node] = {}  # link -> the node at this end
         self.sent: list[tuple[str, str, Message]] = []
+        self.delay = DELAY
         self.rate = float("inf")  # bytes/s per link and direction
         self.most_queued = 0  # peak bytes queued on one link in one direction
         self._free: dict[int, float] = {}  # link -> when its send queue will be empty
@@ -281,7 +284,7 @@ class Cluster:
         self._free[link] = left
         if left > self.now:
             self.most_queued = max(self.most_queued, int((left - self.now) * self.rate))
-        self.at(left - self.now + DELAY, arrive)
+        self.at(left - self.now + self.delay, arrive)
         return True
 
     def close(self, link: int, closed_by: Node | None = None) -> None:
@@ -294,7 +297,7 @@ class Cluster:
             near.engine.link_down(link, self.now)
             self.settle(near)
         if far is not None:
-            self.at(2 * DELAY, lambda: self.close(far))
+            self.at(2 * self.delay, lambda: self.close(far))
 
     # -- partitions
     def is_cut(self, one: Node, two: Node) -> bool:

@@ -7,6 +7,7 @@ the proposer withdraws. So neither one node's clock nor a minority can evict a m
 RULE: silence counts only while this node is listening, that is, while its loop runs and it reaches a majority of the
 counted nodes. The count restarts after a restart, a pause or a partition, because the other nodes may have heard the
 member meanwhile. Only the engine's monotonic time is used.
+RULE: a spoke is never evicted for silence, and proposes no eviction. It is expected to be away, with unsent writes.
 """
 
 from __future__ import annotations
@@ -31,10 +32,10 @@ Heard = tuple[int, float, float]  # epoch of the record, time last heard directl
 
 
 class Silence:
-    """The start of a member's silence, in seconds of listening (`listened`) and in engine time (`now`)."""
+    """The start of a member's silence, in seconds of listening."""
 
-    def __init__(self, heard: Heard, listened: float, now: float) -> None:
-        self.heard, self.listened, self.now = heard, listened, now
+    def __init__(self, heard: Heard, listened: float) -> None:
+        self.heard, self.listened = heard, listened
 
 
 class AutoEviction:
@@ -48,6 +49,7 @@ class AutoEviction:
         self.check_at = self.checked_at = ctx.now
         self.listened = self.isolated = 0.0  # total seconds of listening; consecutive seconds without a majority
         self.silences: dict[str, Silence] = {}
+        self.known_since: dict[str, float] = {}  # member -> when this incarnation first saw its record
         self.retry_at: dict[str, float] = {}  # member -> earliest time of the next proposal
         self.disputed: dict[Ballot, tuple[int, int]] = {}  # declined proposal -> heartbeat relayed against it
 
@@ -68,6 +70,7 @@ class AutoEviction:
         members = ctx.store.identity.members()
         others = [r for r in members.values() if r.state == MEMBER and r.node != ctx.store.node]
         self.silences = {record.node: self._silence(record) for record in others}
+        self.known_since = {node: self.known_since.get(node, ctx.now) for node in self.silences}
         self.retry_at = {node: at for node, at in self.retry_at.items() if node in self.silences}
 
     def _has_majority(self) -> bool:
@@ -82,10 +85,14 @@ class AutoEviction:
 
     def _silence(self, record: MemberRecord) -> Silence:
         peer, known = self.ctx.peers.get(record.node), self.silences.get(record.node)
-        direct, relayed = (peer.detector.last, peer.relayed_at) if peer is not None else (0.0, 0.0)
-        heard = (record.epoch, direct, relayed)
+        heard = (record.epoch, *self._heard_at(record.node))
         linked = peer is not None and peer.link is not None
-        return Silence(heard, self.listened, self.ctx.now) if known is None or known.heard != heard or linked else known
+        return Silence(heard, self.listened) if known is None or known.heard != heard or linked else known
+
+    def _heard_at(self, node: str) -> tuple[float, float]:
+        """Return when a member was last heard directly, and when through another node."""
+        peer, reached_at = self.ctx.peers.get(node), self.ctx.reached_at.get(node, 0.0)
+        return (0.0, reached_at) if peer is None else (peer.detector.last, max(peer.relayed_at, reached_at))
 
     def silent(self, node: str) -> float:
         """Return the seconds of listening since a member was last heard."""
@@ -93,7 +100,7 @@ class AutoEviction:
         peer = self.ctx.peers.get(node)
         if silence is None or (peer is not None and peer.link is not None):
             return 0.0
-        fresh = peer is not None and silence.heard[1:] != (peer.detector.last, peer.relayed_at)
+        fresh = silence.heard[1:] != self._heard_at(node)
         return 0.0 if fresh else self.listened - silence.listened
 
     # -- voting
@@ -103,6 +110,8 @@ class AutoEviction:
             return True
         if self.ctx.now - self.checked_at > self.gap:
             return False  # just resumed from a pause, which `_listen` has not seen yet
+        if ballot.victim in self.ctx.replica.roster().spokes or ballot.victim in self.ctx.intermediaries():
+            return False
         return bool(self.after) and self.silent(ballot.victim) >= max(self.after, ballot.absent)
 
     def _review_proposals(self) -> None:
@@ -143,7 +152,7 @@ class AutoEviction:
         if is_worker(ctx.store.node) or binding(ctx.store.identity.members(), ctx.store.node) is not None:
             return
         rank = sum(name < ctx.store.node for name in without_workers(ctx.reachable()))
-        for node in sorted(self.silences):
+        for node in () if ctx.settings.is_spoke else sorted(self.silences.keys() - ctx.replica.roster().spokes):
             due = self.silent(node) >= self.after + rank * PROPOSAL_STAGGER
             if due and ctx.now >= self.retry_at.get(node, 0.0):
                 self.retry_at[node] = ctx.now + ctx.jitter(max(2 * PROPOSAL_STAGGER, min(self.after / 10, RETRY_MAX)))
@@ -160,18 +169,20 @@ class AutoEviction:
             self.eviction.withdraw(f"{victim} has been heard")
 
     # -- status
-    def status(self, node: str) -> dict[str, Any]:
+    def status(self, node: str, is_reached: bool = False) -> dict[str, Any]:
         """Return the `absent` and `evicted_in` status fields of a member, in seconds.
 
         `absent` is the time since it was last heard, and `evicted_in` the time until its eviction is proposed. Both are
-        None for this node and for linked peers. `evicted_in` is also None while this node is not listening.
+        None for this node and for linked peers, and if the member `is_reached` through one. `evicted_in` is also None
+        for a spoke, and while this node is not listening.
         """
         silence = self.silences.get(node)
         peer = self.ctx.peers.get(node)
-        if silence is None or (peer is not None and peer.link is not None):
+        if silence is None or is_reached or (peer is not None and peer.link is not None):
             return {"absent": None, "evicted_in": None}
-        due = max(self.after - self.silent(node), 0.0) if self.after and self._has_majority() else None
-        last = max(silence.heard[1:]) or silence.now
+        is_timed = self.after and node not in self.ctx.replica.roster().spokes and self._has_majority()
+        due = max(self.after - self.silent(node), 0.0) if is_timed else None
+        last = max(silence.heard[1:]) or self.known_since[node]
         return {"absent": self.ctx.now - last, "evicted_in": due}
 
     # -- timers

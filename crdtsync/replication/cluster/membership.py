@@ -378,11 +378,11 @@ class Membership:
             ctx.send(link, MembersUpdate(members=(record,)))
 
     def _expire(self) -> None:
-        """Expire joiners that never finished, because they block garbage collection."""
+        """Expire joiners that never finished, because they block garbage collection. A spoke may take any time."""
         ctx = self.ctx
         for node, (epoch, seen) in list(self.sponsoring.items()):
             peer, record = ctx.peers.get(node), ctx.record(node)
-            if record is None or record.state != JOINING or record.epoch != epoch:
+            if record is None or record.state != JOINING or record.epoch != epoch or not record.address:
                 del self.sponsoring[node]
             elif peer is not None and peer.link is not None:
                 # RULE: a node linked to the joiner renews its record, since other nodes may be unable to reach it.

@@ -5,6 +5,8 @@ Discovery is transitive: every member record has an address, so one seed leads t
 few links, it tries all members in turn.
 
 A seed that is a DNS name with several addresses stands for one seed per address.
+
+A spoke dials only its seeds, and nobody dials a spoke.
 """
 
 from __future__ import annotations
@@ -314,6 +316,9 @@ class Dialer:
         if ctx.state in (states.LEFT, states.SUPERSEDED):
             return {}
         linked = {peer.node for peer in ctx.ready_peers()}
+        if ctx.settings.is_spoke:
+            return {address: node for address, node in self.seeds.items() if node not in linked}
+        linked -= ctx.replica.roster().spokes
         if ctx.is_active():  # once linked, a node is known through the member list
             self.hints = {address: node for address, node in self.hints.items() if node not in linked}
         others = dict(self.hints)
@@ -326,7 +331,7 @@ class Dialer:
             others |= {record.address: record.node for record in members if record.address}
             # A vanished node may share its address with a linked one. Never dial the address of a linked node.
             others |= {record.address: record.node for record in members if record.address and record.node in linked}
-        counted = set(ctx.replica.roster().counted) - {ctx.store.node}
+        counted = set(ctx.replica.roster().listening) - {ctx.store.node}
         if (
             self.previous_address and counted and not linked
         ):  # with no other members, only the original of a copy can be there
@@ -376,7 +381,7 @@ class Dialer:
         few = [address for address, node in addresses.items() if node in self.sought]
         missed, placement = {node: address for address, node in addresses.items()}, self.ctx.replica.placement()
         groups = placement.groups(self.ctx.store.node) if placement.partial else []
-        for names in (self.ctx.replica.roster().counted, *groups):
+        for names in (self.ctx.replica.roster().listening, *groups):
             for way in self._ring_paths(names, missed, linked):
                 few += self._least_recent([address for address in way if address not in few], 1)
         want = LINKS * self.ctx.settings.fan_out - len(linked) - len(few)
@@ -394,7 +399,7 @@ class Dialer:
 
     def _neighbours(self) -> set[str]:
         """Return this node's two ring neighbours. In a partitioned cluster, some node has one in another partition."""
-        ring = self._ring(self.ctx.replica.roster().counted)
+        ring = self._ring(self.ctx.replica.roster().listening)
         return {*ring[:1], *ring[-1:]}
 
     def _ring(self, names: list[str]) -> list[str]:

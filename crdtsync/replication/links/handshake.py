@@ -36,6 +36,8 @@ from crdtsync.replication.peers import Link, Peer
 
 KINDS = (0, 1, 2, 3)  # row kinds that this version supports
 LOCAL_SETTING = "transfer_bytes_max"  # sent along with the cluster settings, but may differ between nodes
+IDLE_SETTING = "spoke_idle_ms"  # likewise; a version that does not send it expects every heartbeat
+IDLE_BEATS = 10  # heartbeat intervals for which a spoke's link may go without a heartbeat
 SIMULTANEOUS_DIAL = 2.0  # seconds; opposite links to one peer opened within this time count as a simultaneous dial
 PATIENCE = 4.0  # multiple of connect_timeout + reconnect_max within which a live incarnation would reconnect
 
@@ -93,14 +95,18 @@ class Handshake:
         members, left = ctx.list_to_send().records, ctx.state == states.LEFT
         if left:  # send only its own LEFT record; every node that knew of the departure may have lost its disk
             members = tuple(record for record in members if record.node == store.node)
+        local = {LOCAL_SETTING: ctx.settings.transfer_bytes_max, IDLE_SETTING: self._idle_ms()}
         return Hello(
             node=store.node, cluster=store.identity.cluster(), start=store.identity.start,
             instance=store.identity.instance, actor=store.identity.actor(),
             address=ctx.address, state=ctx.state if out else states.MEMBER, kinds=KINDS,
-            settings=msgspec.structs.asdict(ctx.settings.cluster) | {LOCAL_SETTING: ctx.settings.transfer_bytes_max},
+            settings=msgspec.structs.asdict(ctx.settings.cluster) | local,
             wall_ms=ctx.wall_ms, features=store.identity.features,
             members=members, members_digest=0 if out or left else ctx.replica.roster().digest,
         )  # fmt: skip
+
+    def _idle_ms(self) -> int:
+        return int(1000 * IDLE_BEATS * self.ctx.settings.heartbeat_interval)
 
     def on_hello(self, link: Link, hello: Hello) -> None:
         """Handle the peer's Hello. Of two on one link, the one from the earlier incarnation is a delayed copy."""
@@ -242,6 +248,8 @@ class Handshake:
             return True
         if peer is not None and peer.link is not None:  # the linked peer is the sender, redialing
             return True
+        if node in ctx.intermediaries():
+            return False
         return (link.outgoing and link.address == record.address) or self.dialer.seek(node)
 
     def _check_actor(self, link: Link, hello: Hello) -> Refusal | None:
@@ -316,6 +324,7 @@ class Handshake:
         peer.transfer_bytes_max = hello.settings.get(LOCAL_SETTING, 0)
         peer.features, peer.lacks = hello.features, frozenset(ctx.store.identity.features).difference(hello.features)
         link.members_digest = hello.members_digest
+        self._agree_on_heartbeats(link, peer, hello)
         link.become(states.READY)
         del self.greeting[link.number]
         link.peer = peer
@@ -325,6 +334,13 @@ class Handshake:
         ctx.counters["links_ready"] += 1
         ctx.notify("peer_up", node=hello.node)
         self.on_ready(link, hello)
+
+    def _agree_on_heartbeats(self, link: Link, peer: Peer, hello: Hello) -> None:
+        """Let a spoke's link rest for the shorter of the two nodes' idle intervals."""
+        peer.is_spoke = not hello.address
+        if peer.is_spoke or self.ctx.settings.is_spoke:
+            link.idle_interval = min(hello.settings.get(IDLE_SETTING, 0), self._idle_ms()) / 1000
+        peer.detector.expected = max(link.idle_interval, self.ctx.settings.heartbeat_interval)
 
     def _link_to_close(self, old: Link, new: Link, node: str) -> Link:
         """Return which of two links to one peer to close. Both sides must choose the same one.

@@ -8,6 +8,7 @@ Failure detection, clock skew, lag, anti-entropy and garbage collection all depe
   underestimate, never overestimate. One heartbeat in `FULL_EVERY` is complete.
 - A heartbeat too large for a frame is split into several messages. A bucket that a message omits is unchanged.
 - Other nodes' heartbeats are relayed with their author's member list, so that GC also works in a partial mesh.
+- A spoke gets summaries instead, and its link skips heartbeats that have no news; see `star`.
 """
 
 from __future__ import annotations
@@ -16,10 +17,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from crdtsync.clocks.vector import merged, missing
+from crdtsync.clocks.vector import covers, merged, missing
 from crdtsync.errors import BadRecord, EnvironmentFault, PeerFault
 from crdtsync.membership.placement import FULL
-from crdtsync.membership.records import MEMBER, MemberRecord
+from crdtsync.membership.records import MEMBER, MemberRecord, Roster
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.bootstrap import Bootstrap
 from crdtsync.replication.cluster.founding import Founding
@@ -27,6 +28,7 @@ from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.context import Context, log
 from crdtsync.replication.links.dialer import Dialer
 from crdtsync.replication.links.handshake import Handshake
+from crdtsync.replication.links.star import Star
 from crdtsync.replication.messages import Announce, BucketClocks, Clock
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.sync.gossip import Gossip
@@ -59,10 +61,12 @@ class Heartbeats:
         self.membership, self.bootstrap, self.founding, self.gossip = membership, bootstrap, founding, gossip
         self.beat_at = ctx.now + ctx.jitter(ctx.settings.heartbeat_interval)
         self.beats = 0
+        self.star = Star(ctx)
 
     # -- sending
     def on_link_ready(self, link: Link) -> None:
         """Send a complete heartbeat on a link that has just become ready."""
+        self.star.begin_round()
         self._announce(link, self._clocks(), whole=True)
 
     def _clocks(self) -> Clocks:
@@ -83,14 +87,24 @@ class Heartbeats:
         synced = self.ctx.store.buckets.synced_clock(bucket)
         return self.ctx.store.buckets.clock(bucket), synced, self.ctx.replica.leases.limit(bucket, synced)
 
-    def _announce(self, link: Link, clocks: Clocks, whole: bool) -> None:
-        """Send one heartbeat, with the vectors that changed or, if `whole`, all of them."""
+    def _announce(self, link: Link, clocks: Clocks, whole: bool, is_regular: bool = False) -> None:
+        """Send one heartbeat, with the vectors that changed or, if `whole`, all. A regular one may be skipped."""
         holds = self.ctx.interest(link.peer.node) if link.peer is not None else None
         if holds is not None:
             clocks = {bucket: pair for bucket, pair in clocks.items() if holds(bucket)}
             link.sent_clocks = {bucket: pair for bucket, pair in link.sent_clocks.items() if holds(bucket)}
-        sent = {bucket: pair for bucket, pair in clocks.items() if whole or link.sent_clocks.get(bucket) != pair}
-        portions = self._split([self._change(link, bucket, *pair, whole) for bucket, pair in sent.items()])
+        changed = {bucket: pair for bucket, pair in clocks.items() if link.sent_clocks.get(bucket) != pair}
+        if is_regular and not changed and self.star.may_rest(link):
+            return
+        sent = clocks if whole else changed
+        changes = {bucket: self._change(link, bucket, *pair, whole) for bucket, pair in sent.items()}
+        if is_regular and link.is_summarized:
+            served = [bucket for bucket, pair in clocks.items() if pair[0]]
+            for bucket, stable in self.star.stable_news(link, served, whole).items():
+                clock, synced, leased = clocks[bucket]
+                if covers(clock, stable):
+                    changes[bucket] = BucketClocks(bucket, clock, synced, leased=leased, stable=stable)
+        portions = self._split(changes.values())
         link.sent_clocks.update(sent)
         link.announcements += 1
         for portion in portions:
@@ -102,7 +116,7 @@ class Heartbeats:
         portions: list[list[BucketClocks]] = [[]]
         entries = 0
         for clocks in changes:
-            size = len(clocks.clock) + len(clocks.synced) + len(clocks.leased or ())
+            size = len(clocks.clock) + len(clocks.synced) + len(clocks.leased or ()) + len(clocks.stable)
             entries += size
             if entries > most and portions[-1]:
                 portions.append([])
@@ -115,9 +129,9 @@ class Heartbeats:
         ctx, store = self.ctx, self.ctx.store
         ctx.announce_seq += 1
         out, roster = ctx.state in (states.JOINING, states.STARTING_OVER), ctx.list_to_send()
-        # Only the complete list brings the features that were dropped on their way through an older version.
-        same = link.features_digest in (0, roster.features_digest)
-        members = ctx.list_for_link(link, roster.records, roster.digest) if same else roster.records
+        members = self._list_for(link, roster)
+        link.reach_sent, passed_ms = self.star.summary_for(link)
+        link.announced_at, link.owes_answer = ctx.now, False
         announce = Announce(
             node=store.node, start=store.identity.start, actor=store.identity.actor(),
             wall_ms=ctx.wall_ms, seq=ctx.announce_seq,
@@ -125,9 +139,21 @@ class Heartbeats:
             members=() if out else members, members_digest=0 if out else roster.digest, buckets=tuple(changes),
             features_digest=0 if out else roster.features_digest, founding=self.founding.state_for(link),
             drops=(ctx.replica.holding() or FULL).drops,
+            reach=link.reach_sent, passed_ms=passed_ms, asks=self.star.awaits_answer(link),
         )  # fmt: skip
         ctx.counters["announcements"] += 1
         ctx.send(link, announce)
+
+    def _list_for(self, link: Link, roster: Roster) -> tuple[MemberRecord, ...]:
+        """Return the member records for the heartbeat that is being made, and note which list it names."""
+        if link.digests_sent != (digests := (roster.digest, roster.features_digest)):
+            link.digests_sent, link.digests_since = digests, self.ctx.announce_seq
+        # The changed records have gone ahead. Each restart of a spoke would otherwise send the whole list to all.
+        if link.idle_interval and link.members_digest and link.peer and 0 < link.peer.answered < link.digests_since:
+            return ()
+        # Only the complete list brings the features that were dropped on their way through an older version.
+        same = link.features_digest in (0, roster.features_digest)
+        return self.ctx.list_for_link(link, roster.records, roster.digest) if same else roster.records
 
     def _change(
         self, link: Link, bucket: str, clock: Clock, synced: Clock, leased: Clock | None, whole: bool
@@ -222,6 +248,7 @@ class Heartbeats:
         peer.announce_seq, peer.actor, peer.answered = announce.seq, announce.actor, announce.answers
         peer.latest_heartbeat = max(peer.latest_heartbeat, (announce.start, announce.seq))
         peer.detector.heartbeat(ctx.now)
+        link.owes_answer |= announce.asks
         self._skew(peer, announce.wall_ms)
         link.members_digest, link.features_digest = announce.members_digest, announce.features_digest
         self.founding.on_heartbeat(link, announce)
@@ -244,6 +271,8 @@ class Heartbeats:
         self._count(peer, link, announce)
         if peer.link is not link:  # merging its member list closed the link
             return
+        if ctx.is_member(peer.node):
+            self.star.on_heartbeat(link, announce)
         for clocks in announce.buckets:
             self.gossip.on_peer_clock(peer, clocks.bucket)
         if first:
@@ -383,7 +412,7 @@ class Heartbeats:
         """
         ctx = self.ctx
         names = ctx.replica.roster().counted
-        partners = ctx.partners()
+        partners = [peer for peer in ctx.partners() if peer.link is not None and not peer.link.is_summarized]
         if not ctx.full_mesh():
             partners = ctx.sample(partners, ctx.settings.fan_out)
         known = (ctx.peers[name] for name in names if name in ctx.peers)
@@ -444,9 +473,12 @@ class Heartbeats:
         self.beat_at = ctx.now + ctx.settings.heartbeat_interval
         self.beats += 1
         self._suspect()
+        self.gossip.push_to_spokes()  # first, or they would pull what is about to be pushed
+        self.star.begin_round()
         clocks = self._clocks()
         for link in ctx.ready_links():
-            self._announce(link, clocks, whole=link.announcements % FULL_EVERY == 0)
+            self.star.count_stable(link)
+            self._announce(link, clocks, whole=link.announcements % FULL_EVERY == 0, is_regular=True)
         if ctx.is_active() and (self.beats % RELAY_EVERY == 0 or not ctx.full_mesh()):
             self._relay()
         for author in list(ctx.peers.values()):

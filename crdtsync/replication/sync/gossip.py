@@ -8,6 +8,9 @@ In larger clusters a writer pushes to `fan_out` random members. A node that has 
 senders would duplicate them. Advertisements and pulls are rate-limited, since their cost grows with the number of
 members and not with the amount of new data.
 
+A spoke hears only the members that it dials. So these push to it whatever they get, and pass its writes on to the
+others. The more spokes a node has, the longer it collects changes for them, which bounds its pushes per second.
+
 Nothing is sent twice: `Peer.believed` is the vector that a peer will have once everything in flight has arrived. A push
 that arrives before its base waits briefly in the reorder buffer, since the base is usually in flight. While much data
 is in flight to a peer, small pushes continue, and larger ones wait until half of it has arrived.
@@ -43,6 +46,7 @@ SMALL = 16 * 1024  # bytes of rows allowed per push while the data in flight is 
 TINY_WINDOW = 3  # multiple of credit_parts that may be in flight, while they total less than SMALL bytes
 LIGHT_PAIRS = 16  # pairs of a changed bucket and a peer in a light push
 LIGHT_EVENTS = 64  # events that a peer may lack in a light push
+SPOKE_PACE = 0.002  # seconds between two rounds of pushes to spokes, for each spoke but the first
 BULK_PAUSE = 0.5  # seconds without pushes to a peer that should pull instead
 
 
@@ -62,6 +66,8 @@ class Gossip:
         self.dirty: set[str] = set()  # buckets with something to push
         self.all_dirty = False  # whether the next push also covers the buckets that are created until then
         self.push_at, self.last_push = NEVER, float("-inf")
+        self.for_spokes: set[str] = set()  # buckets with something to push to the spokes
+        self.spokes_at = float("-inf")  # the earliest time for that
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
         self.parked = ReorderBuffer(ctx.settings.parked_bytes_max)
         self.news: dict[str, str] = {}  # bucket with a vector to advertise -> node that the change came from
@@ -112,17 +118,36 @@ class Gossip:
             return
         for bucket in by_priority(self.ctx.settings.bucket_priorities, dirty):
             if self.ctx.replica.has_copy(bucket):
-                self._push(bucket)
+                self._push_to_listening(bucket)
+        if self.ctx.replica.roster().spokes and not self.ctx.settings.is_spoke:
+            self.for_spokes |= dirty
+            if self.spokes_at <= self.ctx.now:
+                self.push_to_spokes()
         for peer in self.ctx.partners():
             if peer.held:
                 self.resume_deferred(peer)
 
-    def _push(self, bucket: str) -> None:
+    def push_to_spokes(self) -> None:
+        """Push the changes that have been collected for the spokes."""
+        ctx, dirty, pushes = self.ctx, self.for_spokes, self.ctx.counters["pushes"]
+        self.for_spokes = set()
+        for bucket in by_priority(ctx.settings.bucket_priorities, dirty) if ctx.is_active() else ():
+            if ctx.replica.has_copy(bucket):
+                self._push(bucket, [peer for peer in ctx.holders(bucket) if peer.is_spoke])
+        if ctx.counters["pushes"] > pushes:
+            self.spokes_at = ctx.now + SPOKE_PACE * (sum(peer.is_spoke for peer in ctx.partners()) - 1)
+
+    def _push_to_listening(self, bucket: str) -> None:
+        ctx, mesh = self.ctx, self.ctx.full_mesh()
+        peers = [peer for peer in ctx.holders(bucket) if peer.announced and not peer.is_spoke]
+        self._push(bucket, peers if mesh else ctx.sample(peers, ctx.settings.fan_out), only_own=not mesh)
+
+    def _push(self, bucket: str, peers: list[Peer], only_own: bool = False) -> None:
+        """Push a bucket to these peers. With `only_own`, one that lacks other nodes' events is left to pull."""
         ctx = self.ctx
         clock = ctx.store.buckets.clock(bucket)
         made: list[tuple[Clock, int, Part | None]] = []  # peers with the same assumed vector share one chunk
-        mesh = ctx.full_mesh()
-        for peer in ctx.holders(bucket) if mesh else self._random_holders(bucket):
+        for peer in peers:
             if not peer.announced:
                 continue
             believed = peer.believed.get(bucket, {})
@@ -130,7 +155,7 @@ class Gossip:
                 believed = peer.believed[bucket] = ctx.store.buckets.shorten(bucket, believed)
             if covers(believed, clock) or not self._may_push(peer, bucket):
                 continue
-            if not mesh and self._more_than_own(believed, clock):
+            if only_own and self._more_than_own(believed, clock):
                 self._advertise_later(bucket, ctx.store.node)
                 continue
             limit = self._push_limit(peer)
@@ -155,10 +180,6 @@ class Gossip:
         """Return whether a peer also lacks events that other nodes wrote."""
         own = self.ctx.store.identity.actor()
         return any(actor != own for actor in missing(believed, clock))
-
-    def _random_holders(self, bucket: str) -> list[Peer]:
-        ready = [peer for peer in self.ctx.holders(bucket) if peer.announced]
-        return self.ctx.sample(ready, self.ctx.settings.fan_out)
 
     def _may_push(self, peer: Peer, bucket: str) -> bool:
         window = self.ctx.settings.credit_parts * (TINY_WINDOW if peer.in_flight_bytes < SMALL else 1)
@@ -302,7 +323,9 @@ class Gossip:
         for peer in ctx.holders(bucket):
             if peer is source:
                 continue
-            if not (by_push and ctx.full_mesh()):
+            if peer.is_spoke or source.is_spoke:
+                self.local([bucket])
+            elif not (by_push and ctx.full_mesh()):
                 self._advertise_later(bucket, source.node)
             elif peer.unsure_until > ctx.now:
                 self.local([bucket])
@@ -325,7 +348,7 @@ class Gossip:
             clock = self.ctx.store.buckets.clock(bucket)
             unaware = [
                 peer for peer in self.ctx.holders(bucket)
-                if peer.node != source and not covers(peer.clock.get(bucket, {}), clock)
+                if peer.node != source and not peer.is_spoke and not covers(peer.clock.get(bucket, {}), clock)
             ]  # fmt: skip
             for peer in self.ctx.sample(unaware, self.ctx.settings.fan_out):
                 if peer.link is not None:
@@ -334,7 +357,8 @@ class Gossip:
     # -- pulling
     def _pace(self) -> float:
         ctx = self.ctx
-        return 0.0 if ctx.full_mesh() else PACE * ctx.settings.pull_interval * min(1, ctx.members_counted() / PACED)
+        listening = len(ctx.replica.roster().listening)
+        return 0.0 if ctx.full_mesh() else PACE * ctx.settings.pull_interval * min(1, listening / PACED)
 
     def _grace(self) -> float:
         return self.ctx.jitter(GRACE_MESH if self.ctx.full_mesh() else GRACE_FAN_OUT)
@@ -446,6 +470,7 @@ class Gossip:
     def reset(self) -> None:
         """Discard all pending work, because this node is beginning a bootstrap."""
         self.dirty.clear()
+        self.for_spokes.clear()
         self.behind.clear()
         self.parked.clear()
         self.news.clear()
@@ -453,7 +478,8 @@ class Gossip:
 
     # -- timers
     def due(self) -> float:
-        return min(self.push_at, self.advertise_at, self.pull_at, self._pulls_due() if self.behind else NEVER)
+        push_at = min(self.push_at, self.spokes_at) if self.for_spokes else self.push_at
+        return min(push_at, self.advertise_at, self.pull_at, self._pulls_due() if self.behind else NEVER)
 
     def _pulls_due(self) -> float:
         """Return the time of the next pull, ignoring peers at their limit until one of their transfers ends."""
@@ -467,6 +493,8 @@ class Gossip:
             self._anti_entropy()  # first, so that what it finds is pushed and pulled in this tick
         if self.push_at <= now:
             self.flush()
+        if self.for_spokes and self.spokes_at <= now:
+            self.push_to_spokes()
         if self.advertise_at <= now:
             self._advertise()
         if self.behind:

@@ -280,21 +280,23 @@ class Bye(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., epoch: _Optional[int] = ..., start: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ...) -> None: ...
 
 class BucketClocks(_message.Message):
-    __slots__ = ("bucket", "clock", "synced", "whole", "leased")
+    __slots__ = ("bucket", "clock", "synced", "whole", "leased", "stable")
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     SYNCED_FIELD_NUMBER: _ClassVar[int]
     WHOLE_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
+    STABLE_FIELD_NUMBER: _ClassVar[int]
     bucket: str
     clock: Clock
     synced: Clock
     whole: bool
     leased: Clock
-    def __init__(self, bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., synced: _Optional[_Union[Clock, _Mapping]] = ..., whole: bool = ..., leased: _Optional[_Union[Clock, _Mapping]] = ...) -> None: ...
+    stable: Clock
+    def __init__(self, bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., synced: _Optional[_Union[Clock, _Mapping]] = ..., whole: bool = ..., leased: _Optional[_Union[Clock, _Mapping]] = ..., stable: _Optional[_Union[Clock, _Mapping]] = ...) -> None: ...
 
 class Announce(_message.Message):
-    __slots__ = ("node", "start", "actor", "wall_ms", "seq", "answers", "members", "buckets", "members_digest", "features_digest", "founding", "drops")
+    __slots__ = ("node", "start", "actor", "wall_ms", "seq", "answers", "members", "buckets", "members_digest", "features_digest", "founding", "reach", "passed_ms", "asks", "drops")
     NODE_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     ACTOR_FIELD_NUMBER: _ClassVar[int]
@@ -306,6 +308,9 @@ class Announce(_message.Message):
     MEMBERS_DIGEST_FIELD_NUMBER: _ClassVar[int]
     FEATURES_DIGEST_FIELD_NUMBER: _ClassVar[int]
     FOUNDING_FIELD_NUMBER: _ClassVar[int]
+    REACH_FIELD_NUMBER: _ClassVar[int]
+    PASSED_MS_FIELD_NUMBER: _ClassVar[int]
+    ASKS_FIELD_NUMBER: _ClassVar[int]
     DROPS_FIELD_NUMBER: _ClassVar[int]
     node: str
     start: int
@@ -318,8 +323,11 @@ class Announce(_message.Message):
     members_digest: int
     features_digest: int
     founding: FoundingState
+    reach: bytes
+    passed_ms: int
+    asks: bool
     drops: int
-    def __init__(self, node: _Optional[str] = ..., start: _Optional[int] = ..., actor: _Optional[int] = ..., wall_ms: _Optional[int] = ..., seq: _Optional[int] = ..., answers: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., buckets: _Optional[_Iterable[_Union[BucketClocks, _Mapping]]] = ..., members_digest: _Optional[int] = ..., features_digest: _Optional[int] = ..., founding: _Optional[_Union[FoundingState, _Mapping]] = ..., drops: _Optional[int] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., start: _Optional[int] = ..., actor: _Optional[int] = ..., wall_ms: _Optional[int] = ..., seq: _Optional[int] = ..., answers: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., buckets: _Optional[_Iterable[_Union[BucketClocks, _Mapping]]] = ..., members_digest: _Optional[int] = ..., features_digest: _Optional[int] = ..., founding: _Optional[_Union[FoundingState, _Mapping]] = ..., reach: _Optional[bytes] = ..., passed_ms: _Optional[int] = ..., asks: bool = ..., drops: _Optional[int] = ...) -> None: ...
 
 class FoundingState(_message.Message):
     __slots__ = ("expect", "proposal", "candidate", "vote", "withdrawn")
