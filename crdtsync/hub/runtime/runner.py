@@ -114,6 +114,7 @@ class Hub:
         file = (added.with_additions if config.partition is None else layout.with_stored_namings)(config, store)
         config = file if file.partition is not None else layout.main_part(file)
         self.node, self.config, self.pipeline = node, file, Pipeline(node, config, spans_for(config, node.name))
+        self.pipeline.state.hub_node = node.name if config.partition is None else ""
         self.context = WorkerContext(config, self.pipeline.state, self.pipeline.stats)
         self.partitions: PartitionHost | None = None  # runs those of the file's partitions that this node holds
         self._adopt()

@@ -217,6 +217,7 @@ class State:
         self.rows = Rows(self.bucket, self.clock)
         self.logs = Rows(self.node.bucket(self.log_name), self.clock)
         self.shared_objects: dict[str, dict[str, Any]] = {}  # by system, in memory only; see `Notes.shared`
+        self.hub_node = ""  # the node's name, if this is the state of a running main hub; see `config/reach.py`
 
     @property
     def writer(self) -> str:

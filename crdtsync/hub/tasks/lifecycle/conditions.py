@@ -97,6 +97,13 @@ ID_RANGES = _define(
     15 * MINUTE,
     Phase.PREPARING,
 )
+DESCRIPTION = _define(
+    "description",
+    "The node of {subject} has not sent its present tables yet.",
+    Awaited.SYSTEM,
+    15 * MINUTE,
+    Phase.PREPARING,
+)
 TABLES = _define(
     "tables", "The hub is checking or creating the tables of {subject}.", Awaited.SYSTEM, HOUR, Phase.PREPARING
 )

@@ -1,0 +1,18 @@
+"""Decides which systems a process may connect to.  Only the nodes that a system lists speak to it."""
+
+from __future__ import annotations
+
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store.state import State
+
+
+def reaches(config: HubConfig, system: str, store: State | None) -> bool:
+    """Return whether this process may connect to a system.  A command is on no node, so `nodes` does not limit it."""
+    spec, node = config.whole.systems[system], store.hub_node if store else ""
+    return not (node and spec.nodes) or node in spec.nodes
+
+
+def always_reaches(config: HubConfig, system: str, other: str) -> bool:
+    """Return whether every node that may run `system` reaches `other` too."""
+    ours, theirs = (config.whole.systems[name].nodes for name in (system, other))
+    return not theirs or (bool(ours) and set(ours) <= set(theirs))
