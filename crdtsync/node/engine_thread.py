@@ -17,7 +17,8 @@ import queue
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast, runtime_checkable
 
 from crdtsync.errors import Closed, CrdtsyncError, WaitTimeout
@@ -110,6 +111,8 @@ class EngineLoop:
         self._paused: set[int] = set()
         self._links = threading.Lock()  # guards the two fields above
         self._turn = threading.Lock()  # held by the thread that runs the engine
+        self._next_turn = threading.Lock()  # held while waiting for `_turn`, so that its holder cannot retake it first
+        self._holder = 0  # the thread that is within `held`
         self._shortcut: Shortcut | None = None
         self._light = False  # whether the last push was light, so that the next one probably is
         self._finishing = False  # whether `_finish_steps` is about to run
@@ -164,13 +167,32 @@ class EngineLoop:
             else:
                 self._inbox.put((self._local,))
 
+    @contextmanager
+    def held(self) -> Iterator[None]:
+        """Keep the engine between two events. This is reentrant, and a waiting engine gets a round between holds."""
+        if self._holder == threading.get_ident():
+            yield
+            return
+        self._await_turn()
+        try:
+            self._holder = threading.get_ident()
+            yield
+        finally:
+            self._holder = 0
+            self._turn.release()
+            self._inbox.put((self._wake,))  # for the effects of the holder's calls, and for `_finish_steps`
+
+    def _await_turn(self) -> None:
+        with self._next_turn:
+            self._turn.acquire()
+
     def call(self, run: Callable[[float, int], T], timeout: float | None = None) -> T:
         """Run `run(now, wall_ms)` on the engine thread, between two events, and return its result.
 
         Raises Closed, and WaitTimeout after `timeout` seconds. After a timeout or an interrupt, a call that has not
         started never will. One that has started continues, and the WaitTimeout says so.
         """
-        if threading.current_thread() is self._thread:
+        if threading.current_thread() is self._thread or self._holder == threading.get_ident():
             return run(self._monotonic(), self._now_ms())
         pending = PendingCall(run)
         if self._stopping:
@@ -352,24 +374,27 @@ class EngineLoop:
             event = self._inbox.get(timeout=None if wakeup is None else max(0.0, wakeup - self._monotonic()))
         except queue.Empty:
             event = ()
-        self._take_turn(event, wakeup)
+        self._await_turn()
+        try:
+            self._take_turn(event, wakeup)
+        finally:
+            self._turn.release()
 
     def _take_turn(self, event: tuple[Any, ...], wakeup: float | None) -> None:
         """Handle the event, if there is one, and those behind it. Tick if that is due, and apply the effects."""
-        with self._turn:
-            self._wakeup = IMMEDIATELY  # if this round fails, the next one ticks immediately
-            try:
-                if event:
-                    self._handle_events(event)
-                    wakeup = self._engine.next_wakeup()
-                if wakeup is not None and self._monotonic() >= wakeup:
-                    self._kicked = False  # before the tick, whose push may miss later writes
-                    self._engine.tick(self._monotonic(), self._now_ms())
-                    wakeup = self._engine.next_wakeup()
-                self._wakeup = wakeup
-            finally:  # effects produced before an error are still applied
-                left_over, self._left_over = self._left_over, []
-                self._driver.apply(left_over + self._engine.take_effects())
+        self._wakeup = IMMEDIATELY  # if this round fails, the next one ticks immediately
+        try:
+            if event:
+                self._handle_events(event)
+                wakeup = self._engine.next_wakeup()
+            if wakeup is not None and self._monotonic() >= wakeup:
+                self._kicked = False  # before the tick, whose push may miss later writes
+                self._engine.tick(self._monotonic(), self._now_ms())
+                wakeup = self._engine.next_wakeup()
+            self._wakeup = wakeup
+        finally:  # effects produced before an error are still applied
+            left_over, self._left_over = self._left_over, []
+            self._driver.apply(left_over + self._engine.take_effects())
 
     def _handle_events(self, event: tuple[Any, ...]) -> None:
         """Handle an event and those queued behind it."""

@@ -278,6 +278,11 @@ class Network:
         """Run `run(now, wall_ms)` on the engine's thread and return its result."""
         return self._call(lambda engine, now, wall: run(now, wall), timeout)
 
+    def held(self) -> AbstractContextManager[None]:
+        """Keep the engine still, as `Node.hold_replication` describes."""
+        self._store.core.check_not_reentrant()  # as in `_call`
+        return self._loop.held() if self._networked else nullcontext()
+
     def transport_stats(self) -> dict[str, Any]:
         """Return the transport's statistics. Never blocks."""
         return self._transport.stats()

@@ -488,6 +488,13 @@ class Node(TypedAccessors, BulkCalls):
 
     # -- membership
 
+    def hold_replication(self) -> AbstractContextManager[None]:
+        """Return a context in which no peer's change arrives. Its writes to one bucket reach each peer together.
+
+        Holds nest. Keep them well under `heartbeat_interval`, and neither wait for a peer nor close the node in one.
+        """
+        return self._net().held()
+
     def members(self) -> dict[str, dict[str, Any]]:
         """Return the cluster's members as known to this node: {node name: {state, epoch, address}}.
 

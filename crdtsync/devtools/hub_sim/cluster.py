@@ -9,6 +9,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self
 
+from msgspec.structs import replace
+
 from crdtsync.backup.chain import Chain
 from crdtsync.backup.restorer import assign_cluster, load_chain
 from crdtsync.config import make_config
@@ -27,14 +29,21 @@ class SimulatedCluster:
     """Nodes with the given names, which have all joined on return.  A context manager that closes them.
 
     `skews` has the error of each machine's time of day in seconds.  `settings` are those of `crdtsync.open`.
+    The `spokes` open no port, and dial all the nodes that do.
     """
 
     def __init__(
-        self, time: VirtualTime, names: Sequence[str], *, skews: Mapping[str, float] | None = None, **settings: Any
+        self,
+        time: VirtualTime,
+        names: Sequence[str],
+        *,
+        skews: Mapping[str, float] | None = None,
+        spokes: Iterable[str] = (),
+        **settings: Any,
     ) -> None:
         self.time, self.names = time, list(names)
         self.delay = 0.001  # s that a message takes from one node to another
-        self._skews, self._settings = skews or {}, settings
+        self._skews, self._settings, self._spokes = skews or {}, settings, set(spokes)
         self._addresses = {name: f"127.0.0.1:{port}" for port, name in enumerate(names, 1)}  # in memory only
         self._disks = {name: SimulatedDisk() for name in names}
         self._nodes: dict[str, Node] = {}  # those that are up
@@ -69,7 +78,7 @@ class SimulatedCluster:
             name,
             skew=self._skews.get(name, 0),
             disk=self._disks[name],
-            transport=lambda config: MemoryTransport(config, self._network),
+            transport=lambda config: MemoryTransport(replace(config, listen=self._addresses[name]), self._network),
             **self._settings | self._network_settings(name),
         )
         return node
@@ -77,8 +86,10 @@ class SimulatedCluster:
     def _network_settings(self, name: str) -> dict[str, Any]:
         if len(self.names) == 1:
             return {}
-        seeds = [] if name == self._founder else [self._addresses[other] for other in self.names if other != name]
-        return {"listen": self._addresses[name], "join": seeds}
+        seeds = [self._addresses[other] for other in self.names if other != name and other not in self._spokes]
+        if name in self._spokes:
+            return {"join": seeds}
+        return {"listen": self._addresses[name], "join": [] if name == self._founder else seeds}
 
     def stop(self, name: str) -> None:
         """Close the node in good order.  Time passes while it pushes its last writes."""

@@ -161,7 +161,12 @@ class SteppedEngine(EngineLoop):
     def _steps(self) -> Steps[None]:
         inbox = self._inbox
         while True:
-            self._take_turn(() if inbox.empty() else inbox.get(), self._wakeup)
+            if self._holder:  # the end of the hold fills the inbox
+                inbox.filled.clear()
+                yield Wait(inbox.filled, LONG)
+                continue
+            with self._turn:
+                self._take_turn(() if inbox.empty() else inbox.get(), self._wakeup)
             if inbox.empty():
                 inbox.filled.clear()
             yield Wait(inbox.filled, LONG if self._wakeup is None else self._wakeup - self._monotonic())
