@@ -414,6 +414,12 @@ class RefusedRole(Denied):
     hint = "Use a certificate from `crdtsync tls client NAME --operator`, or the node's Unix socket on its own machine."
 
 
+class Revoked(Denied):
+    """The certificate is that of a node which was removed from the cluster."""
+
+    hint = "To join again, the node needs a new certificate. A site gets one with `crdtsync hub invite`."
+
+
 class Insufficient(EnvironmentFault):
     """A bounded counter holds less than the requested amount."""
 

@@ -85,6 +85,11 @@ class AdminClient:
         """Permanently remove a member from the cluster."""
         self._call("Evict", pb.EvictRequest(node=node, force=force), pb.EvictResponse, VOTE_TIMEOUT + BUSY_TIMEOUT)
 
+    def revoke(self, node: str) -> bool:
+        """Evict a node without a vote, and return whether its certificates have been revoked too."""
+        request = pb.EvictRequest(node=node, force=True, revoke=True)
+        return self._call("Evict", request, pb.EvictResponse, VOTE_TIMEOUT + BUSY_TIMEOUT).revoked
+
     def change_buckets(self, add: Sequence[str], drop: Sequence[str], force: bool) -> list[str]:
         """Start a change of the buckets that the node holds, and return its new patterns."""
         request = pb.ChangeBucketsRequest(add=add, drop=drop, force=force)

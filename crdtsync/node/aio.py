@@ -70,6 +70,8 @@ class BlockingNode(Protocol):
 
     def evict(self, name: str, *, force: bool) -> None: ...
 
+    def revoke(self, name: str) -> None: ...
+
     def bucket(self, name: str) -> Bucket: ...
 
     def batch(self, *, sync: bool, request_id: str | None) -> BatchScope: ...
@@ -130,6 +132,10 @@ class AioNode:
     async def evict(self, name: str, *, force: bool = False) -> None:
         """Async variant of Node.evict."""
         await to_thread(self._node.evict, name, force=force)
+
+    async def revoke(self, name: str) -> None:
+        """Async variant of Node.revoke."""
+        await to_thread(self._node.revoke, name)
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> AioBatch:
         """Variant of Node.batch for `async with`. It waits for the disk without blocking the event loop."""

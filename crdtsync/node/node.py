@@ -18,6 +18,8 @@ from crdtsync.handles import Item, TypedAccessors
 from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import BulkCalls
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo
+from crdtsync.membership.records import counted
+from crdtsync.membership.workers import is_worker
 from crdtsync.node.backups import Backups
 from crdtsync.node.bucket import Bucket
 from crdtsync.node.calls import Answering, Handler
@@ -34,6 +36,7 @@ from crdtsync.node.queries import Queries
 from crdtsync.node.reaper import Reaper
 from crdtsync.node.rescue import Rescue
 from crdtsync.node.resources import load_tls, named, open_store
+from crdtsync.node.revoked import RevokedList
 from crdtsync.node.status import status
 from crdtsync.node.watcher import W, Watcher, start_watcher
 from crdtsync.query.live import Live
@@ -109,6 +112,9 @@ class Node(TypedAccessors, BulkCalls):
         self._buckets: dict[str, Bucket] = {}
         self._default = self.bucket(DEFAULT_BUCKET)
         self._object = self._default._object
+        self._revoked = RevokedList(self._store, Bucket(self.local, keys.POLICY_BUCKET, self.queries))
+        if self.tls is not None:
+            self.tls.revocations.times = self._revoked.times
         self._network: Network | None = None
         alarm = self.local.alarm
         jobs: list[Job] = [] if config.is_edge else [Reaper(self.local, alarm), self.local.escrow]
@@ -535,6 +541,21 @@ class Node(TypedAccessors, BulkCalls):
         the votes do not arrive within seconds, MembershipMisuse for an unknown node or this one, and WaitTimeout.
         """
         self._net().evict(name, force)
+
+    def revoke(self, name: str) -> None:
+        """Have every member refuse the certificates that a node has got so far, and evict it without a vote.
+
+        The node need not be a member any more. With a new certificate it can join again. Without TLS it is only
+        evicted. Raises MembershipMisuse for this node or a worker, and on an edge node.
+        """
+        keys.check_name(name, "A node name", keys.BUCKET_MAX)
+        if name == self.name or is_worker(name) or is_worker(self.name) or self.config.is_edge:
+            hint = "Ask a member to revoke another node. A worker goes with its node."
+            raise self.local.refused(MembershipMisuse(f"{self.name} cannot revoke {name!r}.", hint=hint))
+        if self.tls is not None:
+            self._revoked.add(name)  # first, since an evicted node joins again at once
+        if name in counted(self._store.identity.members()):
+            self.evict(name, force=True)
 
     @property
     def rescue(self) -> Rescue:

@@ -24,6 +24,7 @@ from crdtsync.redis.poller import Poller
 from crdtsync.redis.session import Session, Shared
 from crdtsync.redis.tls import Tls
 from crdtsync.security.identity import identity_in
+from crdtsync.security.revocations import NodeCertificate
 from crdtsync.support.epoll import READABLE, WRITABLE
 
 log = logging.getLogger("crdtsync.redis")
@@ -37,6 +38,7 @@ class Host(Protocol):
     tls: ssl.SSLContext | None
     poller: Poller
     ready: dict[Connection, None]  # the next round serves their sessions, and then calls their `flush`
+    of_nodes: dict[Connection, NodeCertificate]  # each round looks whether these have been revoked
 
     def forget(self, connection: Connection) -> None: ...
 
@@ -148,6 +150,8 @@ class Connection:
             identity=identity_in(certificate), address=session.address
         )
         session.certified, session.certified_until = session.who, ssl.cert_time_to_seconds(certificate["notAfter"])
+        if (of_node := NodeCertificate.of_details(certificate)) is not None:
+            self._host.of_nodes[self] = of_node
 
     def _fail_tls(self, error: Exception) -> None:
         log.info("TLS with the Redis client at %s failed: %r", self.session.address, error)
@@ -285,6 +289,12 @@ class Connection:
             with suppress(OSError):  # the client has just reset the connection
                 self._socket.shutdown(socket.SHUT_WR)
             self._poller.call_later(self, LINGER_SECONDS, self._lose)
+
+    def refuse(self, error: CrdtsyncError) -> None:
+        """Close after sending an error, and run no more requests."""
+        self.session.shared.node.local.refused(error)
+        self.session.replies.clear()
+        self._end(replies.error(error.message))
 
     def drop(self, reason: str) -> None:
         """Close at once, because of a limit."""

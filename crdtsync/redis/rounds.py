@@ -10,7 +10,7 @@ from contextlib import suppress
 from operator import attrgetter
 
 from crdtsync.config import KIB
-from crdtsync.errors import ServerBusy
+from crdtsync.errors import Revoked, ServerBusy
 from crdtsync.redis import replies
 from crdtsync.redis.acceptor import Acceptor
 from crdtsync.redis.connection import Connection
@@ -18,6 +18,7 @@ from crdtsync.redis.executor import Executor
 from crdtsync.redis.limits import BUFFERED_BYTES_MAX, CONNECTIONS_MAX
 from crdtsync.redis.poller import Poller
 from crdtsync.redis.session import Shared
+from crdtsync.security.revocations import NodeCertificate
 from crdtsync.transport.descriptors import connection_limit
 
 log = logging.getLogger("crdtsync.redis")
@@ -30,6 +31,7 @@ class Rounds:
     def __init__(self, shared: Shared, tls: ssl.SSLContext | None, listening: socket.socket) -> None:
         self.shared, self.tls, self.poller = shared, tls, Poller()
         self.ready: dict[Connection, None] = {}
+        self.of_nodes: dict[Connection, NodeCertificate] = {}
         self._acceptor, self._is_stopped = Acceptor(listening, self.poller, self._admit), False
         shared.open(self.poller)
         self._executor = Executor(shared)
@@ -42,6 +44,8 @@ class Rounds:
         try:
             while not self._is_stopped:
                 self.poller.poll(waits=not self.ready)
+                if self.of_nodes:
+                    self._refuse_revoked()
                 ready = list(self.ready)
                 self.ready.clear()
                 for group in _groups(ready):
@@ -55,6 +59,14 @@ class Rounds:
 
     def _note_stop(self) -> None:
         self._is_stopped = True
+
+    def _refuse_revoked(self) -> None:
+        if (tls := self.shared.node.tls) is None or not tls.revocations.times():
+            return
+        for connection, certificate in list(self.of_nodes.items()):
+            if reason := tls.revocations.refusal(certificate):
+                del self.of_nodes[connection]
+                connection.refuse(Revoked(reason))
 
     def _serve(self, group: list[Connection]) -> None:
         try:
@@ -102,6 +114,7 @@ class Rounds:
 
     def forget(self, connection: Connection) -> None:
         self._connections.pop(connection, None)
+        self.of_nodes.pop(connection, None)
         self.shared.sessions.discard(connection.session)
 
     def note_buffered(self, change: int) -> None:

@@ -4,7 +4,8 @@
     identity           Identity(role, name) and the certificate names that encode it
     credentials        gRPC server and channel credentials, and `caller(context)`; imports gRPC
     hello              the choice between the host name and the node's fixed name in a TLS hello
-    validity           parses a certificate's expiry, to check resumed sessions
+    validity           parses a certificate's dates, to check resumed sessions and revocations
+    revocations        decides whether the certificate of a removed node is refused
     failed_handshakes  counts failed handshakes between nodes, which gRPC does not report
     diagnosis          `diagnose`: finds the cause when gRPC only reports UNAVAILABLE
     keypair            loads one set of files and validates it, with in-memory handshakes from `selftest`

@@ -10,8 +10,9 @@ import grpc
 
 from crdtsync.errors import BadIdentity, RefusedRole
 from crdtsync.security.files import TlsFiles
-from crdtsync.security.identity import EDGE, Identity, identity_of
+from crdtsync.security.identity import EDGE, NODE, Identity, identity_of
 from crdtsync.security.keypair import Material
+from crdtsync.security.revocations import NodeCertificate
 from crdtsync.security.validity import not_after
 
 
@@ -80,3 +81,11 @@ def caller(context: Any, *, edges: bool = False) -> Identity:
         text = f"The certificate of {identity} is valid only for replication."
         raise RefusedRole(text, hint="Use a certificate from `crdtsync tls client NAME`.")
     return identity
+
+
+def node_certificate(context: Any) -> NodeCertificate | None:
+    """Return the certificate of an RPC's caller, or None unless it has a node's. Raises BadIdentity."""
+    if not (pems := context.auth_context().get("x509_pem_cert")):
+        return None
+    identity = caller(context, edges=True)
+    return NodeCertificate.of_pem(identity.name, pems[0]) if identity.role == NODE else None

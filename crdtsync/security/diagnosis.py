@@ -1,6 +1,6 @@
 """Finds out why a connection fails. gRPC reports UNAVAILABLE for every cause, so this module probes the address.
 
-A probe uses a few short connections and a few kilobytes, and has a deadline. It sends no application data. Its result
+A probe uses a few short connections and a few kilobytes, and has a deadline. It sends no application data. A diagnosis
 is only used in messages, never to decide whom to trust.
 """
 
@@ -91,6 +91,12 @@ def diagnose(
         text = f"{address} answers only to its host name, which its certificate lacks."
         return Diagnosis("wrong_name", text, f"Issue it again with `crdtsync tls node NAME --host {host}`.")
     return first
+
+
+def certificate_at(address: str, material: Material, hello: str, proxy: str, timeout: float) -> dict[str, Any]:
+    """Return the verified certificate of a server, which gRPC does not show to its client. Blocks. Raises OSError."""
+    probe = Probe(address, hello, hello, parse_proxy(proxy) if proxy else None, time.monotonic() + timeout)
+    return probe.verified_certificate(material)
 
 
 class TlsConnection:
@@ -211,11 +217,15 @@ class Probe:
             except ssl.SSLError as error:
                 return connection.certificate, error
 
+    def verified_certificate(self, material: Material) -> dict[str, Any]:
+        """Return the peer's certificate. Raises OSError, also if our CA has not signed it."""
+        with self._connect() as connection:
+            return TlsConnection(material.verifying, connection, self.hello).details
+
     def _verify_peer(self, material: Material, peer_der: bytes) -> Diagnosis | None:
         """Verify the peer's certificate. Return the problem, or None if there is none."""
         try:
-            with self._connect() as connection:
-                details = TlsConnection(material.verifying, connection, self.hello).details
+            details = self.verified_certificate(material)
         except ssl.SSLCertVerificationError as error:
             code = _VERIFY_CODES.get(error.verify_code, "odd")
             certificate, problem = self._describe_untrusted(peer_der), describe_distrust(error, "our tls_ca")

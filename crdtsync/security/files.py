@@ -19,10 +19,11 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.config import TLS_FILES, Config, ConnectConfig
-from crdtsync.errors import CertificateError
+from crdtsync.errors import CertificateError, Revoked
 from crdtsync.security.identity import EDGE, Identity
 from crdtsync.security.keypair import Material, Paths, load
 from crdtsync.security.rejections import Rejections
+from crdtsync.security.revocations import NodeCertificate, Revocations
 
 log = logging.getLogger("crdtsync.security")
 DAY = 86_400.0  # seconds
@@ -44,7 +45,8 @@ class TlsFiles:
         poll checks them again. Each handshake verifies the dates regardless.
         """
         self.paths, self.counters = paths, Counter[str]()
-        self.rejections = Rejections()
+        self.rejections, self.revocations = Rejections(), Revocations()
+        self._refused = (b"", "")  # a certificate of ours that a peer has called revoked, and its words
         self._interval = interval
         self._lock = threading.Lock()  # serializes polls
         self._listeners: list[Callable[[], None]] = []
@@ -178,6 +180,18 @@ class TlsFiles:
             self.counters["tls_key_readable_by_others"] += 1
             log.warning("tls_key: %r is world-readable. Restrict it with chmod 600.", self.paths.tls_key)
 
+    # -- revocation
+    def note_revoked(self, material: Material, reason: str) -> None:
+        """Record that a verified peer has refused these files as revoked. The list itself no longer reaches us."""
+        if self._refused[0] != material.cert:
+            log.error("This node is refused by its peers. %s %s", reason, Revoked.hint)
+        self._refused = (material.cert, reason)
+
+    def revoked(self) -> str:
+        """Return why this node's own certificate is known to be revoked, or ""."""
+        (refused, reason), cert = self._refused, self._material.cert
+        return reason if refused == cert else self.revocations.refusal(NodeCertificate.of_pem(self.identity.name, cert))
+
     # -- expiry
     def days_left(self) -> float:
         """Return the days until the certificate or its CA expires. Negative after expiry."""
@@ -187,6 +201,8 @@ class TlsFiles:
         """Return why these files isolate the node, or "". `linked`: the node has a link to a peer. Never blocks."""
         if self.days_left() <= 0:
             return f"The node's certificate or its CA expired at {self._expiry()}."
+        if self._refused[0] == self._material.cert:
+            return self._refused[1]
         return "" if linked else self.rejections.reason()
 
     def _warn_of_expiry(self) -> None:

@@ -15,6 +15,7 @@ from crdtsync.config import check_edge_role
 from crdtsync.errors import CertificateError
 from crdtsync.membership.workers import is_worker
 from crdtsync.security.identity import ANY_NODE, EDGE, NAME_BYTES, NODE, Identity, parse_uri, server_name
+from crdtsync.security.validity import BACKDATED
 from crdtsync.security.x509 import (
     CertificateIssuerPrivateKeyTypes,
     ExtendedKeyUsageOID,
@@ -26,7 +27,6 @@ from crdtsync.security.x509 import (
     x509,
 )
 
-BACKDATED = dt.timedelta(hours=1)  # lets machines with a slow clock accept a new certificate immediately
 COMMON_NAME_MAX = 64  # characters, per X.520
 MALFORMED_ERRORS = (x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
 

@@ -1,11 +1,12 @@
-"""Parses a certificate's expiry from DER. `ssl` exposes it only for CAs and for the peer of its own handshake."""
+"""Parses a certificate's dates from DER. `ssl` exposes them only for CAs and for the peer of its own handshake."""
 
 from __future__ import annotations
 
+import base64
 import datetime as dt
-import ssl
 from functools import lru_cache
 
+BACKDATED = dt.timedelta(hours=1)  # lets machines with a slow clock accept a new certificate immediately
 VERSION, UTC_TIME = 0xA0, 0x17  # DER tags of the optional version field and of a time with a two-digit year
 LONG = 0x80  # DER long form: the low bits give the size of the length field
 
@@ -13,14 +14,30 @@ LONG = 0x80  # DER long form: the low bits give the size of the length field
 @lru_cache(maxsize=256)
 def not_after(pem: bytes) -> float:
     """Return the expiry in seconds since the epoch (RFC 5280, 4.1). A handshake must have validated `pem`."""
-    der = ssl.PEM_cert_to_DER_cert(pem.decode("ascii"))
+    der, start, _ = _validity(pem)
+    return _time(der, element(der, start)[2])
+
+
+@lru_cache(maxsize=256)
+def start_and_subject(pem: bytes) -> tuple[float, bytes]:
+    """Return the time from which a validated certificate is valid, and its subject in DER."""
+    der, start, subject = _validity(pem)
+    return _time(der, start), der[subject : element(der, subject)[2]]
+
+
+def _validity(pem: bytes) -> tuple[bytes, int, int]:
+    """Return the first certificate in DER, and the offsets at which its two dates begin and end."""
+    der = base64.b64decode(pem.partition(b"CERTIFICATE-----")[2].partition(b"-----")[0])
     _, certificate, _ = element(der, 0)
     _, at, _ = element(der, certificate)
     before = 4 if der[at] == VERSION else 3  # version, serial number, signature's algorithm, issuer
     for _ in range(before):
         _, _, at = element(der, at)
-    _, validity, _ = element(der, at)
-    _, _, at = element(der, validity)
+    _, begin, end = element(der, at)
+    return der, begin, end
+
+
+def _time(der: bytes, at: int) -> float:
     tag, begin, end = element(der, at)
     text = der[begin:end].decode("ascii")
     if tag == UTC_TIME:

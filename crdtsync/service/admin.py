@@ -141,10 +141,11 @@ class Admin:
         request = read(pb.EvictRequest, data)
         if not request.node:
             raise BadRequest("node is not set.")
-        evicting = self._workers.run_admin(lambda: self._node.evict(request.node, force=request.force))
+        evict = self._node.revoke if request.revoke else partial(self._node.evict, force=request.force)
+        evicting = self._workers.run_admin(evict, request.node)
         with self._gate.recording(context, "cluster.evict", request.node):
             await self._calls.run_detached("Admin.Evict", evicting)
-        return pb.EvictResponse().SerializeToString()
+        return pb.EvictResponse(revoked=request.revoke and self._node.tls is not None).SerializeToString()
 
     async def change_buckets(self, data: bytes, context: Any) -> bytes:
         """Start a change of the buckets that this node holds."""

@@ -27,7 +27,7 @@ from crdtsync.access import (
 )
 from crdtsync.access.policy import EVERYTHING
 from crdtsync.errors import StartingOver
-from crdtsync.security.credentials import caller
+from crdtsync.security.credentials import caller, node_certificate
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
@@ -81,6 +81,7 @@ class Gate:
     def __init__(self, node: Node) -> None:
         self.guard = guard_of(node)
         self._registry = self.guard.registry
+        self._revocations = None if node.tls is None else node.tls.revocations
 
     def admit(self, method: str, context: Any) -> bool:
         """Raise Denied unless the caller may use the method. Return False if access control is off."""
@@ -95,7 +96,9 @@ class Gate:
         return True
 
     def caller(self, context: Any) -> Principal | None:
-        """Return the caller, or None while access control is off. Raises Unauthenticated or BadIdentity."""
+        """Return the caller, or None while access control is off. Raises Unauthenticated, BadIdentity, Revoked."""
+        if self._revocations is not None and self._revocations.times():
+            self._revocations.check(node_certificate(context))
         return self.identify(context) if self._registry.policy.enabled else None
 
     def identify(self, context: Any) -> Principal:

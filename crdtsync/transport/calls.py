@@ -17,7 +17,15 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from crdtsync.config import Config
-from crdtsync.errors import BadIdentity, CrdtsyncError, DeadlineExceeded, Denied, Unreachable, UnsupportedByMember
+from crdtsync.errors import (
+    BadIdentity,
+    CrdtsyncError,
+    DeadlineExceeded,
+    Denied,
+    Revoked,
+    Unreachable,
+    UnsupportedByMember,
+)
 from crdtsync.security.hello import is_handshake_failure
 from crdtsync.transport.addresses import dial_target
 from crdtsync.transport.base import BaseTransport, Call, Reply
@@ -141,7 +149,7 @@ class Callee:
         try:
             certificate, edge_role = self._tls.caller(context, first=self._is_new(context.peer()))
             request = pb.CallRequest.FromString(data)
-        except BadIdentity as error:
+        except (BadIdentity, Revoked) as error:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, ascii_text(error.message))
             raise
         except DecodeError:

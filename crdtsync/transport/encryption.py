@@ -22,12 +22,13 @@ import grpc.aio
 
 from crdtsync.config import Config, is_loopback, split_address
 from crdtsync.errors import BadIdentity
-from crdtsync.security.credentials import ServerCredentials, caller, channel_credentials, name_options
-from crdtsync.security.diagnosis import TIMEOUT, Diagnosis, diagnose
+from crdtsync.security.credentials import ServerCredentials, caller, channel_credentials, name_options, node_certificate
+from crdtsync.security.diagnosis import TIMEOUT, Diagnosis, certificate_at, diagnose
 from crdtsync.security.failed_handshakes import FailedHandshakes
 from crdtsync.security.files import DATES_HINT, TlsFiles
 from crdtsync.security.hello import host_name
 from crdtsync.security.identity import ANY_NODE, EDGE, NODE, server_name
+from crdtsync.security.revocations import NodeCertificate
 from crdtsync.support.threads import run_in_thread
 
 aio: Any = grpc.aio
@@ -99,7 +100,8 @@ class Encryption:
     def caller(self, context: Any, *, first: bool = True) -> tuple[str, str | None]:
         """Return the calling node's name and edge role, or ("", None) without TLS. A member has the role None.
 
-        `first` says whether this is the first call on its connection. Raises BadIdentity if the caller is not a node.
+        `first` says whether this is the first call on its connection. Raises BadIdentity if the caller is not a node,
+        and Revoked.
         """
         if self.files is None:
             return "", None
@@ -108,7 +110,12 @@ class Encryption:
         identity = caller(context, edges=True)
         if identity.role not in (NODE, EDGE):
             raise BadIdentity(f"The certificate belongs to {identity}, but only nodes may replicate.", hint="")
+        self.files.revocations.check(node_certificate(context))
         return identity.name, identity.edge_role or None
+
+    def refusal(self, certificate: NodeCertificate | None) -> str:
+        """Return why a peer's certificate is revoked, or ""."""
+        return "" if self.files is None else self.files.revocations.refusal(certificate)
 
     def check_handshakes(self) -> None:
         """Count and log the connections that never made a call. Called periodically."""
@@ -137,6 +144,24 @@ class Encryption:
             return api.insecure_channel(target, options)
         name = name_options(self.expected(node), host)
         return api.secure_channel(target, channel_credentials(self.files), [*options, *name])
+
+    async def certificate_of(self, node: str, address: str, host: str) -> NodeCertificate:
+        """Return what is known of the certificate of a node that is about to be dialled. Raises OSError.
+
+        gRPC verifies only its name. If that name has been revoked, a separate handshake tells a new certificate.
+        """
+        unknown, config = NodeCertificate(node), self._config
+        if self.files is None or not self.refusal(unknown):
+            return unknown
+        probe = (
+            address,
+            self.files.material,
+            host or self.expected(node),
+            config.connect_proxy,
+            config.connect_timeout,
+        )
+        found = NodeCertificate.of_details(await run_in_thread(certificate_at, *probe))
+        return found if found is not None and found.node == node else unknown
 
     def expected(self, node: str) -> str:
         """Return the DNS name that the peer's certificate must have, or "" without TLS."""

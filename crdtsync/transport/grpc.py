@@ -14,6 +14,7 @@ import random
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 
 import grpc
@@ -22,11 +23,13 @@ import msgspec
 from google.protobuf.message import DecodeError
 
 from crdtsync.config import Config
-from crdtsync.errors import BadIdentity, Closed, CrdtsyncError, InvariantViolated, ListenFailed
+from crdtsync.errors import BadIdentity, Closed, CrdtsyncError, InvariantViolated, ListenFailed, Revoked
 from crdtsync.replication.messages import Hello, Message, Part
+from crdtsync.security.credentials import node_certificate
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.hello import is_handshake_failure
 from crdtsync.security.identity import NAME_BYTES
+from crdtsync.security.revocations import REVOKED, NodeCertificate
 from crdtsync.transport import compression
 from crdtsync.transport.addresses import CLIENT_PORT, dial_target, resolve_listen_address, server_options
 from crdtsync.transport.base import BaseTransport, Call, Reply, TransportEvents
@@ -45,6 +48,7 @@ log = logging.getLogger("crdtsync.transport")
 SERVICE, METHOD = "crdtsync.v1.Replication", "Exchange"
 EXCHANGE, INTRODUCE = f"/{SERVICE}/{METHOD}", f"/{SERVICE}/Introduce"
 UNIMPLEMENTED = "UNIMPLEMENTED: "
+DENIED = "PERMISSION_DENIED: "
 LOOP_TIMEOUT = 30.0  # seconds; opening a port takes milliseconds, and stopping at most twice link_drain_timeout
 
 _running: weakref.WeakSet[GrpcTransport] = weakref.WeakSet()
@@ -215,9 +219,10 @@ class GrpcTransport(BaseTransport):
         """Return the calling node's name and edge role. Abort the call if the caller is not a node."""
         try:
             return self._tls.caller(context)
-        except BadIdentity as error:
+        except (BadIdentity, Revoked) as error:
             self.count(error.counter)
-            log.warning("Rejected a replication link from %s. %s", plain_address(context.peer()), error.message)
+            level = logging.DEBUG if isinstance(error, Revoked) else logging.WARNING  # it may go on dialling for months
+            log.log(level, "Rejected a replication link from %s. %s", plain_address(context.peer()), error.message)
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, ascii_text(error.message))
             raise
 
@@ -233,13 +238,15 @@ class GrpcTransport(BaseTransport):
                 await context.abort(grpc.StatusCode.UNAVAILABLE, "the node is stopping")
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"the node has reached {limit}")
         await context.send_initial_metadata(())
-        await self._run_link(plain_address(context.peer()), False, Incoming(context), node, edge_role)
+        certificate = node_certificate(context) if node else None
+        await self._run_link(plain_address(context.peer()), False, Incoming(context), node, certificate, edge_role)
 
     async def _run_link(
-        self, address: str, outgoing: bool, stream: Stream, node: str, edge_role: str | None = None
-    ) -> None:
-        number = next(self._numbers)
-        link = Link(number, address, outgoing, stream, self._config, self._events, self.count, node, edge_role)
+        self, address: str, outgoing: bool, stream: Stream, node: str, certificate: NodeCertificate | None,
+        edge_role: str | None = None,
+    ) -> None:  # fmt: skip
+        number, refusal = next(self._numbers), partial(self._tls.refusal, certificate)
+        link = Link(number, address, outgoing, stream, self._config, self._events, self.count, node, edge_role, refusal)
         self._links[link.number] = link
         self.count("links_opened")
         # The dialling side renews first, because it is the one that reconnects.
@@ -299,6 +306,8 @@ class GrpcTransport(BaseTransport):
                 self._report_failure(address, f"UNAVAILABLE: {reason}", "connects_failed", misconfigured=False)
                 return
             target = grpc_target(addresses)
+        files = self._tls.files
+        presented = files and files.material  # a reload may replace it meanwhile
         for host in self._tls.hellos(address):
             node, reason = self._tls.known(address), ""
             if self._tls.files is not None and not node:
@@ -309,6 +318,8 @@ class GrpcTransport(BaseTransport):
                 return
             if not is_handshake_failure(reason):
                 break
+        if files and presented and reason.startswith(DENIED + REVOKED):
+            files.note_revoked(presented, reason.removeprefix(DENIED))
         await self._dial_failed(address, node, reason)
 
     async def _fetch_node_name(self, channel: Any) -> tuple[str, str]:
@@ -329,12 +340,18 @@ class GrpcTransport(BaseTransport):
     async def _open_link(self, address: str, channel: Any, node: str, host: str) -> str:
         """Run a link until it ends and return "", or return why it could not be opened."""
         try:
+            try:
+                certificate = await self._tls.certificate_of(node, address, host)
+            except OSError as error:
+                return f"UNAVAILABLE: {error}"
+            if refusal := self._tls.refusal(certificate):
+                return refusal
             call = channel.stream_stream(EXCHANGE)()
             reason = await self._wait_accepted(call)
             if not reason:
                 self._tls.reached(address, node, host)
                 self._outages.reached(address)
-                await self._run_link(address, True, Outgoing(call), node)
+                await self._run_link(address, True, Outgoing(call), node, certificate)
             return reason
         finally:
             await channel.close()
@@ -343,6 +360,8 @@ class GrpcTransport(BaseTransport):
         self._tls.forget(address)
         if reason.startswith(UNIMPLEMENTED):  # a gRPC server answered, so TLS is not the problem
             reason, misconfigured = _wrong_port(address, reason.removeprefix(UNIMPLEMENTED)), True
+        elif REVOKED in reason:
+            misconfigured = True
         else:
             reason, misconfigured = await self._tls.explain(address, node, reason)
         self._report_failure(address, reason, "connects_failed", misconfigured)

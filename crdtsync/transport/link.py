@@ -52,10 +52,13 @@ class Link:
 
     def __init__(
         self, number: int, address: str, outgoing: bool, stream: Stream, config: Config, events: TransportEvents,
-        count: Count, node: str = "", edge_role: str | None = None,
+        count: Count, node: str = "", edge_role: str | None = None, refusal: Callable[[], str] = str,
     ) -> None:  # fmt: skip
-        """`node` is the peer's name from its certificate, or "" without TLS; `edge_role` is an edge node's role."""
-        self.edge_role = edge_role
+        """`node` is the peer's name from its certificate, or "" without TLS; `edge_role` is an edge node's role.
+
+        `refusal` returns why that certificate is no longer accepted, if so. It is asked for each frame, both ways.
+        """
+        self.edge_role, self._refusal = edge_role, refusal
         self.number, self.address, self.outgoing, self.node = number, address, outgoing, node
         self.traffic = Traffic()
         self.accepts_zstd = False  # whether the peer's Hello advertised compression
@@ -160,6 +163,7 @@ class Link:
     async def _write(self) -> None:
         while True:
             frame, messages = self.outbox.take()
+            self._check_accepted()
             if messages:
                 await self._stream.write(frame)
                 self._sent(frame, messages)
@@ -184,7 +188,12 @@ class Link:
                 return
             if self._closing:
                 continue
+            self._check_accepted()
             self._received(frame)
+
+    def _check_accepted(self) -> None:
+        if reason := self._refusal():
+            raise StreamLost(reason)
 
     def _received(self, frame: bytes) -> None:
         size, traffic = len(frame) + PREFIX_BYTES, self.traffic

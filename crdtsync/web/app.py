@@ -36,6 +36,7 @@ class Application:
         added = sites.RESPONSE_HEADERS + (cors.response_headers(origin) if origin else [])
         app: App
         try:
+            self._context.check_certificate(scope)
             if origin and cors.is_preflight(scope, headers):  # first, or the page could not read the errors below
                 app = cors.preflight_response(headers)
             elif path.startswith("/hooks/") or path == "/dapr/subscribe":

@@ -11,9 +11,10 @@ from starlette.requests import Request
 
 from crdtsync.access import ANONYMOUS, Guard, Principal, Scope, guard_of
 from crdtsync.errors import Denied, NotOffered, Unavailable
-from crdtsync.listener.asgi import App
+from crdtsync.listener.asgi import PEER_CERTIFICATE, App, Message
 from crdtsync.node.health import Health
 from crdtsync.node.node import Node
+from crdtsync.security.revocations import NodeCertificate
 from crdtsync.support.threads import ThreadPool
 from crdtsync.web.limits import UserLimits
 from crdtsync.web.logins import Logins, address_of, bearer_token
@@ -76,6 +77,12 @@ class Context:
             raise Unavailable(self.unready)
         return self._opened
 
+    def check_certificate(self, scope: Message) -> None:
+        """Raise Revoked if a request comes with the certificate of a removed node, whatever else it presents."""
+        details = scope.get("state", {}).get(PEER_CERTIFICATE)
+        if details and self._opened is not None and (tls := self._opened[0].tls) is not None:
+            tls.revocations.check(NodeCertificate.of_details(details))
+
     def check_enforced(self) -> None:
         """Raise Unavailable if end users could log in and access control is off, which would let everyone in."""
         if self.provider is not None and not self.serving()[1].enabled:
@@ -129,6 +136,7 @@ class Call:
     def authorize(self) -> Principal:
         """Check the credentials and the route's rule. A stream repeats this, so that a revocation or logout ends it."""
         self.context.serving()
+        self.context.check_certificate(self.request.scope)
         self.context.check_enforced()
         if self._end_user is not None:
             self.guard.check_valid(who := self._end_user)

@@ -65,16 +65,20 @@ class LeaveResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class EvictRequest(_message.Message):
-    __slots__ = ("node", "force")
+    __slots__ = ("node", "force", "revoke")
     NODE_FIELD_NUMBER: _ClassVar[int]
     FORCE_FIELD_NUMBER: _ClassVar[int]
+    REVOKE_FIELD_NUMBER: _ClassVar[int]
     node: str
     force: bool
-    def __init__(self, node: _Optional[str] = ..., force: bool = ...) -> None: ...
+    revoke: bool
+    def __init__(self, node: _Optional[str] = ..., force: bool = ..., revoke: bool = ...) -> None: ...
 
 class EvictResponse(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("revoked",)
+    REVOKED_FIELD_NUMBER: _ClassVar[int]
+    revoked: bool
+    def __init__(self, revoked: bool = ...) -> None: ...
 
 class ChangeBucketsRequest(_message.Message):
     __slots__ = ("add", "drop", "force")
