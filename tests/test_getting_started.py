@@ -166,7 +166,7 @@ def test_the_whole_page(reader):
     status = reader.blocks.pop(0).rstrip() + " || true"
     wait_for(lambda: reader.run(status), lambda output: in_text("The hub is healthy") in output)
     arguments = ("hub", "status", "--node", str(reader.home / "crdtsync-tour/data"))
-    wait_for(lambda: call(*arguments, terminal=True).out, lambda output: len(output.splitlines()) == 7)
+    wait_for(lambda: call(*arguments, terminal=True).out, lambda output: len(output.splitlines()) == 6)
     assert reader.blocks == []
     hub.stop()
 

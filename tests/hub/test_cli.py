@@ -49,21 +49,19 @@ def test_init_keeps_an_existing_file_and_check_passes(example):
 
 
 @pytest.mark.long
-def test_of_many_flows_a_terminal_shows_those_that_need_attention(example, monkeypatch):
+def test_the_status_shows_the_systems_and_the_flows_that_need_attention(example):
     def shown(*options):
-        return example("status", *options, terminal=True).out
+        return example("status", *options).out
 
-    assert "VERIFICATION" in shown()
-    monkeypatch.setattr("crdtsync.cli.commands.hub.flows.SHORT_VIEW_ABOVE", 3)
     until(lambda: "FLOW " not in (text := shown()) and "Not ready" not in text, 30)
-    _, erp, shop, _, verdict, last = shown().splitlines()
-    assert (erp.split()[0], shop.split()[0]) == ("erp", "shop") and "is healthy" in verdict and "--all" in last
-    assert "VERIFICATION" in shown("--all") and "VERIFICATION" in example("status").out
+    _, erp, shop, _, verdict = shown().splitlines()
+    assert (erp.split()[0], shop.split()[0]) == ("erp", "shop") and "is healthy" in verdict
+    assert "VERIFICATION" in shown("--all")
     assert len(json.loads(shown("-o", "json"))["flows"]) == 4
     example("pause", "shop")
     paused = shown()
     example("resume", "shop")
-    assert paused.count(" paused ") == 2 and "The hub is degraded" in paused and "erp.product" not in paused
+    assert paused.count(" paused ") == 3 and "The hub is degraded" in paused and "erp.product" not in paused
 
 
 @pytest.mark.long

@@ -32,7 +32,7 @@ def test_held_deletions_degrade_the_hub_until_they_are_decided(start, systems): 
         def command(*arguments):
             return call("hub", *arguments, "--node", server.address)
 
-        status = command("status")
+        status = command("status", "--all")
         assert (status.code, command("status", "--strict").code) == (0, 1)
         for words in ("waits for a decision", "% of 2", "The hub is degraded: 1 open conflict"):
             assert words in status.out
@@ -54,7 +54,7 @@ def test_held_deletions_degrade_the_hub_until_they_are_decided(start, systems): 
 
         erp.pages = [Page(backlog=Backlog(7, "messages", 2.0))]
         until(lambda: found(running)["flows"][0]["source_backlog"])
-        assert "7 messages" in command("status").out
+        assert "7 messages" in command("status", "--all").out
         scrape = Scrape(metrics)
         assert scrape("crdtsync_hub_source_backlog", unit="messages", **ERP) == 7
         assert scrape("crdtsync_hub_source_backlog_seconds", **ERP) >= 2

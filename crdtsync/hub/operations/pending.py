@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from crdtsync.hub.operations.actions import deliver_again
-from crdtsync.hub.operations.description import describe
+from crdtsync.hub.operations.description import FlowInfo, describe
 from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.status import heartbeats, runner_of, status
 from crdtsync.hub.store.first_copies import INCOMPLETE, REFUSED_KEYS
@@ -46,8 +46,14 @@ class Drain:
     So it ends although the applications go on writing.
     """
 
-    def __init__(self, store: State, entities: Collection[str], tableless: Collection[str] = ()) -> None:
-        """`tableless` names the flows whose tables are gone.  Only what their systems have logged is waited for."""
+    def __init__(
+        self, store: State, entities: Collection[str], tableless: Collection[str] = (), systems: Collection[str] = ()
+    ) -> None:
+        """`tableless` names the flows whose tables are gone.  Only what their systems have logged is waited for.
+
+        With `systems`, it waits only for the flows of those.
+        """
+        self._systems = systems
         self._store, self._entities, self._tableless = store, entities, tableless
         self._steps = ["in", "out"] * ROUNDS  # the directions that are left
         self._since: float | None = None  # when the present step began
@@ -68,11 +74,14 @@ class Drain:
         """Go on without these flows, so that the others still deliver all that they can."""
         self._given_up.update(each.flow for each in pending)
 
+    def _covers(self, flow: FlowInfo) -> bool:
+        return flow.entity in self._entities and (not self._systems or flow.system in self._systems)
+
     def _begin(self) -> None:
         """Ask for the polls, or for the runs of flows with a schedule.  A node's clock may be ahead of this one."""
         store, beats = self._store, heartbeats(self._store)
         self._since = max([store.clock.time(), *(beat["time"] for beat in beats.values())])
-        flows = [flow for flow in describe(store).flows if flow.entity in self._entities]
+        flows = [flow for flow in describe(store).flows if self._covers(flow)]
         if self._steps[0] == "in":
             for system in dict.fromkeys(flow.system for flow in flows if flow.inbound):
                 queues.put(store, queues.inbox(system), {"poll": True})
@@ -83,7 +92,7 @@ class Drain:
 
     def _pending(self, direction: str) -> Iterator[Pending]:
         hub, beats = describe(self._store), heartbeats(self._store)
-        flows = {flow.name: flow for flow in (*hub.flows, *hub.partitioned_flows) if flow.entity in self._entities}
+        flows = {flow.name: flow for flow in (*hub.flows, *hub.partitioned_flows) if self._covers(flow)}
         found = status(self._store)
         if direction == "out":
             yield from self._unfinished_sagas(found["sagas"])

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from crdtsync import errors
 from crdtsync.hub.kit.batching import grouped
-from crdtsync.hub.operations import contention, health, old_data, sagas, schedules, totals, webhooks
+from crdtsync.hub.operations import contention, health, old_data, sagas, schedules, sites, totals, webhooks
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.letter_causes import LetterCauses
@@ -25,7 +25,7 @@ from crdtsync.hub.rules.roles import MERGE
 from crdtsync.hub.stages.core.restores import OUTDATED
 from crdtsync.hub.store import state
 from crdtsync.hub.store.first_copies import COPIED
-from crdtsync.hub.store.inventory import retirement, usage
+from crdtsync.hub.store.inventory import removed_sites, retirement, usage
 from crdtsync.hub.store.inventory.leftovers import leftovers
 from crdtsync.hub.store.logs import cursors, queues
 from crdtsync.hub.store.logs.alerts import EarlyWarning, load_early_warnings
@@ -117,7 +117,7 @@ def _with_listed_rows(store: State) -> State:
 
 
 def status(store: State) -> Row:
-    """Nodes, systems, flows (one row for each direction), derived entities, first copies, conflicts and dead letters.
+    """Nodes, sites, systems, flows (a row for each direction), derived entities, first copies, conflicts and letters.
 
     `problems` are why data does not move, and make `healthy` false.  `warnings` stop nothing else, but some need a
     person.  `notes` need no action.  `state` is `failing` with a problem, `degraded` with a warning,
@@ -190,6 +190,7 @@ def status(store: State) -> Row:
     if hub.partitions:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])
         _add_shared_streams(found, hub, beats, now)
+    sites.add_sites(store, hub, beats, found)
     _add_inventory(store, hub, found)
     return _with_verdict(found)
 
@@ -216,6 +217,10 @@ def _add_inventory(store: State, hub: Description, found: Row) -> None:
     found["notes"] += old_data.notes(found["old_data"])
     if retirement.is_retired(store):
         found |= {"alerts": [alerts.REMOVED.alert(retirement.explanation(store)).as_row()], "leftovers": []}
+        return
+    if sites.is_removed_here(store, hub):
+        text = f"{removed_sites.explanation(store.writer)} {removed_sites.CLEAN_UP}"
+        found |= {"alerts": [alerts.REMOVED.alert(text).as_row()], "leftovers": []}
         return
     file = store.rows.get(usage.FILE)  # which a partition and an earlier release lack
     left = leftovers(store, [*hub.flows, *hub.partitioned_flows]) if file else []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -40,7 +40,7 @@ from crdtsync.hub.stages.partitions.exchange import Exchange
 from crdtsync.hub.stages.tracing.startup import check_tracing, replace_spans, spans_for
 from crdtsync.hub.store import state
 from crdtsync.hub.store.feeds import Changes
-from crdtsync.hub.store.inventory import retirement, usage
+from crdtsync.hub.store.inventory import removed_sites, retirement, usage
 from crdtsync.hub.store.logs import heartbeats, reloads
 from crdtsync.hub.store.logs.standbys import offer_confirmations
 from crdtsync.hub.store.logs.stats import Totals
@@ -50,6 +50,7 @@ from crdtsync.hub.tasks.lifecycle.conditions import Reason
 from crdtsync.hub.tasks.lifecycle.waits import WaitTracker
 from crdtsync.hub.tasks.steps import Scheduler, Steps, Wait
 from crdtsync.hub.tasks.threads import Threads
+from crdtsync.version import __version__
 
 if TYPE_CHECKING:
     from crdtsync import Node
@@ -128,6 +129,7 @@ class Hub:
         self._awaited: list[str] = []  # the nodes that keep the state at an earlier format
         self._is_draining = False  # its tasks are ending for a reload, and its roles stay this node's
         self._is_retired = False  # `hub remove` has ended its work for good
+        self._has_left = False  # its site has been removed, and it has written its last heartbeat
         self._drain = WaitTracker(self.pipeline.clock)  # of the tasks in `_released`
         self._receivers = Receivers(self.pipeline, self.context.backpressure)
         self._receivers.configure(file)
@@ -327,7 +329,21 @@ class Hub:
                 self._reloader.go_on()
                 self._is_draining = self._reloader.is_draining
 
+    def _leave(self) -> None:
+        """End the work of a site that has been removed.  Its last heartbeat tells the removal that it may go on."""
+        if not self._is_retired:
+            log.error("%s %s", removed_sites.explanation(self.node.name), removed_sites.CLEAN_UP)
+            self._receivers.close()
+        self._is_retired, self._is_draining = True, False
+        self._release(set(self._held))
+        with suppress(StartingOver):
+            self._write_heartbeat()
+        self._has_left = not self._released
+
     def _beat(self) -> None:
+        if self._has_left or removed_sites.notice(self.config, self.pipeline.state):
+            self._leave()
+            return
         self._follow_reload()
         self._release(set())
         terms = self._coordination.terms(set(self._held), set(self._released))
@@ -391,6 +407,8 @@ class Hub:
         return format
 
     def _write_heartbeat(self) -> None:
+        if self._has_left:
+            return
         beat = {
             "time": self.pipeline.clock.time(),
             "seen": heartbeats.times_seen(self.pipeline.state),
@@ -402,6 +420,7 @@ class Hub:
             "roles": [*self._held, *self._released],
             "workers": {name: each for name, each in self.workers().items() if _is_reported(name, each)},
             "format": state.FORMAT_MAX,
+            "release": __version__,
             "id_blocks": True,  # it can read them; see rules/ids/blocks.py
             "switches": True,  # it follows a field that becomes a counter; see stages/merge/switches.py
             "awaited": self._awaited,

@@ -38,6 +38,10 @@ def _per_flow(read: Any) -> Read:
     )
 
 
+def _per_site(name: str) -> Read:
+    return lambda found: (((row["name"],), row[name]) for row in found["sites"] if row[name] is not None)
+
+
 def _verified(name: str) -> Read:
     return _per_flow(lambda row: row["verification"] and row["verification"][name])
 
@@ -144,6 +148,13 @@ METRICS = (
     definitions.Metric(
         "crdtsync_hub_system_running", GAUGE, "1 when a node runs the system.",
         lambda found: (((row["name"],), bool(row["node"])) for row in found["systems"]), ("system",),
+    ),
+    definitions.Metric(
+        "crdtsync_hub_site_contact_age_seconds", GAUGE, "Time since a site was last heard.", _per_site("contact_age"),
+        ("site",),
+    ),
+    definitions.Metric(
+        "crdtsync_hub_site_backlog_changes", GAUGE, "Changes that wait for a site.", _per_site("backlog"), ("site",)
     ),
     definitions.Metric(
         "crdtsync_hub_inbox_events", GAUGE, "Events received but not yet applied.",

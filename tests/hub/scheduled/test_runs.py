@@ -6,7 +6,7 @@ from datetime import datetime
 
 import pytest
 
-from crdtsync.cli.commands.hub.flows import _status_lines
+from crdtsync.cli.commands.hub.status_report import full_lines
 from crdtsync.hub.connector import Connector, Event, Page, Result
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
@@ -106,7 +106,7 @@ def test_changes_wait_for_the_run_without_an_alarm_and_delay_no_other_flow(site,
     site.await_run()
     assert 0 <= datetime.fromisoformat(site.row()["schedule"]["last_run"]).timestamp() - due < 1
     assert abs(site.next_run() - due - DAY) <= 3600
-    line = next(line for line in _status_lines(site.status()) if "0 2 * * *" in line)
+    line = next(line for line in full_lines(site.status()) if "0 2 * * *" in line)
     assert "done in" in line
     assert " 02:00 CE" in line
 

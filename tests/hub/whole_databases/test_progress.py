@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 import crdtsync.hub
-from crdtsync.cli.commands.hub.flows import _status_lines
+from crdtsync.cli.commands.hub.status_report import short_lines
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors.sql import connector as sql_connector
 from crdtsync.hub.operations import actions, totals
@@ -91,7 +91,7 @@ def test_a_copy_that_stands_still_keeps_its_rows_over_a_restart(database, connec
     running = hub(running.config)
     clock.sleep(2)
     assert list(stages(running).values()) == [standing]
-    line = next(line for line in _status_lines(status_of(running)) if line.startswith("writing branch"))
+    line = next(line for line in short_lines(status_of(running)) if line.startswith("writing branch"))
     assert line.split()[2:] == [str(before["done"]), "of", "about", "1,200", "0", "-"]
     actions.resume(running.pipeline.state, "branch")
     has(target, "SELECT count(*) FROM c", [(SIZES["c"],)])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -21,13 +21,15 @@ from crdtsync.errors import CrdtsyncError, StoreInUse
 
 if TYPE_CHECKING:
     from crdtsync.hub import Hub, HubConfig
+    from crdtsync.hub.runtime.removal import Request
     from crdtsync.hub.store.state import State
 
     StartHub = Callable[[HubConfig], Hub]
 
 
 @click.command("remove")
-@click.argument("file", type=FilePath(), metavar="FILE")
+@click.argument("file", type=FilePath(), metavar="[FILE]", required=False)
+@click.option("--site", metavar="NAME", help="Only this site, with its node and its certificates.")
 @click.option("--table", "tables", multiple=True, metavar="NAME", help="Only this table or entity. Can be repeated.")
 @click.option("--system", "systems", multiple=True, metavar="NAME", help="Only this system. Can be repeated.")
 @click.option("--unused", is_flag=True, help="Only what has left the file, as `hub status` names it.")
@@ -39,8 +41,8 @@ if TYPE_CHECKING:
 )  # fmt: skip
 @yes_option
 @connection_options
-def remove(remote: Remote, file: Path, wait: float, yes: bool, **asked: Any) -> int:
-    """Take the whole hub, a system or a table out of the sync. The rows stay.
+def remove(remote: Remote, file: Path | None, site: str | None, wait: float, yes: bool, **asked: Any) -> int:
+    """Take the whole hub, a site, a system or a table out of the sync. The rows stay.
 
     It shows its plan and asks. Then it delivers what is pending, and undoes what the hub has put into the systems. A
     table or a system is also taken out of FILE. If it is interrupted, run it again.
@@ -48,49 +50,107 @@ def remove(remote: Remote, file: Path, wait: float, yes: bool, **asked: Any) -> 
     The hub may be running or stopped. Without --node, it looks for the hub's directory beside FILE and in the working
     directory, and then at the default address.
 
+    Without FILE, it cleans up the database of a site that was removed.
+
     The exit code is 1 if the removal is not finished.
     """
     from crdtsync.hub.runtime.removal import Removal, Request
 
-    config = load_hub_file(file)
     request = Request(**asked, insecure=bool(remote.security.get("insecure")))
+    if site is not None and not request.is_whole:
+        raise click.UsageError("--site cannot be combined with --table, --system or --unused.")
+    if file is None and not (remote.named and request.is_whole and site is None):
+        raise click.UsageError("Missing argument 'FILE'. Only a site that was removed needs none, but --node DIR.")
+    config = None if file is None else load_hub_file(file)
+    nodes = remote.nodes if config is None else _nodes(config, remote)
     with ExitStack() as stack:
         log = logging.getLogger("crdtsync")
         stack.callback(log.setLevel, log.level)
         log.setLevel(logging.ERROR)  # of a hub that runs in this process
-        store, start_hub = _state(config, remote, stack)
-        if store is None and not (request.force and request.is_whole):
+        store, start_hub = _state(config, remote, nodes, stack)
+        if store is not None and (config is None or _is_removed_site(store)):
+            return _clean_up(config, store, request, is_stopped=start_hub is not None, yes=yes)
+        if store is not None and start_hub is not None:
+            _refuse_stopped_member(store, nodes[0])
+        if config is None or (store is None and not (request.force and request.is_whole and site is None)):
             raise _no_state(remote)
+        if store is not None and site is not None:
+            at_node = Remote(tuple(nodes), remote.timeout, remote.output, **remote.security)
+            return _remove_site(config, store, site, at_node, force=request.force, wait=wait, yes=yes)
         removal = Removal(config, store, request, start_hub)
-        plan = removal.plan()
-        if not (plan["systems"] or plan["edits_file"]):
-            click.echo("There is nothing to remove.")
-            return 0
-        click.echo("\n".join(map(safe, _plan_lines(plan, file))))
-        if not yes:
-            confirm("Remove this?")
-        if plan["delivers"]:
-            say("Delivering what is pending.")
-        outcome = removal.carry_out(patience=wait)
-    click.echo("\n".join(map(safe, ["", *_outcome_lines(outcome, is_whole=request.is_whole)])))
+        return _confirm_and_run(removal.plan(), partial(removal.carry_out, patience=wait), config.path, yes=yes)
+
+
+def _confirm_and_run(plan: Row, carry_out: Callable[[], Row], file: Path, *, yes: bool) -> int:
+    if not (plan["systems"] or plan["edits_file"]):
+        click.echo("There is nothing to remove.")
+        return 0
+    click.echo("\n".join(map(safe, _plan_lines(plan, file))))
+    if not yes:
+        confirm("Remove this?")
+    if plan["delivers"]:
+        say("Delivering what is pending.")
+    outcome = carry_out()
+    click.echo("\n".join(map(safe, ["", *_outcome_lines(outcome, is_whole=plan["whole"])])))
     return 0 if outcome["complete"] else 1
 
 
-def _state(config: HubConfig, remote: Remote, stack: ExitStack) -> tuple[State | None, StartHub | None]:
-    """Return the hub's state if there is one, and for a stopped node a function that runs its hub."""
-    from crdtsync.hub import run
+def _remove_site(
+    config: HubConfig, store: State, name: str, remote: Remote, *, force: bool, wait: float, yes: bool
+) -> int:
+    from crdtsync.hub.runtime.removal.sites import SiteRemoval
+
+    removal = SiteRemoval(config, store, name, force=force)
+    with remote.operator() as operator:
+        operator.members()  # fails on a port without the Admin service, before anything has changed
+        click.echo("\n".join(map(safe, removal.plan())))
+        if not yes:
+            confirm(f"Remove {name}?")
+        click.echo("\n".join(map(safe, ["", *removal.carry_out(operator.revoke, patience=wait)])))
+    return 0
+
+
+def _is_removed_site(store: State) -> bool:
+    from crdtsync.hub.operations.description import describe
+    from crdtsync.hub.operations.sites import is_removed_here
+
+    return is_removed_here(store, describe(store))
+
+
+def _clean_up(config: HubConfig | None, store: State, request: Request, *, is_stopped: bool, yes: bool) -> int:
+    """Undo the hub's objects at a site that was removed."""
+    from crdtsync.hub.config import parse
+    from crdtsync.hub.runtime.removal.clean_up import clean_up
+
+    config = config or parse("")
+    with clean_up(config, store, request, is_stopped=is_stopped) as work:
+        return _confirm_and_run(work.plan(), work.carry_out, config.path, yes=yes)
+
+
+def _nodes(config: HubConfig, remote: Remote) -> Sequence[str]:
     from crdtsync.hub.operations.errors import Rejected
-    from crdtsync.hub.store import state
-    from crdtsync.storage.directory import check_marker
 
     nodes = remote.nodes if remote.named else nodes_of(config, remote)
     if len(nodes) > 1 and not remote.named:
         raise Rejected(f"Several nodes have run this file: {', '.join(nodes)}.", hint="Name one with --node.")
+    return nodes
+
+
+def _state(
+    config: HubConfig | None, remote: Remote, nodes: Sequence[str], stack: ExitStack
+) -> tuple[State | None, StartHub | None]:
+    """Return the hub's state if there is one, and for a stopped node a function that runs its hub."""
+    from crdtsync.hub import run
+    from crdtsync.hub.operations.description import find
+    from crdtsync.hub.store import state
+    from crdtsync.storage.directory import check_marker
+
     directory = Path(nodes[0]) if len(nodes) == 1 and Path(nodes[0]).is_dir() else None
     if not nodes or (directory is not None and not check_marker(directory)):
         return None, None
     node = None if directory is None else _opened(directory, stack)
-    store = state.State(node or stack.enter_context(remote.client(nodes)), config.hub.bucket)
+    holder = node or stack.enter_context(remote.client(nodes))
+    store = find(holder) if config is None else state.State(holder, config.hub.bucket)
     if not store.check_format() or store.rows.get(state.CONFIG) is None:
         return None, None
     say(f"The hub's state is at {safe(', '.join(nodes))}.")
@@ -100,18 +160,21 @@ def _state(config: HubConfig, remote: Remote, stack: ExitStack) -> tuple[State |
 def _opened(directory: Path, stack: ExitStack) -> Any:
     """Return None if the node is running."""
     import crdtsync
-    from crdtsync.hub.operations.errors import Rejected
 
     try:
-        node = stack.enter_context(crdtsync.open(directory))
+        return stack.enter_context(crdtsync.open(directory))
     except StoreInUse:
         return None
-    if len(node.members()) > 1:
+
+
+def _refuse_stopped_member(store: State, directory: str) -> None:
+    from crdtsync.hub.operations.errors import Rejected
+
+    if len(store.node.members()) > 1:
         raise Rejected(
             f"{directory} belongs to a cluster or has workers, so its state alone may be out of date.",
             hint="Start the nodes, and run this command again.",
         )
-    return node
 
 
 def _no_state(remote: Remote) -> CrdtsyncError:

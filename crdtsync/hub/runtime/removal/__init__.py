@@ -18,6 +18,8 @@ Each step can be repeated, so the same request finishes a removal that was kille
 | `undoing`  | finds and undoes the hub's objects in one system            |
 | `hubs`     | has the running hubs deliver, reload and halt               |
 | `steps`    | the plan, and the steps in their order                      |
+| `sites`    | takes a site out, without reaching its database             |
+| `clean_up` | undoes the hub's objects at a site that has been removed    |
 """
 
 from crdtsync.hub.runtime.removal.scope import Request

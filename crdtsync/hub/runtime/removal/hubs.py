@@ -58,10 +58,21 @@ class Hubs:
             return [Pending("all flows", "No hub runs on this node. Start it with --hub, or stop the node.")]
         running = self._start(self._without_new_flows(config)) if self._start else None
         try:
-            return self._await_delivery(entities, tableless, patience)
+            return self._await_delivery(Drain(self._store, entities, tableless), entities, patience)
         finally:
             if running is not None:
                 running.stop()
+            draining.end(self._store)
+
+    def deliver_between(self, systems: Collection[str], patience: float) -> list[Pending]:
+        """Like `deliver`, for the flows of some systems of a running hub.  It waits for no other system."""
+        hub = describe(self._store)
+        flows = [*hub.flows, *hub.partitioned_flows]
+        entities = {flow.entity for flow in flows if flow.system in systems and not flow.is_saga}
+        drain = Drain(self._store, entities, systems=systems)
+        try:
+            return self._await_delivery(drain, entities, patience)
+        finally:
             draining.end(self._store)
 
     def _without_new_flows(self, config: HubConfig) -> HubConfig:
@@ -72,8 +83,8 @@ class Hubs:
         settings = replace(config.hub, listen="")
         return dataclasses.replace(config, hub=settings, flows=flows, followed={}, written=None, original=None)
 
-    def _await_delivery(self, entities: Collection[str], tableless: Collection[str], patience: float) -> list[Pending]:
-        clock, drain = self._store.clock, Drain(self._store, entities, tableless)
+    def _await_delivery(self, drain: Drain, entities: Collection[str], patience: float) -> list[Pending]:
+        clock = self._store.clock
         before, stuck, moved_at = dict[str, Pending](), list[Pending](), clock.monotonic()
         while pending := drain.look():
             draining.announce(self._store, entities)

@@ -157,12 +157,12 @@ class Removal:
         systems = {flow.system for flow in flows}
         for each in () if force else self._findings:
             if each.error and each.system in systems:
-                raise _refusal([f"{each.system}: {each.error}"])
+                raise undeliverable([f"{each.system}: {each.error}"])
         entities, counted = {flow.entity for flow in flows}, {flow.entity for flow in self._running_flows()}
         tableless = {flow.name for flow in self._tableless()}
         stuck = [each.text for each in self._hubs.deliver(self._scope.config, entities, tableless, patience)]
         if stuck and not force:
-            raise _refusal(stuck)
+            raise undeliverable(stuck)
         unseen = list(Unsettled.of(self._store, counted).sentences(beyond=self._unsettled))
         if unseen and not force:
             raise Rejected(
@@ -190,7 +190,7 @@ class Removal:
             )
 
 
-def _refusal(reasons: list[str]) -> Rejected:
+def undeliverable(reasons: list[str]) -> Rejected:
     more = f" And {len(reasons) - NAMED_MAX:,} more flows." if len(reasons) > NAMED_MAX else ""
     return Rejected(
         f"Nothing was removed, since pending changes cannot be delivered. {' '.join(reasons[:NAMED_MAX])}{more}",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from crdtsync.errors import ConfigError
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
-from crdtsync.hub.store.inventory import former_places, usage
+from crdtsync.hub.store.inventory import former_places, removed_sites, usage
 from crdtsync.hub.store.state import State
 
 RETIRED = state.ROOT + "inventory/retired"  # when that began
@@ -36,6 +36,8 @@ def refuse_what_was_removed(config: HubConfig, store: State) -> None:
     """Call it before a file is used with this state.  Raises ConfigError."""
     if is_retired(store):
         raise ConfigError(explanation(store), hint="Without --hub, this node starts as a store alone.", changed="")
+    if removed_sites.is_this_node(store, removed_sites.systems_of(config, store.writer)):
+        raise ConfigError(removed_sites.explanation(store.writer), hint=removed_sites.CLEAN_UP, changed="")
     for name in config.systems:
         if config.flows_of(name) and (before := usage.load(store, name)) is not None and before.has_lost_ids:
             raise ConfigError(

@@ -107,6 +107,11 @@ SETUP = _warning("setup", 5 * MINUTE, "its setup needs attention", SEE_STATUS, q
 FILE = _warning("file", 5 * MINUTE, "the hub file is not in effect", "Correct it, and run: crdtsync hub reload")
 PAUSED = _warning("paused", HOUR, "flows are paused", "Run: crdtsync hub resume NAME")
 SILENT_NODE = _warning("silent_node", MINUTE, "a node is silent", START_NODE, group="nodes")
+ABSENT_SITE = _warning(
+    "absent_site", MINUTE, "a site is away",
+    "Start its node, or repair its line. If it is gone for good, run: crdtsync hub remove FILE --site NAME",
+    stops_system=True, group="nodes",
+)  # fmt: skip
 RECEIVER = _warning(
     "receiver", 5 * MINUTE, "notifications do not arrive", "Try its `url` with: crdtsync hub check FILE --notify"
 )

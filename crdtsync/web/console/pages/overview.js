@@ -15,6 +15,7 @@ import { derivedCard } from "./derived.js";
 import { measuredFlows } from "./flows.js";
 import { backlog, map } from "./map.js";
 import { schedulesCard } from "./schedules.js";
+import { sitesCard } from "./sites.js";
 import { systemRows } from "./system_rows.js";
 import { trendsCard } from "./trends.js";
 
@@ -40,6 +41,7 @@ export async function overview({ query: { bucket }, hub: known, may }) {
     questions?.items.length > 0 && card("Waiting for a decision", questionTable(questions.items, bucket),
       questions.cursor && h("a", { href: href("conflicts", "", { bucket }) }, "Show all")),
     hub?.first_copy?.length > 0 && card("First copy", copyTable(hub.first_copy)),
+    hub && sitesCard(hub, bucket),
     hub && card("Systems", systemRows(view, findings)),
     h("div.tiles", { "data-key": "tiles" }, hub ? hubTiles(view) : storeTiles(view), lagTile(view)),
     hub && trendsCard(known.bucket),

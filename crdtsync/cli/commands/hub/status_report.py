@@ -1,0 +1,216 @@
+"""The text of `crdtsync hub status`."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from crdtsync.cli.commands.hub.common import Row, lines_of, plural
+from crdtsync.cli.units import duration, size
+from crdtsync.daemon.escape import safe
+from crdtsync.hub.kit.batching import grouped
+
+ROWS_SHOWN = 5  # of each list of flows, without --all
+SEE_ALL = "Add --all to see every flow."
+SYSTEM_COLUMNS = ("system", "type", "node", "state", "flows", "copy", "inbox", "backlog")
+SITE_COLUMNS = ("site", "state", "systems", "last_contact", "backlog", "release")
+COLUMNS_SHOWN = 10  # those with the most concurrent edits
+FLOW_COLUMNS = ("flow", "direction", "state", "lag", "freshness", "backfill", "dead_letters")
+HEALTH_COLUMNS = ("flow", "direction", "verification", "last_verified", "agreed", "source_backlog")
+WAIT_COLUMNS = ("flow", "direction", "waiting_for", "age", "reason")
+COPY_COLUMNS = ("first_copy", "rows", "per_second", "time_left")
+SCHEDULE_COLUMNS = ("flow", "direction", "schedule", "last_run", "result", "next_run")
+VERIFICATION_STATES = {"decision": "waits for a decision", "gap": "unverified gap"}
+
+
+def unready(found: Row) -> str:
+    counts = Counter(row["system"] for row in found["flows"] if not row["ready"])
+    flows = ", ".join(f"{plural(count, 'flow')} to {name}" for name, count in counts.items())
+    return f"Not ready yet: {flows}."
+
+
+def full_lines(found: Row) -> Iterator[str]:
+    nodes = [row | {"node": row["name"], "merges": "yes" if row["merges"] else "no"} for row in found["nodes"]]
+    yield from lines_of(nodes, ("node", "state", "merges", "started", "webhooks"))
+    yield ""
+    yield from lines_of(
+        [row | {"system": row["name"]} for row in found["systems"]], ("system", "type", "node", "inbox")
+    )
+    yield ""
+    if found["sites"]:
+        yield from lines_of(map(_site_row, found["sites"]), SITE_COLUMNS)
+        yield ""
+    if "partitions" in found:
+        yield from lines_of(found["partitions"], ("partition", "state", "node", "dead_letters", "open_conflicts"))
+        yield ""
+    yield from lines_of(map(flow_row, found["flows"]), FLOW_COLUMNS)
+    yield ""
+    yield from lines_of(map(_health_row, found["flows"]), HEALTH_COLUMNS)
+    yield ""
+    if scheduled := [row for row in found["flows"] if row["schedule"]]:
+        yield from lines_of(map(_schedule_row, scheduled), SCHEDULE_COLUMNS)
+        yield ""
+    yield from _closing_lines(found)
+
+
+def short_lines(found: Row) -> Iterator[str]:
+    """Yield a line for each system, and then only what needs attention."""
+    flows = grouped(found["flows"], lambda row: row["system"])
+    sites = {system: site for site in found["sites"] for system in site["systems"]}
+    rows = [_system_row(each, flows.get(each["name"], []), sites.get(each["name"])) for each in found["systems"]]
+    rows += [_site_row(site) | {"node": site["name"]} for site in found["sites"] if not site["systems"]]
+    yield from lines_of(rows, SYSTEM_COLUMNS + (("last_contact", "release") if found["sites"] else ()))
+    yield ""
+    run = {system["name"] for system in found["systems"] if system["node"]}  # the line of any other says it all
+    if notable := [row for row in found["flows"] if row["system"] in run and _needs_attention(row)]:
+        yield from _table([flow_row(row) for row in sorted(notable, key=_rank)], FLOW_COLUMNS, ROWS_SHOWN)
+    yield from _closing_lines(found, ROWS_SHOWN)
+
+
+def _table(rows: list[Row], columns: Sequence[str], limit: int | None) -> Iterator[str]:
+    yield from lines_of(rows[:limit], columns)
+    if limit is not None and len(rows) > limit:
+        yield f"And {len(rows) - limit:,} more. {SEE_ALL}"
+    yield ""
+
+
+def _system_row(system: Row, flows: list[Row], site: Row | None) -> Row:
+    lags = [row["lag"] for row in flows if row["direction"] == "out" and row["lag"] is not None]
+    is_copying = any(row["phase"] in ("preparing", "copying") for row in flows)
+    row = system | {
+        "system": system["name"],
+        "state": _state(min(flows, key=_rank)) if flows else None,
+        "flows": len({row["name"] for row in flows}),
+        "copy": "unfinished" if is_copying else "done" if all(row["ready"] for row in flows) else None,
+        "backlog": sum(lags) if lags else None,
+    }
+    if site is None:
+        return row
+    state = row["state"] if site["state"] == "running" else site["state"]
+    return _site_row(site) | row | {"node": site["name"], "state": state}
+
+
+def _site_row(site: Row) -> Row:
+    age = site["contact_age"]
+    contact = "never" if age is None else "now" if site["state"] == "running" else f"{duration(age)} ago"
+    return site | {"site": site["name"], "systems": ", ".join(site["systems"]), "last_contact": contact}
+
+
+def _rank(flow: Row) -> tuple[int, bool]:
+    """Return a key that sorts the worst flow first."""
+    from crdtsync.hub.operations.health import STATES
+
+    return STATES.index(flow["state"]) if flow["state"] in STATES else STATES.index("waiting"), not flow["degraded"]
+
+
+def _needs_attention(flow: Row) -> bool:
+    is_copying = flow["backfill"] and flow["backfill"]["state"] != "done"
+    is_stuck = flow["state"] not in ("running", "waiting")  # waits have a table of their own
+    return bool(is_stuck or flow["degraded"] or flow["dead_letters"] or flow["dry_run"] or is_copying)
+
+
+def _alert_lines(alerts: list[Row], limit: int | None) -> Iterator[str]:
+    """An outage fails all flows of its system, so `limit` applies to the flows that share a system and a condition."""
+    for level in ("problem", "warning"):
+        own = (alert for alert in alerts if alert["level"] == level)
+        for alike in grouped(own, lambda alert: (alert["condition"], alert["system"], not alert.get("flow"))).values():
+            shown = alike[:limit] if alike[0].get("flow") else alike
+            yield from (f"{level.title()}: {safe(alert['text'])}" for alert in shown)
+            if more := len(alike) - len(shown):
+                yield safe(f"{level.title()}: {more:,} more of this kind for {alike[0]['system']}. {SEE_ALL}")
+
+
+def _closing_lines(found: Row, limit: int | None = None) -> Iterator[str]:
+    """Yield the sagas, what flows wait for, the first copy's progress, what is wrong, and the verdict."""
+    if sagas := [{"saga": row["name"], "entity": row["entity"], **row["states"]} for row in found["sagas"]]:
+        yield from lines_of(sagas, tuple(sagas[0]))
+        yield ""
+    derived = [row | {"direction": "in"} for row in (*found["derived"], *found["sagas"])]
+    if waiting := [row for row in (*derived, *found["flows"]) if row["waiting_for"]]:
+        yield from _table([_wait_row(row) for row in waiting], WAIT_COLUMNS, limit)
+    if found["first_copy"]:
+        yield from lines_of(map(_copy_row, found["first_copy"]), COPY_COLUMNS)
+        yield ""
+    yield from _alert_lines(found["alerts"], limit)
+    yield from (f"Note: {safe(text)}" for text in found["notes"])
+    yield from (f"Note: {safe(each['text'])}" for each in found["leftovers"] if not each["needs_removal"])
+    if columns := [f"{row['entity']}.{row['field']} {row['count']:,}" for row in found["concurrent_edits"]]:
+        yield safe(f"Concurrent edits: {', '.join(columns[:COLUMNS_SHOWN])}.")
+    counts = f"{plural(found['open_conflicts'], 'open conflict')}, {plural(found['dead_letters'], 'dead letter')}"
+    verdict = found["state"] if found["healthy"] else "not healthy"
+    if found["healthy"] and not found["ready"]:
+        yield safe(unready(found))
+        verdict = "still copying" if verdict == "healthy" else verdict
+    yield f"The hub is {verdict}: {counts}."
+
+
+def _schedule_row(row: Row) -> Row:
+    from crdtsync.hub.kit.cron import zone_named
+
+    schedule = row["schedule"]
+
+    def local(instant: str | None) -> str | None:
+        zone = zone_named(schedule["time_zone"])
+        return instant and datetime.fromisoformat(instant).astimezone(zone).strftime("%Y-%m-%d %H:%M %Z")
+
+    result = schedule["state"]
+    if schedule["last_finished"]:
+        took = datetime.fromisoformat(schedule["last_finished"]) - datetime.fromisoformat(schedule["last_run"])
+        result = f"done in {duration(max(took.total_seconds(), 0))}" + ", after a failure" * bool(schedule["error"])
+    return {
+        "flow": row["name"], "direction": row["direction"], "schedule": schedule["expression"], "result": result,
+        "last_run": local(schedule["last_run"]), "next_run": local(schedule["next_run"]),
+    }  # fmt: skip
+
+
+def _wait_row(row: Row) -> Row:
+    wait = row["waiting_for"]
+    return {
+        "flow": row["name"], "direction": row["direction"], "waiting_for": wait["condition"],
+        "age": duration(wait["age"]), "reason": wait["reason"],
+    }  # fmt: skip
+
+
+def _copy_row(stage: Row) -> Row:
+    return {
+        "first_copy": ("reading " if stage["direction"] == "in" else "writing ") + stage["system"],
+        "rows": f"{stage['done']:,}" + ("" if stage["total"] is None else f" of about {stage['total']:,}"),
+        "per_second": f"{stage['per_second']:,.0f}",
+        "time_left": None if stage["seconds_left"] is None else duration(stage["seconds_left"]),
+    }
+
+
+def _health_row(row: Row) -> Row:
+    verification, backlog = row["verification"], row["source_backlog"]
+    cells = {"flow": row["name"], "direction": row["direction"], "verification": "not possible"}
+    if verification is not None:
+        cells["verification"] = VERIFICATION_STATES.get(verification["state"], verification["state"])
+        cells["last_verified"] = "never" if verification["age"] is None else f"{duration(verification['age'])} ago"
+        if verification["agreed"] is not None:  # rounded down, so that 100% means every record
+            share = math.floor(verification["agreed"] * 10_000) / 100
+            cells["agreed"] = f"{share:g}% of {verification['records']:,}"
+    if backlog is not None:
+        amount = size(backlog["size"]) if backlog["unit"] == "bytes" else f"{backlog['size']:,} {backlog['unit']}"
+        behind = f", {duration(backlog['seconds'])}" if backlog["size"] and backlog["seconds"] else ""
+        cells["source_backlog"] = amount + behind
+    return cells
+
+
+def _state(flow: Row) -> str:
+    if flow["state"] == "running" and flow["degraded"]:
+        return "degraded"
+    return "breaker open" if flow["state"] == "open" else str(flow["state"])
+
+
+def flow_row(row: Row) -> Row:
+    progress, backfill = row["backfill"], None
+    if progress and progress["state"] == "done":
+        backfill = f"done ({progress['done']:,})"
+    elif progress:
+        backfill = f"{progress['done']:,} of " + ("?" if progress["total"] is None else f"{progress['total']:,}")
+    return row | {
+        "flow": row["name"], "state": _state(row) + " (dry run)" * row["dry_run"], "backfill": backfill,
+        "freshness": None if row["freshness"] is None else duration(row["freshness"]),
+    }  # fmt: skip

@@ -1,0 +1,80 @@
+"""The sites in the status: when each was last heard, what waits for it, and which release it runs."""
+
+from __future__ import annotations
+
+from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.operations.description import Description
+from crdtsync.hub.operations.reading import Row, instant
+from crdtsync.hub.store import sites as registry
+from crdtsync.hub.store.inventory import removed_sites
+from crdtsync.hub.store.state import PARTITION_BUCKETS, State
+from crdtsync.hub.tasks.lifecycle import alerts
+from crdtsync.hub.tasks.lifecycle.alerts import Alert
+from crdtsync.hub.tasks.lifecycle.phases import Phase
+
+AWAY = ("silent", "stopped", "expected")  # the states of a site whose systems nobody runs
+
+
+def systems_by_site(hub: Description) -> dict[str, list[str]]:
+    """Return the systems that only one node may run, by that node."""
+    pinned = (name for name, system in hub.systems.items() if len(system.get("nodes", ())) == 1)
+    return grouped(pinned, lambda name: hub.systems[name]["nodes"][0])
+
+
+def is_removed_here(store: State, hub: Description) -> bool:
+    """Return whether the node that answers is a site that has been removed."""
+    return removed_sites.is_this_node(store, systems_by_site(hub).get(store.writer, ()))
+
+
+def add_sites(store: State, hub: Description, beats: dict[str, Row], found: Row) -> None:
+    """Give a status its `sites`, and one warning for each that is away, in place of all that follows from that."""
+    entries, now = registry.load_all(store), store.clock.time()
+    flows = grouped((row for row in found["flows"] if row["direction"] == "out"), lambda row: row["system"])
+    sites = [_site(node, own, beats.get(node), flows, now) for node, own in systems_by_site(hub).items()]
+    invited = (name for name, each in entries.items() if each.state == "invited" and each.expires > now)
+    sites += [_site(name, [], None, flows, now) | {"state": "invited"} for name in invited]
+    is_main = not store.name.startswith(PARTITION_BUCKETS)
+    found["sites"] = sites if len({*beats, *(site["name"] for site in sites)}) > 1 and is_main else []
+    away = {site["name"]: site for site in found["sites"] if site["state"] in AWAY}
+    is_invited = {system: name in entries for name, site in away.items() for system in site["systems"]}
+    for row in (row for system in is_invited for row in flows.get(system, ())):  # its copy stays usable meanwhile
+        row["ready"] = row["phase"] in (Phase.FOLLOWING, Phase.CATCHING_UP)
+
+    def is_explained(alert: Row) -> bool:
+        kind = alerts.KINDS.get(alert["condition"], alerts.SETUP)
+        if kind is alerts.NOT_RUN:  # for a system of the file it stays a problem, on which released checks rely
+            return is_invited.get(alert["system"], False)
+        if kind is alerts.SILENT_NODE:
+            return alert["subject"] in away
+        return kind.follows_outage and alert["system"] in is_invited
+
+    found["alerts"] = [alert for alert in found["alerts"] if not is_explained(alert)]
+    found["alerts"] += [_warning(site).as_row() for site in away.values()]
+
+
+def _site(node: str, systems: list[str], beat: Row | None, outbound: dict[str, list[Row]], now: float) -> Row:
+    flows = [row for system in systems for row in outbound.get(system, ())]
+    lags = [row["lag"] for row in flows if row["lag"] is not None]
+    contact = None if beat is None else beat.get("contact", beat["time"])
+    return {
+        "name": node,
+        "state": "expected" if beat is None else beat["state"],
+        "systems": systems,
+        "last_contact": None if contact is None else instant(contact),
+        "contact_age": None if contact is None else round(max(now - contact, 0), 3),
+        "backlog": None if flows and not lags else sum(lags),
+        "release": None if beat is None else beat.get("release", "before 0.6.0"),
+    }
+
+
+def absence(site: Row) -> str:
+    """Say since when a site has been away, and what waits for it."""
+    if site["last_contact"] is None:
+        return f"The site {site['name']} has not started its hub yet."
+    waiting = f" Changes that wait for it: {site['backlog']:,}." if site["backlog"] else ""
+    return f"The site {site['name']} has been {site['state']} since {site['last_contact'][:19]}Z.{waiting}"
+
+
+def _warning(site: Row) -> Alert:
+    kept = " Until it returns or is removed, every node keeps its tombstones." if site["last_contact"] else ""
+    return alerts.ABSENT_SITE.alert(absence(site) + kept, site["systems"][0], site["name"])

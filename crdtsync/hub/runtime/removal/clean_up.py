@@ -1,0 +1,76 @@
+"""Undoes the hub's objects in the systems of a site that has been removed.  Only that site can reach them.
+
+A node that was evicted may take no more writes, so this works with a copy of its inventory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import crdtsync
+from crdtsync.hub.operations.description import describe
+from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.operations.sites import is_removed_here, systems_by_site
+from crdtsync.hub.operations.status import heartbeats
+from crdtsync.hub.runtime.removal.access import Access
+from crdtsync.hub.runtime.removal.hubs import AGAIN
+from crdtsync.hub.runtime.removal.scope import Part, Request
+from crdtsync.hub.runtime.removal.undoing import Undoing
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store import state
+from crdtsync.hub.store.inventory import removed_sites, retirement
+from crdtsync.hub.store.inventory import usage as usages
+from crdtsync.hub.store.inventory.objects import OBJECTS, USAGE
+from crdtsync.hub.store.state import State
+
+COPIED = (state.FORMAT_KEY, state.IDENTITIES, state.NOTES, state.POSITIONS, OBJECTS, USAGE)
+
+
+class CleanUp:
+    """Its plan and its outcome have the form of `Removal`'s."""
+
+    def __init__(self, undoings: list[Undoing]) -> None:
+        self._undoings = undoings
+
+    def plan(self) -> Row:
+        systems = [each.look().as_row() for each in self._undoings]
+        return {"whole": False, "tables": [], "delivers": False, "edits_file": False, "systems": systems, "notes": []}
+
+    def carry_out(self) -> Row:
+        systems = [each.carry_out(force=False).as_row() for each in self._undoings]
+        return {"complete": not any(each["error"] for each in systems), "undelivered": [], "systems": systems}
+
+
+@contextmanager
+def clean_up(config: HubConfig, store: State, request: Request, *, is_stopped: bool) -> Iterator[CleanUp]:
+    """`config` need not have the site's systems, if the request has their URLs.  Raises Rejected."""
+    systems = _systems(store, force=request.force, is_stopped=is_stopped)
+    with crdtsync.open(None) as node:
+        copy = State(node, store.name)
+        for item in (item for prefix in COPIED for item in store.bucket.items(prefix)):
+            copy.rows.put_packed({item.key: item.value})
+        access = Access(config, copy, request)
+        parts = (Part(name, usage, [], None) for name in systems if (usage := usages.load(copy, name)))
+        undoings = [Undoing(part, copy, access, systems) for part in parts]
+        for each in undoings:
+            each.give_up_mark()  # an earlier attempt may have taken it out, and could not store that
+        yield CleanUp(undoings)
+
+
+def _systems(store: State, *, force: bool, is_stopped: bool) -> list[str]:
+    name, hub = store.writer, describe(store)
+    systems, removed = systems_by_site(hub).get(name), removed_sites.load(store, name)
+    if not (systems := systems or (removed.systems if removed else [])):
+        raise Rejected(f"The node {name} is not a site.", hint="Name the hub's file: crdtsync hub remove FILE")
+    if not (force or is_removed_here(store, hub) or retirement.is_retired(store)):
+        raise Rejected(
+            f"The site {name} has not been removed, or has not heard of that yet.",
+            hint=f"At a site that stays, run `crdtsync hub remove FILE --site {name}`. If that is done, stop this "
+            "node and pass --force.",
+        )
+    beat = heartbeats(store).get(name, {"roles": [], "retired": True})
+    if not is_stopped and (beat["roles"] or not beat.get("retired")):
+        raise Rejected(f"The hub on {name} has not stopped its work.", hint=f"Stop that node. {AGAIN}")
+    return systems
