@@ -15,10 +15,11 @@ from crdtsync.hub.config import changes, columns, derived, keyless, logins, part
 from crdtsync.hub.config.alerts import problems as alert_problems
 from crdtsync.hub.config.extension import file_extension_of
 from crdtsync.hub.config.ids import problems as id_problems
+from crdtsync.hub.config.reach import elsewhere, reaches
 from crdtsync.hub.config.restrictions import restrict
 from crdtsync.hub.config.subsets import condition_of
 from crdtsync.hub.config.tracing import destination
-from crdtsync.hub.connector import Connector, Notes, Problem
+from crdtsync.hub.connector import Connector, Notes, Problem, Unavailable
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.connectors.leases.settings import mistakes as lease_mistakes
@@ -38,7 +39,7 @@ STANDBY_SECONDS = 60
 
 
 def new_connector(config: HubConfig, system: str) -> Connector:
-    """A new, unconnected instance of a system's connector.  It also knows the flows that other partitions run."""
+    """Return an instance to ask what a connector supports.  It also knows the flows that other partitions run."""
     spec = config.systems[system]
     flows = config.flows_of(system)
     if config.file is not None:
@@ -79,9 +80,13 @@ class StoredNotes(Notes):
                 pause(rest, store.clock)
 
 
-def connector_with_state(config: HubConfig, system: str, store: State) -> Connector:
-    """Like `new_connector`, for reading and writing records."""
+def connector_with_state(config: HubConfig, system: str, store: State | None) -> Connector:
+    """Return an instance that may connect.  Raises Unavailable for a system that this process must leave alone."""
+    if not reaches(config, system, store):
+        raise Unavailable(elsewhere(config, system))
     connector = new_connector(config, system)
+    if store is None:
+        return connector
     connector.clock = store.clock
     connector.stream_position = partial(store.rows.get, f"{POSITIONS}{system}/stream")
     connector.replicated_until = partial(heartbeats.replicated_until, store, connector.system)

@@ -187,8 +187,6 @@ def _ranged_systems(config: HubConfig) -> Findings:
         keys = ("systems", system.name, "ids")
         if not (is_database(config, system.name) and counts_in_ranges(config, system.name)):
             yield keys, f"{system.name} cannot keep to a range of ids. Remove `ids`, which is for PostgreSQL."
-        elif set(system.nodes) != set(ranged[0].nodes):
-            yield keys, f"One node chooses the ids of {ranged[0].name} and {system.name}. Give them the same `nodes`."
 
 
 def field_names(config: HubConfig, entity: Entity) -> set[str] | None:

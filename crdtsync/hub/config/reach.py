@@ -16,3 +16,8 @@ def always_reaches(config: HubConfig, system: str, other: str) -> bool:
     """Return whether every node that may run `system` reaches `other` too."""
     ours, theirs = (config.whole.systems[name].nodes for name in (system, other))
     return not theirs or (bool(ours) and set(ours) <= set(theirs))
+
+
+def elsewhere(config: HubConfig, system: str) -> str:
+    """Return a sentence about a system that this process does not reach."""
+    return f"Only the node {' or '.join(config.whole.systems[system].nodes)} connects to {system}."

@@ -122,6 +122,12 @@ class SchemaObject:
     uses: tuple[ObjectId, ...] = ()  # what is copied with it, in any order, such as the functions that a function calls
     spares_old_rows: bool = field(default=False, kw_only=True)  # a rule that the table's present rows may break
 
+    def __init_subclass__(cls) -> None:
+        OBJECT_CLASSES[cls.__name__] = cls
+
+
+OBJECT_CLASSES: dict[str, type[SchemaObject]] = {}  # by name, so that a stored object gets its connector's class
+
 
 AnyObject = TypeVar("AnyObject", bound=SchemaObject)
 

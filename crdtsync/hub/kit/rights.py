@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import UserDict
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, runtime_checkable
 
@@ -20,6 +21,10 @@ class Role(NamedTuple):
     sees_all_rows: bool  # despite row security
 
 
+class Roles(UserDict[str, Role]):
+    """It has all roles of a database, by name."""
+
+
 @dataclass(frozen=True, slots=True)
 class Access:
     """It has the rights on one table, view, sequence, routine or schema."""
@@ -34,7 +39,7 @@ class Access:
     grantable: frozenset[Grant]  # those that their roles may pass on
     defaults: frozenset[Grant]  # those that the database was told to give to each new object like it
     entrants: frozenset[str] | None  # the roles that may use its schema, unless that is copied with its own rights
-    roles: Mapping[str, Role] = field(compare=False, repr=False)  # all of the database
+    roles: Roles = field(compare=False, repr=False)
 
     def denies(self, grant: Grant, *, on_all_rows: bool = False) -> bool:
         """Return whether the role lacks the privilege.  It is False for a role that the database does not have."""

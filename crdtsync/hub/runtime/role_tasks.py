@@ -20,6 +20,7 @@ from crdtsync.hub.runtime.upkeep import Upkeep
 from crdtsync.hub.safety.verification.verifier import Verifier
 from crdtsync.hub.safety.withheld.gatekeeper import Gatekeeper
 from crdtsync.hub.schema.new_tables.watcher import MigrationWatcher
+from crdtsync.hub.schema.publisher import publisher
 from crdtsync.hub.schema.tables.describer import describers
 from crdtsync.hub.schema.tables.keeper import table_keeper
 from crdtsync.hub.schema.tables.references import reference_watchers
@@ -77,9 +78,11 @@ class RoleTasks:
         ranged = self._context.requiring(sequences.reason_to_wait) if sequences else self._context
         tables = table_keeper(pipeline, ranged, role)
         context = ranged.requiring(tables.reason_to_wait) if tables else ranged
+        facts = publisher(ranged, role)
+        context = context.requiring(facts.reason_to_wait) if facts else context
         source = Source(pipeline, context, role, self._exchange)
         workers = self._row_workers(context, role, source)
-        workers += [tables.worker] if tables else []
+        workers += [each.worker for each in (tables, facts) if each]
         if role in pipeline.config.followed and pipeline.config.partition is None:
             workers.append(MigrationWatcher(ranged, role).worker)
         workers += reference_watchers(ranged, role)

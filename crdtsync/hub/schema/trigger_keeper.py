@@ -102,7 +102,7 @@ class TriggerKeeper:
                 raise Unavailable(self._holds[resource])
 
     def _run(self, worker: Worker) -> Steps[None]:
-        names = (self._system.name, *(each.name for each in self._survey.origins))
+        names = (self._system.name, *(each.name for each in self._survey.origins if each.description.is_reached))
         own, every = (Poll(map(worker.context.activity, each)) for each in (names[:1], names))
         try:
             while not worker.stopping:

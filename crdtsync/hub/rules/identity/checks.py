@@ -71,11 +71,12 @@ def require_known(store: State, connector: Connector) -> None:
         raise Unavailable(reason)
 
 
-def known_connector(config: HubConfig, system: str, store: State) -> Connector:
+def known_connector(config: HubConfig, system: str, store: State | None) -> Connector:
     """A new connector that has passed `require_known`.  The caller closes it."""
     connector = connector_with_state(config, system, store)
     try:
-        require_known(store, connector)
+        if store is not None:
+            require_known(store, connector)
     except BaseException:
         connector.close()
         raise

@@ -8,7 +8,8 @@ when another row has the id, costs nothing but the equality.
 | in one of these databases           | is the one that its key spells, which is from that database's range     |
 | anywhere else, as in a SQLite file  | is drawn once, from one of their ranges, and stored in the hub's state  |
 
-A table that only the hub writes gets these ids too, in any kind of database.
+A table that only the hub writes gets these ids too, in any kind of database.  Two nodes may each draw an id for
+one row before they hear of the other's, since neither waits.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from collections.abc import Collection, Sequence
 from contextlib import closing
 
 from crdtsync.hub.config.ids import IdColumns, ranged_tables
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit import codec
 from crdtsync.hub.mapping.pages import chunks
@@ -30,7 +32,7 @@ from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
-_drawing: dict[str, threading.Lock] = defaultdict(threading.Lock)  # by entity.  One node runs all these databases
+_drawing: dict[str, threading.Lock] = defaultdict(threading.Lock)  # by entity
 
 
 def gets_equal_ids(config: HubConfig, table: IdColumns) -> bool:
@@ -45,6 +47,7 @@ class EqualIds:
         """`first_system` is the one whose ids are the plain keys."""
         self._config, self._store, self._pairs, self._flow = config, store, pairs, pairs.flow
         self._ranged = {flow.system: flow for flow in ranged_tables(config, pairs.flow.entity)}
+        self._reached = [flow for name, flow in self._ranged.items() if reaches(config, name, store)]
         self._spellings = [Spelling(system, system == first_system) for system in self._ranged]
         self._prefix = f"{state.IDS}{pairs.flow.entity}/drawn/"
 
@@ -83,7 +86,7 @@ class EqualIds:
         with _drawing[self._flow.entity]:
             stored = zip(keys, rows.packed(self._prefix, keys), strict=True)
             ids: dict[str, int] = {key: codec.unpack(row) for key, row in stored if row is not None}
-            if new := [key for key in keys if key not in ids]:
+            if self._reached and (new := [key for key in keys if key not in ids]):
                 ids |= zip(new, self._draw(len(new)), strict=True)
                 for some in chunks(new):
                     rows.put_packed({self._prefix + key: codec.pack(ids[key]) for key in some})
@@ -94,7 +97,7 @@ class EqualIds:
         """A sequence gives no number twice, even after a rollback."""
         if self.has_range:
             return self._pairs.db.take(self._flow, count, -ID_MAX)
-        flow = next(iter(self._ranged.values()))
+        flow = self._reached[0]
         with closing(known_connector(self._config, flow.system, self._store)) as connector:
             assert isinstance(connector, NumbersRows)
             return connector.numbering().take(flow, count, -ID_MAX)

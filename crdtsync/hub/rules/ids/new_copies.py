@@ -9,20 +9,17 @@ from __future__ import annotations
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.connectors.sql import key_columns
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.spec import Flow, HubConfig
 
 
-def count_past_model(config: HubConfig, flow: Flow, copy: Connector, model: Connector) -> None:
+def count_past_model(config: HubConfig, flow: Flow, copy: Connector, model: Description) -> None:
     """It does nothing unless the flow's table exists, and generates its key.  Raises Unavailable."""
     model_flow = config.model_of(flow)
-    if model_flow is None or not (isinstance(copy, NumbersRows) and isinstance(model, NumbersRows)):
+    if model_flow is None or not (isinstance(copy, NumbersRows) and _is_numbered(flow, copy)):
         return
-    if not _is_numbered(flow, copy):
-        return
-    db = model.numbering()
-    ((highest,),) = db.query(f"SELECT max({db.quote(key_columns(model_flow)[0])}) FROM {db.table(model_flow.resource)}")
-    if highest is not None and int(highest) > 0:
-        copy.numbering().reserve(flow, int(highest))
+    if (highest := model.highest_id(model_flow)) > 0:
+        copy.numbering().reserve(flow, highest)
 
 
 def _is_numbered(flow: Flow, connector: Connector) -> bool:

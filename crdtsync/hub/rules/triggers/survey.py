@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, suppress
+from contextlib import ExitStack, suppress
 from functools import cache
 
-from crdtsync.hub.config.checks import StoredNotes, connector_can, new_connector
+from crdtsync.hub.config.checks import StoredNotes, connector_can
 from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.kit.catalogue import TableDefinition, one_look
+from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.triggers import Trigger
-from crdtsync.hub.rules.identity.checks import known_connector
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.triggers.migrations import is_being_migrated
 from crdtsync.hub.rules.triggers.sides import Side
 from crdtsync.hub.rules.triggers.verdicts import Judge, Verdict
@@ -60,23 +60,24 @@ class Reading:
 
 
 class Origin:
-    """Another database, with a connection of its own.  While it is down, its last reading counts."""
+    """It is another database.  While that is down or its node is away, its last reading counts."""
 
     def __init__(self, config: HubConfig, store: State | None, name: str) -> None:
-        self._config, self._store, self.name = config, store, name
+        self._config, self.name, self.description = config, name, Description(config, store, name)
         self.reading, self.failure = Reading(config.flows_of(name)), ""
-        self._connector: Connector | None = None
 
-    def _connected(self) -> Connector:
-        if self._connector is None and self._store is not None:
-            self._connector = known_connector(self._config, self.name, self._store)
-        self._connector = self._connector or new_connector(self._config, self.name)
-        return self._connector
+    @property
+    def has_news(self) -> bool:
+        """Whether another node has described it since the last `refresh`."""
+        return not self.description.is_reached and self.description.stamp != self.reading.version
 
     def refresh(self, *, in_any_case: bool = False) -> bool:
         """Returns whether its triggers may have changed."""
         try:
-            has_changed, self.failure = self.reading.refresh(self._connected(), in_any_case=in_any_case), ""
+            version = self.description.triggers_version()
+            if has_changed := version != self.reading.version or in_any_case:
+                self.reading.triggers, self.reading.lacking_privilege = self.description.triggers()
+            self.reading.version, self.failure = version, ""
         except Unavailable as error:
             self.close()
             has_changed, self.failure = False, str(error)
@@ -88,19 +89,18 @@ class Origin:
         return not self.failure
 
     def has_rows(self, flow: Flow) -> bool:
-        with suppress(Unavailable, NotImplementedError):
-            return bool(self.failure or self._connected().count(flow, 1))
+        with suppress(Unavailable):
+            return bool(self.failure or self.description.may_have_rows(flow))
         return True
-
-    def one_look(self) -> AbstractContextManager[None]:
-        return one_look(self._connector.catalogue() if self._connector else None)
 
     def side(self, coming: Sequence[Trigger]) -> Side:
         """`coming`: triggers that the hub copies to it with their tables, unless it has those."""
         is_hidden = bool(self.reading.lacking_privilege) or self.reading.version is UNREAD
+        is_hidden |= not self.description.is_known
         describe = cache(self._table)
         copies = [each for each in coming if describe(each.table) is None]
-        copied = {table for model in self._config.systems for table in copied_tables(self._config, model, self.name)}
+        models = {flow.table_like for flow in self.reading.flows} - {""}
+        copied = {table for model in models for table in copied_tables(self._config, model, self.name)}
 
         def awaits_copy(table: str) -> bool:
             with suppress(Unavailable):
@@ -115,16 +115,14 @@ class Origin:
         if self.failure:
             raise Unavailable(f"The tables of {self.name} cannot be looked at. {self.failure}")
         try:
-            return self._connected().catalogue().table(resource)
+            return self.description.table(resource)
         except Unavailable as error:
             self.close()
             self.failure = str(error)
             raise
 
     def close(self) -> None:
-        connector, self._connector = self._connector, None
-        if connector is not None:
-            connector.close()
+        self.description.close()
 
 
 class Survey:
@@ -140,26 +138,17 @@ class Survey:
         entities = {flow.entity for flow in self.reading.flows if flow.outbound}
         readers = (flow for flow in self._config.flows if flow.inbound and flow.entity in entities)
         names = sorted({flow.system for flow in readers} - {system})
-        remote = [name for name in names if self._is_remote_file(name)]
-        databases = [name for name in names if _has_triggers(self._config, name) and name not in remote]
+        databases = [name for name in names if _has_triggers(self._config, name)]
         self.origins = [Origin(self._config, store, name) for name in databases]
-        self._unread_sides = [
-            Side(name, self._config.flows_of(name), is_hidden=name in remote) for name in names if name not in databases
-        ]
+        self._unread_sides = [Side(name, self._config.flows_of(name)) for name in names if name not in databases]
         self._had_rows: dict[str, bool] = {}  # by flow, whether its first copy had any rows to copy
         self._copying: list[Flow] = []  # those whose first copy has decided a verdict
-
-    def _is_remote_file(self, name: str) -> bool:
-        """Its path leads to no file on this node, or to another one."""
-        system = self._config.systems[name]
-        if self._store is None or system.type != "sqlite" or not system.nodes:
-            return False
-        return self._store.node.name not in system.nodes
 
     @property
     def is_waiting(self) -> bool:
         """Whether the verdicts may change when a first copy ends, or when an origin answers again."""
-        return bool(self._copying) or any(origin.failure for origin in self.origins)
+        has_news = bool(self.reading.triggers) and any(origin.has_news for origin in self.origins)
+        return has_news or bool(self._copying) or any(origin.failure for origin in self.origins)
 
     def refresh(self, connector: Connector, *, in_any_case: bool = False) -> bool:
         """Returns whether the verdicts may have changed.  It leaves out the origins that have failed."""
@@ -183,7 +172,7 @@ class Survey:
             return []
         with ExitStack() as looks:
             for origin in self.origins:
-                looks.enter_context(origin.one_look())
+                looks.enter_context(origin.description.one_look())
             return self._verdicts(connector, after_copies=after_copies)
 
     def _verdicts(self, connector: Connector, *, after_copies: bool) -> list[Verdict]:

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from crdtsync.hub.connector import Connector
 from crdtsync.hub.kit.catalogue import Catalogue, ObjectId, SchemaObject
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.schema.tables.choice import Scope
 from crdtsync.hub.schema.tables.closest import detailed, without_triggers
 from crdtsync.hub.schema.tables.likeness import Likeness
@@ -20,17 +20,16 @@ PROGRAMS = (
 )
 
 
-def differences(catalogue: Catalogue, source: Connector, scope: Scope, new_tables: set[str]) -> Iterator[Row]:
-    """`source` has the models.  `new_tables` are the resources that a start would create."""
+def differences(catalogue: Catalogue, model: Description, scope: Scope, new_tables: set[str]) -> Iterator[Row]:
+    """`model` has the models.  `new_tables` are the resources that a start would create."""
     whole = {name: each for name, each in scope.likenesses.items() if each.flow.schema == "whole"}
     ours = {name: each for name, each in whole.items() if name not in scope.foreign}
     if not ours:
         return
-    model = source.catalogue()
     objects = model.schema_objects()
     divided = {each.id.table for each in objects if each.id.kind in ("partition", "partitioning")}
     closest = [each for name, each in ours.items() if name not in scope.exact]
-    for likeness, lenient in zip(closest, without_triggers(closest, source), strict=True):
+    for likeness, lenient in zip(closest, without_triggers(closest, model), strict=True):
         found = list(_of_table(catalogue, model, likeness, is_new=likeness.flow.resource in new_tables))
         filled = (column for column in likeness.model.columns if column not in lenient.model.columns)
         found += [f"{column.name} may be null, since no trigger fills it there" for column in filled]
@@ -46,7 +45,7 @@ def differences(catalogue: Catalogue, source: Connector, scope: Scope, new_table
             yield _omitted(each, "only an exact copy can have it")
 
 
-def _of_table(catalogue: Catalogue, model: Catalogue, likeness: Likeness, *, is_new: bool) -> Iterator[str]:
+def _of_table(catalogue: Catalogue, model: Description, likeness: Likeness, *, is_new: bool) -> Iterator[str]:
     declared = likeness.model
     fitted = model.fitted(declared) if is_new else declared
     for column in fitted.columns:
@@ -56,7 +55,7 @@ def _of_table(catalogue: Catalogue, model: Catalogue, likeness: Likeness, *, is_
     for key in declared.foreign_keys:
         if key not in fitted.foreign_keys or not key.is_enforced:
             yield f"the foreign key on {', '.join(key.columns)} is left out, since not all rows have to keep to it"
-    whole = detailed(replace(likeness, model=fitted), model).table()
+    whole = detailed(replace(likeness, model=fitted), model, is_fitted=is_new).table()
     keys = tuple(key for key in fitted.foreign_keys if key.is_enforced)
     yield from catalogue.closest(replace(whole, foreign_keys=keys)).differences
 

@@ -11,11 +11,13 @@ from typing import Any
 
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import holds_rows, id_columns
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Event, Page, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit.catalogue import one_look
 from crdtsync.hub.kit.whole_rows import WholeRow
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.ids import apis
 from crdtsync.hub.rules.ids.reading import Reader
 from crdtsync.hub.schema.dry_run import kinds
@@ -100,6 +102,10 @@ class Systems:
         assert tables is not None
         return tables
 
+    def _description(self, name: str) -> Description:
+        connector = self[name].inner if reaches(self._config, name, self._store) else None
+        return Description(self._config, self._store, name, connector)
+
     def disconnect(self, name: str) -> None:
         """After a failure.  The system's other flows get a new connection."""
         if (connector := self._connectors.pop(name, None)) is not None:
@@ -112,6 +118,7 @@ class Systems:
     def plan_tables(self, name: str) -> Iterator[dict[str, Any]]:
         """The tables that a start would create, or add columns to.  Flows then write the columns that they would."""
         models = {flow.table_like for flow in self[name].flows if flow.table_like and not flow.dry_run}
+        models = {each for each in models if reaches(self._config, each, self._store)}
         with ExitStack() as looks:
             for database in (self[each].inner for each in (name, *models) if self[each].inner.can("catalogue")):
                 looks.enter_context(one_look(database.catalogue()))
@@ -143,14 +150,16 @@ class Systems:
                 self._routes[flow.name].mapper.table_columns = frozenset(columns + added)
         for model, scope in scopes.items():
             yield from self._plan_objects(name, model, scope) if scope.exact else ()
-            yield from kinds.differences(connector.inner.catalogue(), self[model].inner, scope, self._new_tables[name])
+            yield from kinds.differences(
+                connector.inner.catalogue(), self._description(model), scope, self._new_tables[name]
+            )
 
     def _plan_objects(self, name: str, model: str, scope: Scope) -> Iterator[dict[str, Any]]:
         """What an exact copy gets besides tables and columns, and what it has to do without."""
         copier = Copier(self._store, name, model)
-        copier.refresh(self[name].inner.catalogue(), self[model].inner.catalogue())
+        copier.refresh(self[name].inner.catalogue(), self._description(model))
         new = [table for table in scope.exact if scope.likenesses[table].flow.resource in self._new_tables[name]]
-        scope.exact -= copier.with_broken_references(new, scope, self[model].inner.catalogue())
+        scope.exact -= copier.with_broken_references(new, scope, self._description(model))
         for action, id, reason in copier.plan(scope):
             if id.kind not in ("table", "column"):
                 yield {"table": id.table, "action": action, "kind": id.kind, "object": str(id), "reason": reason}
@@ -160,5 +169,5 @@ class Systems:
         model_flow = self._config.model_of(flow) if flow.table_like else None
         if model_flow is None:
             return None
-        model = self[flow.table_like].inner.catalogue().table(model_flow.resource)
+        model = self._description(flow.table_like).table(model_flow.resource)
         return Likeness.of(self._config, flow, model_flow, model) if model is not None and model.columns else None

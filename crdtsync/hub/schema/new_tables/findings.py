@@ -10,7 +10,7 @@ from functools import cache
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load
 from crdtsync.hub.config.added import extended
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.renames import Followed
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.check import finding
@@ -31,7 +31,7 @@ def check_new_tables(path: str | os.PathLike[str], followed: Followed | None = N
 
 def _warnings(config: HubConfig, system: str) -> list[str]:
     with ExitStack() as stack, suppress(Unavailable):
-        connect = cache(lambda name: stack.enter_context(closing(new_connector(config, name))))
+        connect = cache(lambda name: stack.enter_context(closing(connector_with_state(config, name, None))))
         tables = {table.name: table for table in connect(system).catalogue().tables()}
         later = LaterTables(config, None, system, connect, tables)
         return later.propose(later.new_tables(), {}).warnings

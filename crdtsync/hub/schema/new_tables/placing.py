@@ -6,8 +6,9 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 
 from crdtsync.hub.config.additions import Document
 from crdtsync.hub.config.ids import is_database
-from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.kit.catalogue import TableDefinition
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.schema.setup import migrations, text
 from crdtsync.hub.schema.setup.addresses import Address
 from crdtsync.hub.schema.setup.entities import Subject
@@ -27,13 +28,13 @@ class Placer:
         config: HubConfig,
         store: State | None,
         source: str,
-        connect: Callable[[str], Connector],
+        describe: Callable[[str], Description],
         is_quiet: IsQuiet,
         leaving: Collection[tuple[str, str]] = (),
     ) -> None:
         """The tables that are `leaving`, as (system, table), count as gone."""
         self._config, self._store, self._source = config, store, source
-        self._connect, self._is_quiet, self._leaving = connect, is_quiet, leaving
+        self._describe, self._is_quiet, self._leaving = describe, is_quiet, leaving
 
     def place(self, subjects: list[Subject], wildcards: list[Document]) -> tuple[list[Target], dict[str, str]]:
         """The databases that the flows with "*" write to, and by table, why one of them is not ready."""
@@ -43,7 +44,7 @@ class Placer:
             if system == self._source or not is_database(self._config, system):
                 continue
             try:
-                found = self._connect(system).catalogue().tables()
+                found = self._describe(system).tables()
             except Unavailable as error:
                 reason = f"The tables of {system} cannot be looked at. {error}"
                 return [], {each.table.name: reason for each in subjects}
@@ -86,7 +87,7 @@ class Placer:
         """Rows that were written to a partition would be new rows of its parent, and would return to the source."""
         if self._config.systems[system].type != "postgres" or (system, unlisted) in self._leaving:
             return False
-        return self._connect(system).catalogue().table(unlisted) is not None
+        return self._describe(system).table(unlisted) is not None
 
 
 def flow_keys(placement: Placement) -> Document:

@@ -20,10 +20,12 @@ from crdtsync.hub.config.added import KnownTables, stored_additions, with_these
 from crdtsync.hub.config.additions import wildcard_flows
 from crdtsync.hub.config.flow_groups import DEFAULT_SCHEMA, matches
 from crdtsync.hub.config.ids import is_database, is_local
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class, sql
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.migrations.helper_tables import is_helper
 from crdtsync.hub.schema.new_tables.placing import IsQuiet, Placer, flow_keys
 from crdtsync.hub.schema.setup import entities, interleaving, references, text
@@ -90,6 +92,12 @@ class LaterTables:
         )
         return {self._table_name(flow): flow for flow in flows}
 
+    def _reaches(self, system: str) -> bool:
+        return reaches(self._config, system, self._store)
+
+    def _describe(self, system: str) -> Description:
+        return Description(self._config, self._store, system, self._connect(system) if self._reaches(system) else None)
+
     def _table_name(self, flow: Flow) -> str:
         """A file may spell it in another way, such as with its schema."""
         found = self._tables.get(flow.resource) or self._catalogue.table(flow.resource)
@@ -123,7 +131,7 @@ class LaterTables:
             table.name: f"{reason[0].upper()}{reason[1:]}." for table in new if (reason := entities.obstacle(table))
         }
         usable, waiting = [self._catalogue.fitted(table) for table in new if table.name not in unfit], dict(held)
-        placer = Placer(self._config, self._store, self._system, self._connect, is_quiet, self._replaced.copies)
+        placer = Placer(self._config, self._store, self._system, self._describe, is_quiet, self._replaced.copies)
         while True:
             waiting |= _dependents(usable, waiting)
             usable = [table for table in usable if table.name not in waiting]
@@ -229,7 +237,7 @@ class LaterTables:
             )
             for target in targets
         ]
-        for note in choose_ids(self._system, [*old, *new], unseen, load):
+        for note in choose_ids(self._system, [*old, *new], unseen, load, self._reaches):
             log.info("%s", note)
 
     def _completions(self, subjects: list[Subject]) -> Iterator[Addition]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
+from dataclasses import replace
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.rules.ids.existing import Database, compare_by_key
@@ -23,11 +24,16 @@ Tallies = dict[str, Tally]  # of one target, by entity.  A table that is empty o
 
 
 def choose_ids(
-    source: str, subjects: Sequence[Subject], targets: Sequence[Target], load: Callable[[], HubConfig]
+    source: str,
+    subjects: Sequence[Subject],
+    targets: Sequence[Target],
+    load: Callable[[], HubConfig],
+    reaches: Callable[[str], bool] = lambda _: True,
 ) -> list[str]:
     """Sets `ids` and `ask_above`, and returns what a person should know.
 
-    `load` returns the hub file for the subjects as they are at that moment.
+    `load` returns the hub file for the subjects as they are at that moment.  Unless this process `reaches` a target,
+    that one's own node compares its rows.
     """
     present = {each.subject.name for target in targets for each in target.placements if each.exists}
     compared = [subject for subject in subjects if subject.name in present]
@@ -37,7 +43,8 @@ def choose_ids(
     config = _with_local_ids(subjects, numbered, load)
     notes: list[str] = []
     try:
-        tallies, paired = _compare(config, source, targets)
+        near = replace(config, flows=[flow for flow in config.flows if reaches(flow.system)])
+        tallies, paired = _compare(near, source, [each for each in targets if reaches(each.address.name)])
     except Unavailable as error:
         tallies, paired = {}, set()
         notes.append(f"The rows could not be compared, so the hub does so at its start. {config.redact(str(error))}")

@@ -8,7 +8,6 @@ A new table of any size waits likewise for a foreign key to a unique key that it
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
@@ -16,10 +15,10 @@ from typing import NamedTuple
 import msgspec
 
 from crdtsync.hub.config.ids import has_local_ids
-from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.sql import key_columns
 from crdtsync.hub.connectors.sql.ddl import is_in_a_key
 from crdtsync.hub.kit.catalogue import ForeignKey, SchemaRefused, TableDefinition
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.schema.tables.copies import Copies
 from crdtsync.hub.schema.tables.keys import key_id
 from crdtsync.hub.schema.tables.known import Known
@@ -32,16 +31,14 @@ from crdtsync.hub.store.state import State
 ROWS_MIN = 10_000  # in the model.  A smaller table gains next to nothing, and so has its keys from the start
 
 
-def awaits_large_copy(config: HubConfig, store: State, flow: Flow, model: Connector) -> bool:
+def awaits_large_copy(config: HubConfig, store: State, flow: Flow, model: Description) -> bool:
     """Whether a one-way first copy will bring many rows, which may come in any order."""
     reader = config.model_of(flow)
     if reader is None or flow.inbound or flow.schema != "whole":
         return False
     if has_local_ids(config) or has_had_first_copy(store, flow):
         return False
-    with suppress(NotImplementedError):
-        return model.estimate(reader) >= ROWS_MIN
-    return False
+    return model.estimate(reader) >= ROWS_MIN
 
 
 def with_coming_keys(store: State, likeness: Likeness, table: TableDefinition) -> TableDefinition:

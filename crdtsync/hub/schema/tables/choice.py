@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.kit.catalogue import Catalogue, ObjectId, SchemaObject, TableDefinition, in_order
+from crdtsync.hub.kit.catalogue import ObjectId, SchemaObject, TableDefinition, in_order
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.schema.tables.differences import untranslated
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness, has_every_parent
@@ -71,7 +72,7 @@ class Scope:
     def follows_drops(self) -> bool:
         return all(each.flow.follow_drops for each in self.likenesses.values())
 
-    def sound_references(self, name: str, model: Catalogue) -> int:
+    def sound_references(self, name: str, model: Description) -> int:
         """How many of a table's foreign keys hold in the copy."""
         child = self.likenesses[name]
         keys = {(key.columns, key.table): key for key in model.fitted(child.model).foreign_keys}.values()

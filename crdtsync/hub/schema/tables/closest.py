@@ -12,12 +12,11 @@ from dataclasses import dataclass, field, replace
 
 import msgspec
 
-from crdtsync.hub.connector import Connector
-from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.connectors.sql.ddl import name_of
 from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.catalogue import Catalogue, Column, SchemaRefused, TableDefinition
 from crdtsync.hub.kit.rules import Rule
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.schema.tables.keys import key_id
 from crdtsync.hub.schema.tables.known import Known
 from crdtsync.hub.schema.tables.likeness import Likeness
@@ -33,20 +32,22 @@ REST_FACTOR = 25
 WAITING = ("index", "stamp")  # until the first copy, which they would slow down
 
 
-def detailed(likeness: Likeness, model: Catalogue) -> Likeness:
-    """With all that its flow asks for.  `model` is the catalogue of its model."""
-    return replace(likeness, model=model.detailed(likeness.model)) if likeness.flow.schema == "whole" else likeness
+def detailed(likeness: Likeness, model: Description, *, is_fitted: bool) -> Likeness:
+    """Return it with all that its flow asks for."""
+    if likeness.flow.schema != "whole":
+        return likeness
+    return replace(likeness, model=model.detailed(likeness.model, is_fitted=is_fitted))
 
 
-def without_triggers(likenesses: Sequence[Likeness], model: Connector) -> list[Likeness]:
+def without_triggers(likenesses: Sequence[Likeness], model: Description) -> list[Likeness]:
     """A column that a trigger of the model fills may be null.  A row from the copy gets its value from that trigger."""
-    names = {each.model.name for each in likenesses if each.flow.schema == "whole" and each.flow.inbound}
-    has_triggers = isinstance(model, NumbersRows) and model.can("triggers")
-    triggers = model.triggers().read(names) if names and has_triggers else []
-    filled = {(each.table, name) for each in triggers if "INSERT" in each.events for name in each.stamps}
+    two_way = (each for each in likenesses if each.flow.schema == "whole" and each.flow.inbound)
+    names = {each.model_flow.resource: each.model.name for each in two_way}
+    triggers = model.triggers().triggers if names else []
+    filled = {(names.get(each.table), name) for each in triggers if "INSERT" in each.events for name in each.stamps}
 
     def optional(table: TableDefinition, column: Column) -> Column:
-        is_filled = table.name in names and (table.name, column.name.lower()) in filled
+        is_filled = (table.name, column.name.lower()) in filled
         is_needed = column.default or column.name in table.primary_key
         return replace(column, nullable=True) if is_filled and not is_needed else column
 

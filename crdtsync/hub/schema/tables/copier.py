@@ -22,6 +22,7 @@ from crdtsync.hub.kit.catalogue import (
     SchemaRefused,
     TableDefinition,
 )
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.schema.tables.choice import Choice, Scope, lacking
 from crdtsync.hub.schema.tables.dropped_objects import DroppedObjects
 from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges
@@ -46,7 +47,7 @@ class Listing:
         self.objects: dict[ObjectId, SchemaObject] = {}
         self._version = ""
 
-    def refresh(self, catalogue: Catalogue) -> bool:
+    def refresh(self, catalogue: Catalogue | Description) -> bool:
         """Returns whether they have changed."""
         version, before = catalogue.schema_version(), self.objects
         if version and version == self._version:
@@ -160,7 +161,7 @@ class Copier:
         ids = (id for id in self._model.objects if id.kind == "column" and id.table in tables)
         return {id for id in ids if not tables[id.table].column(id.name)}
 
-    def refresh(self, catalogue: Catalogue, model: Catalogue) -> bool:
+    def refresh(self, catalogue: Catalogue, model: Description) -> bool:
         """Returns whether the system's own schema is new to it."""
         if self._model.refresh(model):
             self._unsettle()
@@ -176,7 +177,7 @@ class Copier:
     def can_copy(self, table: str) -> bool:
         return ObjectId.of_table(table) in self._model.objects
 
-    def with_broken_references(self, tables: Collection[str], scope: Scope, model: Catalogue) -> set[str]:
+    def with_broken_references(self, tables: Collection[str], scope: Scope, model: Description) -> set[str]:
         """Those that cannot be created without a foreign key which would refuse some of their rows, as in SQLite."""
         objects = self._model.objects.values() if tables else ()
         inside = Counter(each.id.table for each in objects if each.id.kind == "foreign key" and each.part_of)

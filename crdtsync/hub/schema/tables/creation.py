@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from functools import partial
 
-from crdtsync.hub.kit.catalogue import TableDefinition, one_look
+from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.schema.tables.awaited_keys import awaits_large_copy, with_coming_keys, without_awaited_keys
 from crdtsync.hub.schema.tables.closest import without_triggers
 from crdtsync.hub.schema.tables.keys import with_keys_of_model
@@ -32,10 +32,10 @@ def await_parents(look: Look) -> None:
 
 
 def create_closest(look: Look, missing: list[Likeness]) -> None:
-    config, catalogue, models, tables = look.config, look.catalogue, look.models.connectors, look.tables
+    config, catalogue, models, tables = look.config, look.catalogue, look.models.used, look.tables
     fitted: list[Likeness] = []
     for name, model in models.items():
-        with one_look(model.catalogue()):
+        with model.one_look():
             own = [look.models.fitted(each) for each in missing if each.flow.table_like == name]
         fitted += without_triggers(own, model)
     planned = new_tables(fitted, look.followed, tables | parents_of(look, fitted))
@@ -54,7 +54,7 @@ def large_tables(look: Look, missing: list[Likeness]) -> list[Likeness]:
         return []
     is_large = partial(awaits_large_copy, look.config, look.store)
     with look.models.one_look():
-        return [each for each in missing if is_large(each.flow, look.models.connectors[each.flow.table_like])]
+        return [each for each in missing if is_large(each.flow, look.models.of(each.flow))]
 
 
 def parents_of(look: Look, children: list[Likeness]) -> dict[str, TableDefinition]:

@@ -54,7 +54,7 @@ class ExactCopies:
         """Takes the tables that cannot be exact out of the scope."""
         copier, catalogue, tables = self.copiers[model], look.catalogue, look.tables
         earlier = copier.listings()[0]
-        if copier.refresh(catalogue, look.models.connectors[model].catalogue()):
+        if copier.refresh(catalogue, look.models.used[model]):
             # A row that was refused may have come before its partition, or before its value of an enum.
             flows = [scope.likenesses[name].flow for name in sorted(scope.exact)]
             look.redeliveries.retry(flows)
@@ -65,7 +65,7 @@ class ExactCopies:
         scope.exact = {name for name in scope.exact if copier.can_copy(name)}
         scope.withheld |= copier.columns_beyond({name: each.model for name, each in scope.likenesses.items()})
         new = [name for name in scope.exact if scope.likenesses[name].flow.resource not in tables]
-        scope.exact -= copier.with_broken_references(new, scope, look.models.connectors[model].catalogue())
+        scope.exact -= copier.with_broken_references(new, scope, look.models.used[model])
         missing = [each for name in sorted(scope.exact) if (each := scope.likenesses[name]).flow.resource not in tables]
         note_creation(look, missing, is_exact=True)
         large = (each for each in large_tables(look, missing) if may_await_unique_keys(look.config, each))

@@ -71,7 +71,7 @@ class TableKeeper:
         self._steps, self._migrated = LookSteps(pipeline, self.worker, system, flows), Signal()
         self._is_unfinished = False  # a migration is under way, or a table has yet to follow one
         self._unfinished_since = math.inf
-        systems = [context.activity(name) for name in (system, *self._steps.models.systems)]
+        systems = [context.activity(name) for name in (system, *self._steps.models.reached)]
         self._glance_poll, self._look_poll = Poll(systems), Poll(systems, pause_max=IDLE_SECONDS_MAX)
         self._retry_poll = Poll(systems, follows_rows=True)  # other rows may end what it warns of
         self._glanced_versions: list[str] = []
@@ -114,6 +114,7 @@ class TableKeeper:
             step(look)
             if look.is_outdated:
                 break
+        self._steps.models.unpin()
         self._is_unfinished = look.is_unfinished
 
     def _may_have_work(self) -> bool:
@@ -175,4 +176,4 @@ class TableKeeper:
         models = self._steps.models.systems
         holds = [(each.looks, each.held) for each in map(self._steps.holds.of, (self._system, *models))]
         replaced = [successions(self._store, name) for name in models if name in self._pipeline.config.followed]
-        return [holds, replaced, self._steps.cases.closed_conflicts()]
+        return [holds, replaced, self._steps.models.stamps(), self._steps.cases.closed_conflicts()]

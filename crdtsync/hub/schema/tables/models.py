@@ -6,10 +6,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 
-from crdtsync.hub.config.checks import connector_with_state
-from crdtsync.hub.connector import Connector, Unavailable
-from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition, one_look
-from crdtsync.hub.rules.identity.checks import require_known
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit.catalogue import Catalogue, TableDefinition
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.schema.tables.closest import detailed
 from crdtsync.hub.schema.tables.earlier_changes import EarlierChanges
 from crdtsync.hub.schema.tables.likeness import Likeness
@@ -17,36 +16,48 @@ from crdtsync.hub.schema.tables.renaming import returning_columns
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.stages.core.pipeline import Pipeline
 from crdtsync.hub.stages.core.worker import WorkerContext
+from crdtsync.hub.tasks.lifecycle.conditions import MustWait
 
 
 class Models:
     def __init__(self, pipeline: Pipeline, context: WorkerContext, flows: Sequence[Flow]) -> None:
         self._pipeline, self._store = pipeline, pipeline.state
         self.systems = sorted({flow.table_like for flow in flows} - {""})
-        self.connectors: dict[str, Connector] = {}  # of the systems that have been read
+        self._all = {name: Description(pipeline.config, self._store, name) for name in self.systems}
+        self.reached = [name for name, each in self._all.items() if each.is_reached]
+        self.used: dict[str, Description] = {}  # of the systems that have been read
+        self.catalogue, self.connectors = self.of, self.used  # as `recopying` calls them
         self.earlier_changes = {system: EarlierChanges(context, system) for system in self.systems}
 
     def close(self) -> None:
-        while self.connectors:
-            self.connectors.popitem()[1].close()
+        self.unpin()
+        while self.used:
+            self.used.popitem()[1].close()
+
+    def unpin(self) -> None:
+        """Call it after each look."""
+        for each in self.used.values():
+            each.unpin()
+
+    def stamps(self) -> list[str]:
+        return [each.stamp for each in self._all.values()]
 
     def versions(self, copy: Catalogue) -> list[str]:
         """Return the version of the copy's schema, and those of its models."""
-        return [copy.schema_version(), *(each.catalogue().schema_version() for each in self.connectors.values())]
+        return [copy.schema_version(), *(each.schema_version() for each in self.used.values())]
 
-    def catalogue(self, flow: Flow) -> Catalogue:
-        if flow.table_like not in self.connectors:
-            model = connector_with_state(self._pipeline.config, flow.table_like, self._store)
-            self.connectors[flow.table_like] = model  # first, so that it is closed after a doubt
-            require_known(self._store, model)
-        return self.connectors[flow.table_like].catalogue()
+    def of(self, flow: Flow) -> Description:
+        """Return the description of the system that has a flow's model."""
+        description = self.used[flow.table_like] = self._all[flow.table_like]
+        description.pin()
+        return description
 
     @contextmanager
     def one_look(self) -> Iterator[None]:
         """Enter `Catalogue.one_look` of each system that has been read."""
         with ExitStack() as looks:
-            for each in self.connectors.values():
-                looks.enter_context(one_look(each.catalogue()))
+            for each in self.used.values():
+                looks.enter_context(each.one_look())
             yield
 
     def likeness(self, flow: Flow) -> Likeness | None:
@@ -60,8 +71,10 @@ class Models:
                 model_flow = self._pipeline.config.model_of(flow)
                 assert model_flow is not None
                 try:
-                    looks.enter_context(one_look(catalogue := self.catalogue(flow)))
-                    model = catalogue.table(model_flow.resource)
+                    looks.enter_context(self.of(flow).one_look())
+                    model = self.of(flow).table(model_flow.resource)
+                except MustWait:
+                    raise
                 except Unavailable as error:
                     raise Unavailable(f"The tables of {flow.table_like} cannot be looked at. {error}") from None
                 if model is None or not model.columns:
@@ -79,5 +92,5 @@ class Models:
             route.mapper.table_columns = columns | (new and new - returning_columns(self._store, model_flow, model))
 
     def fitted(self, likeness: Likeness) -> Likeness:
-        model = self.catalogue(likeness.flow)
-        return detailed(replace(likeness, model=model.fitted(likeness.model)), model)
+        model = self.of(likeness.flow)
+        return detailed(replace(likeness, model=model.fitted(likeness.model)), model, is_fitted=True)

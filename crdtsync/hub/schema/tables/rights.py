@@ -48,10 +48,9 @@ class _Pair(NamedTuple):
 
 def create_file(look: Look) -> None:
     """Create a copy that is a file with no more permissions than its models have, if those are files too."""
-    models = (each.catalogue() for each in look.models.connectors.values())
     if isinstance(look.catalogue, HasFileMode) and look.absent():
         mode = 0o777
-        for model in (each for each in models if isinstance(each, HasFileMode)):
+        for model in look.models.used.values():
             mode &= model.file_mode()
         look.catalogue.create_file(mode)
 
@@ -87,8 +86,7 @@ def follow(look: Look) -> None:
 def _pairs(look: Look, ours: list[Likeness], shared: list[Access]) -> Iterator[_Pair]:
     """A table is found by its flow, and any other object by its name."""
     for system, likenesses in grouped(ours, lambda each: each.flow.table_like).items():
-        catalogue = look.models.catalogue(likenesses[0].flow)
-        models = catalogue.access() if isinstance(catalogue, HasRights) else []
+        models = look.models.of(likenesses[0].flow).access()
         by_name, tables = {each.name: each for each in models}, {each.table: each for each in models if each.is_table}
         by_table = {look.tables[each.flow.resource].name: each for each in likenesses}
         is_exact = any(each.flow.name in look.exact for each in likenesses)

@@ -11,26 +11,29 @@ from typing import TYPE_CHECKING
 
 from crdtsync.hub.config.added import with_additions
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.config.ids import interleaved_systems, interleaves
+from crdtsync.hub.config.ids import interleaved_systems, interleaves, is_database
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors.sequences import Busy, HasSequences
 from crdtsync.hub.connectors.series import ServerSeries
 from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.identity.checks import known_connector
 from crdtsync.hub.rules.ids.interleaving.servers import ServerWatch
 from crdtsync.hub.rules.ids.interleaving.stepper import Stepper, stepped_flows
 from crdtsync.hub.rules.ids.new_copies import count_past_model
+from crdtsync.hub.rules.ids.ranges.allotter import sites_of
 from crdtsync.hub.rules.ids.ranges.claims import Claims
 from crdtsync.hub.rules.ids.ranges.copies import Follower, copied_flows
-from crdtsync.hub.rules.ids.ranges.setter import Setter, ranged_flows
+from crdtsync.hub.rules.ids.ranges.setter import Setter, ranged_flows, source_of
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.stages.core.worker import Worker, WorkerContext
 from crdtsync.hub.store.inventory import retirement
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.activity import Poll, rest_after
 from crdtsync.hub.tasks.lifecycle import conditions
-from crdtsync.hub.tasks.lifecycle.conditions import Reason
+from crdtsync.hub.tasks.lifecycle.conditions import MustWait, Reason
 from crdtsync.hub.tasks.steps import Steps
 
 if TYPE_CHECKING:
@@ -49,11 +52,12 @@ Part = ServerWatch | Stepper | Setter | Follower
 def set_ranges(node: Node, config: HubConfig) -> None:
     """Before a node reports that it is ready.  A system that does not answer is left to its task."""
     store = State(node, config.hub.bucket)
+    store.hub_node = node.name
     store.check_held()
     retirement.refuse_what_was_removed(config, store)
     config = with_additions(config, store)
-    for name, system in config.systems.items():
-        if _keeps_ids_apart(config, name) and (not system.nodes or node.name in system.nodes):
+    for name in config.systems:
+        if _keeps_ids_apart(config, name) and reaches(config, name, store):
             with suppress(Unavailable, Busy):
                 _set_once(config, store, name)
 
@@ -65,6 +69,14 @@ def set_new_sequences(config: HubConfig, store: State, system: str, catalogue: C
             _setter(config.whole, store, system, catalogue).keep(is_thorough=True)
 
 
+def allot_ranges(config: HubConfig, store: State, system: str, catalogue: Catalogue) -> None:
+    """Give the other nodes' systems their ranges, if this one is the source.  Raises Busy."""
+    if system == source_of(config) and (sites := sites_of(config, system)):
+        if isinstance(catalogue, HasSequences):
+            _setter(config, store, system, catalogue).keep(is_thorough=True)
+        Claims(store).note_allotted(sites)
+
+
 def interleave_new_tables(config: HubConfig, store: State, system: str, flows: Iterable[Flow]) -> None:
     """Call it once the tables of these flows are created.  If it fails, two rows with one id are still a conflict."""
     by_model = grouped((flow for flow in flows if interleaves(config, flow)), attrgetter("table_like"))
@@ -72,7 +84,7 @@ def interleave_new_tables(config: HubConfig, store: State, system: str, flows: I
         for name, some in by_model.items():
             with (
                 closing(known_connector(config, system, store)) as copy,
-                closing(known_connector(config, name, store)) as model,
+                closing(Description(config, store, name)) as model,
             ):
                 for flow in some:
                     count_past_model(config, flow, copy, model)
@@ -84,7 +96,7 @@ def interleave_new_tables(config: HubConfig, store: State, system: str, flows: I
         )
 
 
-def skip_ids_of_model(config: HubConfig, flow: Flow, copy: Connector, model: Connector) -> None:
+def skip_ids_of_model(config: HubConfig, flow: Flow, copy: Connector, model: Description) -> None:
     """Call it once the table of a large one-way copy is created.
 
     Its writes then find their ids behind the sequence, which they would otherwise have to take one by one.  They still
@@ -113,6 +125,10 @@ def _has_sequences(config: HubConfig, system: str) -> bool:
 
 def _setter(config: HubConfig, store: State, system: str, catalogue: Catalogue) -> Setter:
     def look_at(other: str) -> None:
+        if not reaches(config, other, store):
+            if is_database(config, other) and not Claims(store).is_allotted(system):
+                raise MustWait(conditions.DESCRIPTION.about(other))
+            return
         try:
             _set_once(config, store, other)
         except Unavailable as error:
@@ -123,6 +139,10 @@ def _setter(config: HubConfig, store: State, system: str, catalogue: Catalogue) 
 
 def _stepper(config: HubConfig, store: State, system: str, catalogue: Catalogue) -> Stepper:
     def look_at(other: str) -> None:
+        if not reaches(config, other, store):  # the series gives way to that of any other server, once that is known
+            if any(flow.table_like == other for flow in config.flows_of(system)):
+                raise MustWait(conditions.DESCRIPTION.about(other))
+            return
         try:
             with ExitStack() as stack:
                 if watch := _server_watch(config, store, other, _connect(stack, config, store, other)):
@@ -216,5 +236,7 @@ class SequenceKeeper:
         config, store, system = self._config, self._store, self._system
         parts = _own_parts(config, store, system, catalogue, lambda: self.worker.context.connections[system])
         for name, flows in grouped(copied_flows(config, system), attrgetter("table_like")).items():
-            parts.append(Follower(config, flows, catalogue, _connect(stack, config, store, name)))
+            parts.append(
+                Follower(config, flows, catalogue, stack.enter_context(closing(Description(config, store, name))))
+            )
         return parts

@@ -23,7 +23,7 @@ class Settling:
             revision = self._holds.of(flow.table_like).revisions.get(flow.entity, 0)
             if revision > followed.get(flow.entity, 0):
                 look.revisions[flow.entity] = revision
-                look.models.catalogue(flow).forget()
+                look.models.of(flow).forget()
                 look.catalogue.forget()
 
     def find_settled(self, look: Look) -> None:

@@ -154,7 +154,7 @@ class LookSteps:
         versions, changed = self.models.versions(look.catalogue) if ours else [], []
         due = [each for each in ours if self.rules.is_due(versions, each, look.tables[each.flow.resource])]
         with self.models.one_look():
-            models = [detailed(each, self.models.catalogue(each.flow)) for each in due]
+            models = [detailed(each, self.models.of(each.flow), is_fitted=False) for each in due]
         for each, model in zip(due, models, strict=True):
             if self.rules.follow(look.catalogue, model, versions, each, look.tables[each.flow.resource]):
                 changed.append(each.flow)

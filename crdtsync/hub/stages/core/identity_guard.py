@@ -154,7 +154,7 @@ class Guard:
                 continue
             if known.load(self._store, name) or self._store.rows.get(f"{state.POSITIONS}{name}/stream") is None:
                 continue
-            with closing(connector_with_state(config, name, self._store)) as other, suppress(Unavailable):
+            with suppress(Unavailable), closing(connector_with_state(config, name, self._store)) as other:
                 theirs = checks.identify(other)
                 is_displaced = theirs is not None and judgement.judge_by_position(theirs).kind == "doubt"
                 if theirs is not None and is_displaced and theirs.ids_in_position.items() <= found.ids.items():

@@ -3,18 +3,27 @@
 from __future__ import annotations
 
 import contextvars
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
 
+from crdtsync.hub.config.ids import field_of
+from crdtsync.hub.config.reach import reaches
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Unavailable, Write
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.connectors.sql import key_columns
+from crdtsync.hub.kit.catalogue import ForeignKey
 from crdtsync.hub.kit.effects import Effect
+from crdtsync.hub.kit.spelling import split_key
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.mapping.pages import Invalid, chunks
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.identity.checks import require_known
+from crdtsync.hub.rules.ids.apis import records_of
 from crdtsync.hub.rules.ids.connecting import connect
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.rules.migrations.lost_keys import CASCADE, REFUSING
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
 
 KEYS_AT_ONCE = 500
@@ -55,6 +64,9 @@ def in_other_systems(
             continue
         if kind.catalogue is Connector.catalogue:  # only a database has foreign keys
             continue
+        if not reaches(config, flow.system, store):
+            effects += _estimated(config, store, route, keys)
+            continue
         try:
             # In a context of its own, since this task's term is not for that system.
             with closing(contextvars.Context().run(connect, config, flow.system, store)) as connector:
@@ -68,3 +80,42 @@ def in_other_systems(
                 f"{flow.system} cannot be counted now. {error}"
             ) from None
     return effects
+
+
+def _estimated(config: HubConfig, store: State, route: Route, keys: list[str]) -> Iterator[Effect]:
+    """Count the cascades in another node's database by its foreign keys, and by the records of its child tables.
+
+    A table that has no flow may have any number of such rows, so it counts as more than the flow may delete unasked.
+    """
+    system, description = route.flow.system, Description(config, store, route.flow.system)
+    tables = description.tables()
+    flows = {table.name: flow for flow in config.flows_of(system) if (table := description.table(flow.resource))}
+    first = description.table(route.flow.resource)
+    pending, seen = [(first.name, set(keys))] if first and keys else [], defaultdict[str, set[str]](set)
+    while pending:
+        parent, gone = pending.pop()
+        references = ((table.name, key) for table in tables for key in table.foreign_keys if key.table == parent)
+        for child, key in (each for each in references if each[1].on_delete not in REFUSING):
+            found = _referring(config, store, flows.get(child), key, flows[parent], gone)
+            if found is None:
+                example = f"The number is a guess, since only the node of {system} can count these rows."
+                yield Effect(system, child, "delete", route.flow.deletes_max + 1, [example], is_cascade=True)
+            elif new := found - seen[child]:
+                seen[child] |= new
+                pending += [(child, new)] if key.on_delete == CASCADE else []
+    yield from (Effect(system, name, "delete", len(rows), is_cascade=True) for name, rows in seen.items() if rows)
+
+
+def _referring(
+    config: HubConfig, store: State, child: Flow | None, key: ForeignKey, parent: Flow, gone: set[str]
+) -> set[str] | None:
+    """Return the keys of the records that refer to those that are gone, or None if the records cannot tell."""
+    if child is None or len(key.columns) > 1 or list(key.referenced) != key_columns(parent):
+        return None
+    (column,), own = key.columns, key_columns(child)
+    if not (field := field_of(child, column)):
+        return None
+    records = records_of(config, store, child)
+    if column in own and len(own) > 1:
+        return {name for name, _ in records if split_key(name, len(own))[own.index(column)] in gone}
+    return {name for name, values in records if (name if column in own else str(values.get(field))) in gone}

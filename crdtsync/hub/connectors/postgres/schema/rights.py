@@ -8,7 +8,7 @@ import msgspec
 
 from crdtsync.hub.connectors.postgres.schema.queries import FIRST_USER_OID, resource_name
 from crdtsync.hub.connectors.sql import quote
-from crdtsync.hub.kit.rights import EVERYBODY, Access, Grant, Role
+from crdtsync.hub.kit.rights import EVERYBODY, Access, Grant, Role, Roles
 
 GRANTEE = f"CASE grantee WHEN 0 THEN '{EVERYBODY}' ELSE pg_get_userbyid(grantee)::text END"
 WORDS = {"r": "TABLE", "S": "SEQUENCE", "f": "ROUTINE", "n": "SCHEMA"}  # by the kinds of pg_default_acl
@@ -75,11 +75,11 @@ def decoded(text: str) -> dict[str, Access]:
     """Return the rights on each object, by its address."""
     roles, rows = msgspec.json.decode(text.encode(errors="replace"), type=tuple[dict[str, Role], dict[str, _Row]])
     roles[EVERYBODY] = Role(frozenset(), is_superuser=False, sees_all_rows=False)
-    roles = {name: role._replace(groups=role.groups | {EVERYBODY}) for name, role in roles.items()}
-    return {address: _access(row, roles) for address, row in rows.items() if row.identity}
+    shared = Roles({name: role._replace(groups=role.groups | {EVERYBODY}) for name, role in roles.items()})
+    return {address: _access(row, shared) for address, row in rows.items() if row.identity}
 
 
-def _access(row: _Row, roles: dict[str, Role]) -> Access:
+def _access(row: _Row, roles: Roles) -> Access:
     return Access(
         f"{WORDS[row.kind]} {row.identity}",
         row.table or "",

@@ -12,6 +12,8 @@ from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
+ALLOTTED = state.ROOT + "ranges-allotted"  # the systems to which the source's node has given their ranges
+
 
 class Claims:
     def __init__(self, store: State | None, *, is_draft: bool = False) -> None:
@@ -34,6 +36,13 @@ class Claims:
                 self._draft.setdefault(label, {})[system] = claim
             elif self._store is not None:
                 self._store.rows.put(_prefix(label) + system, msgspec.to_builtins(claim))
+
+    def note_allotted(self, systems: list[str]) -> None:
+        if self._store is not None and self._store.rows.get(ALLOTTED) != systems:
+            self._store.rows.put(ALLOTTED, systems)
+
+    def is_allotted(self, system: str) -> bool:
+        return self._store is not None and system in self._store.rows.get(ALLOTTED, ())
 
     def sync(self) -> None:
         """A range is on disk before a sequence is moved there."""

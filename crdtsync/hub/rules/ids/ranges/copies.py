@@ -7,6 +7,7 @@ and the sequences that the application calls itself.
 from __future__ import annotations
 
 from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.rules.descriptions.description import Description
 from crdtsync.hub.rules.ids.ranges.counters import has_ranges, table_flows
 from crdtsync.hub.rules.ids.ranges.setter import Survey
 from crdtsync.hub.spec import Flow, HubConfig
@@ -23,15 +24,14 @@ def copied_flows(config: HubConfig, system: str) -> list[Flow]:
 
 
 class Follower:
-    def __init__(self, config: HubConfig, flows: list[Flow], catalogue: Catalogue, model: Catalogue) -> None:
-        """`flows` have the same `table_like`, and `model` is the catalogue of that system."""
+    def __init__(self, config: HubConfig, flows: list[Flow], catalogue: Catalogue, model: Description) -> None:
+        """`flows` have the same `table_like`, and `model` describes that system."""
         self._flows, self._ours = flows, Survey(config, flows, catalogue)
-        self._theirs = Survey(config, [each for flow in flows if (each := config.model_of(flow))], model)
+        self._model = model
 
     def keep(self, *, is_thorough: bool) -> list[str]:
         """No sequence is moved back.  Returns the warnings.  Raises Unavailable and Busy."""
-        found = self._theirs.look(is_thorough=is_thorough)
-        theirs = {label: position.last for counter, position in found for label in counter.labels}
+        theirs = self._model.sequence_positions(is_thorough=is_thorough)
         behind = []
         for counter, position in self._ours.look(is_thorough=is_thorough):
             sequence, wanted = counter.sequence, [theirs[label] for label in counter.labels if label in theirs]

@@ -9,9 +9,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from crdtsync.hub.config.reach import always_reaches
 from crdtsync.hub.connectors.sequences import HasSequences, Position
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.gauges import Gauge
+from crdtsync.hub.rules.ids.ranges.allotter import allot, sites_of, unused_spare
 from crdtsync.hub.rules.ids.ranges.claims import Claims
 from crdtsync.hub.rules.ids.ranges.counters import Counter, counters_of, has_ranges, table_flows
 from crdtsync.hub.rules.ids.ranges.division import MOVE_AT, WARN_AT, Claim, Division, Span
@@ -85,6 +87,7 @@ class Setter:
         self._config, self._claims, self._system, self._look_at = config, claims, system, look_at
         self.survey = Survey(config, ranged_flows(config, system), catalogue)
         self._source = source_of(config)
+        self._sites = sites_of(config, system) if system == self._source else []
         self._seen: dict[str, tuple[Position, str]] = {}  # by sequence, with the warning about it
         self._gauges: dict[str, Gauge | None] = {}  # by sequence
 
@@ -95,6 +98,9 @@ class Setter:
         seen = self._seen if self.survey.readings == readings else {}
         due = [(counter, at) for counter, at in found if seen.get(counter.sequence.name, (None,))[0] != at]
         settings = self.settings(due)
+        if self._sites and (is_thorough or self.survey.readings != readings):
+            with _claiming:
+                allot(self._config, self._claims, self._system, self._sites, (counter for counter, _ in found))
         if moves := [
             (each, at, setting) for (each, at), setting in zip(due, settings, strict=True) if setting.last is not None
         ]:
@@ -206,13 +212,19 @@ class Setter:
         span = division.span(claim)
         if claim.reached < span.at(MOVE_AT) or not counter.sequence.may_set:
             return claim
-        free = division.next_span(claim)
+        free = self._next_span(counter, claim)
         if free is None or free.end - free.base <= span.end - claim.reached or span.base < free.base < span.end:
             return claim
         log.warning(
             "%s has nearly used up its range of ids, and gets %s", _capital(self._name(counter)), shown(counter, free)
         )
         return replace(claim, base=free.base, reached=free.base, former=(*claim.former, (claim.base, claim.reached)))
+
+    def _next_span(self, counter: Counter, claim: Claim) -> Span | None:
+        claims, division = self._claims.of(counter.labels), self._division(counter)
+        if self._source not in claims or always_reaches(self._config, self._system, self._source):
+            return division.next_span(claim)
+        return division.span(spare) if (spare := unused_spare(claims, self._system)) else None
 
     def _shortage(self, counter: Counter, claim: Claim, span: Span) -> Iterator[str]:
         if claim.reached >= span.at(WARN_AT) and self._is_last(counter, claim, span):
@@ -222,7 +234,7 @@ class Setter:
 
     def _is_last(self, counter: Counter, claim: Claim, span: Span) -> bool:
         """Whether no range of the same size is free."""
-        free = self._division(counter).next_span(claim)
+        free = self._next_span(counter, claim) or self._division(counter).next_span(claim)
         return free is None or free.end - free.base < span.end - span.base
 
     def _gauge(self, counter: Counter, claim: Claim, span: Span) -> Gauge:

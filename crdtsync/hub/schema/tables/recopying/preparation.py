@@ -10,7 +10,6 @@ from crdtsync.hub.config.ids import is_local
 from crdtsync.hub.config.renames import is_beside
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql.switching import CanSwitch
-from crdtsync.hub.kit.alterations import alterations_of
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.kit.effects import Effect
@@ -125,7 +124,7 @@ def _losses(look: Look, recopy: Recopy, likeness: Likeness, table: TableDefiniti
     if gap and ("restored" in gap.kinds or (gap.is_replaced and has_lost_key)):
         yield f"{flow.table_like} may have been restored."
     ours = look.copies.alterations.count_rows(recopy.baseline if recopy.is_two_way else flow.resource)
-    if (theirs := alterations_of(look.models.catalogue(flow)).count_rows(likeness.model.name)) < ours:
+    if (theirs := look.models.of(flow).count_rows(likeness.model.name)) < ours:
         yield f"It had {ours:,} rows when {flow.table_like} had {theirs:,}."
     if names := _unfit_columns(look, likeness, table):
         yield f"Columns with values that their new types do not hold: {listed(sorted(names))}."
