@@ -40,11 +40,12 @@ export function blockers(collection) {
   return Object.entries(collection?.waits_for ?? {}).sort((a, b) => b[1] - a[1]);
 }
 
-export function findings(status) {
+export function findings(status, absentSites = []) {
   const problems = [], warnings = [];
   const { storage, tls } = status;
   for (const member of members(status)) {
     const { name, peer, lag } = member;
+    if (absentSites.includes(name)) continue; // the hub's own warning says more
     if (member.condition === "down") {
       problems.push(`${name} has been unreachable for ${duration(member.silence)}${lag ? ` and lacks ${count(lag, "event")}` : ""}.`);
     } else if (member.condition === "lagging") {
@@ -53,7 +54,7 @@ export function findings(status) {
     if (peer?.skew_alarm) warnings.push(`The clock of ${name} differs by ${duration(Math.abs(peer.skew))}.`);
   }
   for (const [bucket, collection] of Object.entries(status.collection)) {
-    const [name, seconds] = blockers(collection)[0] ?? [];
+    const [name, seconds] = blockers(collection).find(([member]) => !absentSites.includes(member)) ?? [];
     // Under steady deletes there is always someone to wait for, so it is stuck only if the frontier stands still.
     if (Math.min(seconds, collection.frontier_age) > GC_SECONDS) {
       warnings.push(`Garbage collection of ${bucket} has waited ${duration(seconds)} for ${name}.`);

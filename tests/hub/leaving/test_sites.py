@@ -61,6 +61,7 @@ def chain(virtual_cluster, hub, tmp_path):
     return lambda size: Chain(virtual_cluster(size), hub, tmp_path)
 
 
+@pytest.mark.slow
 def test_a_site_that_is_gone_is_warned_of_and_removed_with_its_sales_kept(chain):
     sites = chain(2)
     assert [sites.site(1)[key] for key in ("name", "state", "release")] == ["node1", "running", crdtsync.__version__]

@@ -1,0 +1,19 @@
+"""The text of `hub status` fits a screen, however many flows there are."""
+
+from crdtsync.cli.commands.hub.status_report import full_lines, short_lines
+from tests.hub.helpers import until
+from tests.hub.whole_databases.databases import SQLite, init, status_of
+
+
+def test_many_tables_take_few_lines_also_during_an_outage(hub, tmp_path):
+    erp, branch = SQLite(tmp_path / "erp.db"), SQLite(tmp_path / "branch.db")
+    erp.run(*(f"CREATE TABLE t{number} (code text PRIMARY KEY, name text)" for number in range(7)))
+    assert init(tmp_path, erp, branch).code == 0
+    running = hub((tmp_path / "hub.toml").read_text())
+    until(lambda: len(list(short_lines(status_of(running)))) == 5 and status_of(running)["ready"], 60)
+
+    (tmp_path / "erp.db").rename(tmp_path / "gone.db")
+    until(lambda: len(status_of(running)["problems"]) >= 7, 60)
+    short, full = (list(lines(status_of(running))) for lines in (short_lines, full_lines))
+    assert len(short) <= 24 and "Problem: 2 more of this kind for erp. Add --all to see every flow." in short
+    assert sum(line.startswith("Problem: erp.t") for line in full) == 7
